@@ -71,10 +71,16 @@ impl PeerHandle {
         format!("{TOKEN_PREFIX}{}", self.ports.random_hex(64))
     }
 
+    /// Returns 128 random bits as hexadecimal digits.
+    #[must_use]
+    pub fn new_id(&self) -> String {
+        self.ports.random_hex(32)
+    }
+
     /// Returns an id for a job that is submitted anew.
     #[must_use]
     pub fn new_instance(&self) -> JobInstanceId {
-        JobInstanceId(self.ports.random_hex(32))
+        JobInstanceId(self.new_id())
     }
 
     /// Gives all tasks away; returns whether nothing runs here any more within the time.

@@ -191,6 +191,7 @@ async fn answer(request: Request, own: &PeerHandle) -> Response {
         Request::DigestRows { spec, table, rows } => own.verifications.digest_rows(own, &spec, &table, &rows).await,
         Request::Verify { job, order } => own.verifications.answer(own, &job, order.into_inner()).await,
         Request::ShareAccess { tokens, seen } => own.access.answer(tokens.into_inner(), &seen).await,
+        Request::ShareRevocations { list } => own.access.answer_revocations(list.into_inner()).await,
         Request::Drain { is_draining } => own.drain.answer(is_draining).await,
         Request::Leave { is_restart } => Response::Leaves {
             is_changed: own.drain.leave(Leaving::of(is_restart)),

@@ -1,9 +1,10 @@
-//! `peer keygen`: makes the cluster's key, or replaces it.
+//! `peer keygen`: makes the cluster's key, replaces it, or makes the key of one peer from it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+use crate::commands::arguments::peer_name;
 use crate::commands::error::CommandError;
 use crate::telemetry::terminal;
 use crate::transport::key::{ClusterKey, KeyError};
@@ -11,12 +12,18 @@ use crate::transport::key::{ClusterKey, KeyError};
 /// Make the key that lets peers trust each other
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples: peer keygen --out cluster.key\n          peer keygen --rotate --out cluster.key\n          peer keygen --certificates --out cluster.key > cluster-ca.pem"
+    after_help = "Examples: peer keygen --out cluster.key\n          peer keygen --peer bj-1 --from cluster.key --out bj-1.key\n          peer keygen --rotate --out cluster.key\n          peer keygen --certificates --out cluster.key > cluster-ca.pem"
 )]
 pub struct Keygen {
-    /// File to write; refused when it exists, unless it is rotated
-    #[arg(long, default_value = "cluster.key")]
-    out: PathBuf,
+    /// File to write; refused when it exists, unless it is rotated [default: cluster.key, or NAME.key with --peer]
+    #[arg(long)]
+    out: Option<PathBuf>,
+    /// Make a key for this peer alone, which `peer revoke` can shut out. The cluster key then stays off its machine
+    #[arg(long, value_name = "NAME", value_parser = peer_name, conflicts_with_all = ["rotate", "certificates"])]
+    peer: Option<String>,
+    /// The cluster key from which the key of a peer is made [default: cluster.key]
+    #[arg(long, value_name = "FILE", requires = "peer")]
+    from: Option<PathBuf>,
     /// Put a new key into the existing file; the one before stays valid until the next rotation. Running peers take it up
     #[arg(long)]
     rotate: bool,
@@ -31,7 +38,8 @@ impl Keygen {
     /// # Errors
     /// The file is there already, or cannot be read or written.
     pub fn run(&self, is_json: bool) -> Result<(), CommandError> {
-        let path = &self.out;
+        let usual = PathBuf::from(format!("{}.key", self.peer.as_deref().unwrap_or("cluster")));
+        let path = self.out.as_ref().unwrap_or(&usual);
         let fault = |error: KeyError| CommandError::failed(error.fault());
         if self.certificates {
             terminal::put(&ClusterKey::load(path).map_err(fault)?.certificates());
@@ -42,7 +50,7 @@ impl Keygen {
             next.replace(path).map_err(fault)?;
             next
         } else {
-            let key = ClusterKey::generate().map_err(fault)?;
+            let key = self.new_key().map_err(fault)?;
             key.save(path).map_err(fault)?;
             key
         };
@@ -55,12 +63,23 @@ impl Keygen {
         terminal::line(&path.display().to_string());
         if self.rotate {
             terminal::talk_line(&format!(
-                "copy it to every peer of the cluster, in any order: each takes it up within seconds, without a restart, and shows \
+                "copy it, or a new peer key made from it, to every peer, in any order: each takes it up within seconds, without a restart, and shows \
                  cluster_key {fingerprint} in `peer members --json`. Rotate again only when all do: a key is valid until the second rotation after it"
+            ));
+        } else if let Some(name) = &self.peer {
+            terminal::talk_line(&format!(
+                "copy it to {name} as its key file; a running peer takes it up within seconds"
             ));
         } else {
             terminal::talk_line("copy it to every peer of the cluster; whoever has it can join and read everything");
         }
         Ok(())
+    }
+
+    fn new_key(&self) -> Result<ClusterKey, KeyError> {
+        match &self.peer {
+            Some(name) => ClusterKey::load(self.from.as_deref().unwrap_or(Path::new("cluster.key")))?.for_peer(name),
+            None => ClusterKey::generate(),
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! `members`: who is in the cluster, where, and what each peer runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use clap::Args;
@@ -41,6 +41,7 @@ impl PeerCommand for Members {
             cluster: peer.me.cluster_name.clone(),
             as_seen_by: peer.me.name.clone(),
             members: peer.view().roster.iter().map(MemberView::from).collect(),
+            revoked: peer.access.revocations.list().names(),
         })
     }
 }
@@ -54,6 +55,9 @@ pub struct MembersView {
     pub as_seen_by: String,
     /// Everybody it knows, itself included.
     pub members: Vec<MemberView>,
+    /// Names of the peers that are shut out.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub revoked: BTreeSet<String>,
 }
 
 /// One peer, as another sees it.
@@ -76,6 +80,9 @@ pub struct MemberView {
     /// Fingerprint of the cluster key that it uses: equal for all once a rotation has reached everybody.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_key: Option<String>,
+    /// Whether it has a key of its own instead of the cluster key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub peer_key: bool,
     /// Address for other peers (UDP).
     pub address: Option<String>,
     /// Address of its TCP shell.
@@ -101,6 +108,7 @@ impl From<&Member> for MemberView {
             meta: member.meta.clone(),
             version: text(&member.version),
             cluster_key: member.attributes.get("cluster_key").cloned(),
+            peer_key: member.has_peer_key(),
             address: text(&member.peer_addr),
             admin: text(&member.admin_addr),
             http: text(&member.http_addr),
@@ -184,6 +192,10 @@ impl AnswerText for MembersView {
             self.members.len(),
             self.as_seen_by
         );
+        if !self.revoked.is_empty() {
+            let names: Vec<&str> = self.revoked.iter().map(String::as_str).collect();
+            let _ = writeln!(text, "revoked: {}", names.join(", "));
+        }
         text
     }
 }

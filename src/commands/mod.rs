@@ -30,6 +30,7 @@ pub mod plan;
 pub mod purge;
 pub mod resync;
 pub mod revert;
+pub mod revoke;
 pub mod set;
 pub mod skip;
 pub mod status;
@@ -438,6 +439,7 @@ commands! {
         Undrain(drain::UndrainPeer),
         Leave(drain::LeaveCluster),
         Forget(forget::ForgetPeer),
+        Revoke(revoke::RevokePeer),
         Token(token::TokenCommand);
 }
 
@@ -477,6 +479,8 @@ mod tests {
             "leave",
             "leave sh-1 --restart",
             "forget sh-1",
+            "revoke sh-1 --force",
+            "revoke sh-1 --undo",
             "check - --all",
             "explain 1314",
             "audit --job orders --limit 5",

@@ -83,6 +83,12 @@ pub struct Member {
 }
 
 impl Member {
+    /// Whether it says that its key file is a peer key instead of the cluster key.
+    #[must_use]
+    pub fn has_peer_key(&self) -> bool {
+        self.attributes.contains_key("peer_key")
+    }
+
     /// True when tasks may be given to it as far as its life goes. A suspect peer still counts: suspicion often clears.
     #[must_use]
     pub fn is_live(&self) -> bool {

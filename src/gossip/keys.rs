@@ -35,6 +35,7 @@ const DRAINING: &str = "draining";
 const LEAVING: &str = "leaving";
 const REACH: &str = "reach";
 const CLUSTER_KEY: &str = "cluster_key";
+const PEER_KEY: &str = "peer_key";
 const TABLE: &str = "table";
 const ACCESS: &str = "access";
 const TASKS: &str = "tasks";
@@ -110,6 +111,8 @@ pub enum Fact {
     Reach(BTreeSet<String>),
     /// Fingerprint of the cluster key that it uses: shows which peers have taken up a rotation.
     ClusterKey(String),
+    /// Whether its key file is a peer key instead of the cluster key.
+    HasPeerKey(bool),
     /// Hash of its whole job table.
     TableRoot(String),
     /// Peers that an operator took off the list here, each with the start that is meant.
@@ -137,6 +140,8 @@ pub struct PublishedFacts {
     pub reach: BTreeSet<String>,
     /// Fingerprint of its cluster key; empty for a peer of an older version.
     pub cluster_key: String,
+    /// Whether its key file is a peer key instead of the cluster key.
+    pub has_peer_key: bool,
     /// Hash of its job table; `None` if it has not published one yet.
     pub table_root: Option<String>,
     /// Peers that an operator took off the list there.
@@ -175,6 +180,7 @@ impl Fact {
             Self::Capacity(capacity) => (CAPACITY.to_owned(), capacity.to_string()),
             Self::Draining(is_draining) => (DRAINING.to_owned(), is_draining.to_string()),
             Self::Leaving(leaving) => (LEAVING.to_owned(), leaving.as_str().to_owned()),
+            Self::HasPeerKey(has) => (PEER_KEY.to_owned(), has.to_string()),
             Self::ClusterKey(fingerprint) => (CLUSTER_KEY.to_owned(), fingerprint.clone()),
             Self::Reach(reach) => {
                 let json = serde_json::to_string(reach).expect("a list of strings serializes");
@@ -286,6 +292,7 @@ pub fn decode(pairs: &BTreeMap<String, String>) -> Option<PublishedFacts> {
             .get(REACH)
             .and_then(|json| serde_json::from_str(json).ok())
             .unwrap_or_default(),
+        has_peer_key: text(PEER_KEY).is_some_and(|text| text == "true"),
         cluster_key: text(CLUSTER_KEY).unwrap_or_default(),
         table_root: text(TABLE),
         forgotten: pairs
@@ -339,6 +346,7 @@ mod tests {
             Fact::Leaving(Leaving::Restart),
             Fact::Reach(["10.0.0.9:3306".to_owned()].into()),
             Fact::ClusterKey("12ab".into()),
+            Fact::HasPeerKey(true),
             Fact::TableRoot("ab".into()),
             Fact::Forgotten([(NodeId("gone".into()), ForgetOrder(Generation(3), 7))].into()),
             Fact::Tasks(TaskCounts { source: 1, sink: 2 }),
@@ -356,6 +364,7 @@ mod tests {
                 leaving: Some(Leaving::Restart),
                 reach: ["10.0.0.9:3306".to_owned()].into(),
                 cluster_key: "12ab".into(),
+                has_peer_key: true,
                 table_root: Some("ab".into()),
                 forgotten: [(NodeId("gone".into()), ForgetOrder(Generation(3), 7))].into(),
                 access_root: None,

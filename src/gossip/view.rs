@@ -339,6 +339,7 @@ fn attributes(published: &PublishedFacts) -> BTreeMap<String, String> {
         .into_iter()
         .chain(reach)
         .chain(key)
+        .chain(published.has_peer_key.then(|| ("peer_key".to_owned(), "true".to_owned())))
         .collect()
 }
 

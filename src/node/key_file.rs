@@ -27,7 +27,7 @@ pub(super) async fn watch(
     certificate: Arc<HttpsCertificate>,
     stop: CancellationToken,
 ) {
-    me.publish(&Fact::ClusterKey(key.fingerprint()));
+    publish(&key, &me);
     let (mut before, mut judged, mut is_unreadable) = (Vec::new(), Vec::new(), false);
     while stop.run_until_cancelled(sleep(LOOK_PERIOD)).await.is_some() {
         let now = match tokio::fs::read(&path).await {
@@ -51,8 +51,8 @@ pub(super) async fn watch(
         }
         match take_up(&now, &path, &key, &me, &certificate) {
             Ok(Some(next)) => {
-                info!(key = %next.fingerprint(), before = %key.fingerprint(), "took up the rotated cluster key");
-                me.publish(&Fact::ClusterKey(next.fingerprint()));
+                info!(key = %next.fingerprint(), before = %key.fingerprint(), "took up the changed key file");
+                publish(&next, &me);
                 key = next;
             }
             Ok(None) => {}
@@ -62,6 +62,11 @@ pub(super) async fn watch(
         }
         judged = now;
     }
+}
+
+fn publish(key: &ClusterKey, me: &PeerContext) {
+    me.publish(&Fact::ClusterKey(key.fingerprint()));
+    me.publish(&Fact::HasPeerKey(key.peer_name().is_some()));
 }
 
 /// The key of a changed file, in force from now on; `None` if it is the one that was.
@@ -83,6 +88,7 @@ fn take_up(
             own: me.cluster_id.clone(),
         });
     }
+    next.check_owner(&me.name)?;
     me.endpoint.take_up(&next)?;
     certificate.take_up(&next)?;
     Ok(Some(next))

@@ -18,6 +18,7 @@ use tracing::{info, warn};
 
 use crate::actors::access::audit_log::AuditLog;
 use crate::actors::access::exchange::SharedAccess;
+use crate::actors::access::revocations::Revocations;
 use crate::actors::access::tokens::Tokens;
 use crate::actors::handle::PeerHandle;
 use crate::actors::incoming;
@@ -263,6 +264,7 @@ impl Parts {
             ))
         })?;
         let key = read_key(config, mode)?;
+        key.check_owner(&config.name).map_err(|error| refuse(error.fault()))?;
         let new_id = NodeId(ports.random_hex(16));
         let store = Store::open(&config.data_dir, || new_id).map_err(|error| refuse(error.fault()))?;
         let spill = SpillFolder::open(&config.data_dir).map_err(|error| refuse(error.fault()))?;
@@ -282,6 +284,7 @@ impl Parts {
             capped: config.links.others.is_capped.then_some(config.links.others.rate_bytes),
             link_rate: config.links.rate_bytes_max(),
             memory_bytes: config.memory_bytes,
+            revoked: store.revocations().map_err(|error| refuse(error.fault()))?,
             ..EndpointConfig::new(config.listen_peer, node.clone(), key.clone(), config.cluster_name.clone())
         };
         let certificate = certificate::of(config, &key).map_err(|error| refuse(error.fault()))?;
@@ -355,7 +358,8 @@ impl Parts {
         let tokens = Tokens::open(store.clone()).map_err(|error| refuse(error.fault()))?;
         let (audit, writer) = AuditLog::open(store.clone()).map_err(|error| refuse(error.fault()))?;
         let has_others = store.known_peers().is_ok_and(|known| !known.is_empty());
-        let access = SharedAccess::new(me.clone(), tokens, audit, has_others);
+        let revocations = Revocations::new(store.clone(), me.endpoint.revocations().clone());
+        let access = SharedAccess::new(me.clone(), tokens, revocations, audit, has_others);
         tasks.spawn(writer.run(stop.clone()));
         tasks.spawn(access.clone().run(stop.clone()));
         let args = PeerArgs {

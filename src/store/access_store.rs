@@ -1,11 +1,14 @@
-//! Tokens and audit on disk: the token table as one JSON document, each entry of the audit as another under its peer and number.
+//! Tokens, revocations and audit on disk: the first two as one JSON document each, each entry of the audit as another under its peer and number.
 //!
 //! Written and read by `actors::access`, which also says what is copied from other peers. Keeps the newest entries of each peer, in two lists: what
 //! was done, and what was refused or failed. So nobody can push out what was done by asking for what he does not get.
 
 use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen};
+use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::ids::NodeId;
 use crate::store::database::TEXTS;
@@ -15,6 +18,8 @@ use crate::store::{Store, StoreError};
 const AUDIT: TableDefinition<'static, (&str, u64), &[u8]> = TableDefinition::new("audit");
 /// Key of the token table among the texts.
 const TOKENS: &str = "tokens";
+/// Key of the revocation list among the texts.
+const REVOCATIONS: &str = "revocations";
 /// Entries kept of what was done on each peer: years of what operators do, about 4 MB. A guess.
 const KEPT_MAX: u64 = 10_000;
 /// And of what was refused or failed. A guess.
@@ -25,15 +30,33 @@ const REFUSED: &str = "/refused";
 impl Store {
     /// Returns the tokens; none before the first was made. A table that is not readable counts as none: the other peers have it.
     pub fn tokens(&self) -> Result<TokenTable, StoreError> {
-        let json = self.read(|txn| Ok(txn.open_table(TEXTS)?.get(TOKENS)?.map(|text| text.value().to_owned())))?;
-        Ok(json.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default())
+        self.document(TOKENS)
     }
 
     /// Stores the tokens; durable when it returns.
     pub fn set_tokens(&self, tokens: &TokenTable) -> Result<(), StoreError> {
-        let json = serde_json::to_string(tokens).expect("a table with text keys serializes");
+        self.set_document(TOKENS, tokens)
+    }
+
+    /// Returns the revoked peers. A list that is not readable counts as empty: the other peers have it.
+    pub fn revocations(&self) -> Result<RevocationList, StoreError> {
+        self.document(REVOCATIONS)
+    }
+
+    /// Stores the revoked peers; durable when it returns.
+    pub fn set_revocations(&self, list: &RevocationList) -> Result<(), StoreError> {
+        self.set_document(REVOCATIONS, list)
+    }
+
+    fn document<T: DeserializeOwned + Default>(&self, key: &str) -> Result<T, StoreError> {
+        let json = self.read(|txn| Ok(txn.open_table(TEXTS)?.get(key)?.map(|text| text.value().to_owned())))?;
+        Ok(json.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default())
+    }
+
+    fn set_document(&self, key: &str, document: &impl Serialize) -> Result<(), StoreError> {
+        let json = serde_json::to_string(document).expect("a map with text keys serializes");
         self.write(|txn| {
-            txn.open_table(TEXTS)?.insert(TOKENS, json.as_str())?;
+            txn.open_table(TEXTS)?.insert(key, json.as_str())?;
             Ok(())
         })
     }

@@ -126,10 +126,13 @@ impl AcceptContext {
     /// One connection: the handshake, then its streams until it closes.
     async fn serve(self: Arc<Self>, incoming: quinn::Incoming, handshake: Handshake) {
         let addr = incoming.remote_address();
-        let (connection, peer) = match timeout(WELCOME_WITHIN, shake_hands(incoming, addr)).await {
+        let (connection, peer) = match timeout(WELCOME_WITHIN, shake_hands(incoming, addr, &self.local)).await {
             Ok(Ok(known)) => known,
             Ok(Err(error)) => {
-                if matches!(error, TransportError::KeyMismatch { .. } | TransportError::Nameless { .. }) {
+                if matches!(
+                    error,
+                    TransportError::KeyMismatch { .. } | TransportError::Nameless { .. } | TransportError::Revoked { .. }
+                ) {
                     let fault = error.fault();
                     self.refusals.log(addr, &fault.code, &error.to_string());
                 }
@@ -158,7 +161,7 @@ impl AcceptContext {
     /// One stream: reads the hello, answers it, hands the stream over.
     async fn welcome(
         &self,
-        connection: Connection,
+        connection: Arc<Connection>,
         peer: NodeId,
         halves: (SendStream, RecvStream),
     ) -> Result<(), TransportError> {
@@ -190,11 +193,15 @@ impl AcceptContext {
     }
 }
 
-async fn shake_hands(incoming: quinn::Incoming, addr: SocketAddr) -> Result<(Connection, NodeId), TransportError> {
+async fn shake_hands(
+    incoming: quinn::Incoming,
+    addr: SocketAddr,
+    local: &Local,
+) -> Result<(Arc<Connection>, NodeId), TransportError> {
     let failed = |error: quinn::ConnectionError| TransportError::from_connection(addr, &error);
     let connection = incoming.accept().map_err(failed)?.await.map_err(failed)?;
     let peer = peer_of(&connection)?;
-    Ok((connection, peer))
+    Ok((local.revocations.admit(connection)?, peer))
 }
 
 /// When each reason was last logged, and how many lines were held back since. One entry per code, of which there are few.

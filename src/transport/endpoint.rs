@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::core::access::revocation::RevocationList;
 use crate::core::ids::NodeId;
 use crate::transport::accept::{Acceptor, WAITING_MAX};
 use crate::transport::error::TransportError;
@@ -22,6 +23,7 @@ use crate::transport::hello::{Local, greet};
 use crate::transport::key::{ClusterKey, KeyError};
 use crate::transport::links::{Link, Links};
 use crate::transport::quic;
+use crate::transport::revocation::RevocationFilter;
 use crate::transport::stream::Stream;
 use crate::wire::message::{self, Request, Response, StreamKind};
 
@@ -64,6 +66,8 @@ pub struct EndpointConfig {
     pub link_rate: u64,
     /// `limits.memory`: the windows are parts of it.
     pub memory_bytes: u64,
+    /// The peers that are refused from the first packet on.
+    pub revoked: RevocationList,
 }
 
 impl EndpointConfig {
@@ -81,6 +85,7 @@ impl EndpointConfig {
             capped: None,
             link_rate: 0,
             memory_bytes: MEMORY_BYTES,
+            revoked: RevocationList::default(),
         }
     }
 }
@@ -160,13 +165,17 @@ impl Endpoint {
             cluster_name,
             wire_version,
             capped,
+            revoked,
             ..
         } = config;
+        let revocations = RevocationFilter::default();
+        revocations.set_list(revoked);
         let local = Local {
             node_id,
             cluster_name,
             wire_version,
             send_window_max: windows.send_bytes,
+            revocations,
         };
         let (streams, incoming) = mpsc::channel(WAITING_MAX);
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
@@ -283,6 +292,12 @@ impl Endpoint {
         self.shared.endpoint.set_server_config(Some(server));
         *self.client() = client;
         Ok(())
+    }
+
+    /// Returns what keeps revoked peers out.
+    #[must_use]
+    pub fn revocations(&self) -> &RevocationFilter {
+        &self.shared.local.revocations
     }
 
     /// Connections that are open now, in both directions.

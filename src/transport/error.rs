@@ -1,6 +1,6 @@
 //! What can go wrong between peers, with what it means for a task and what a person should do.
 //!
-//! Returned by everything in `transport`; `gossip` and `flow` wrap it. Codes PEER1201 to PEER1209 are about another peer,
+//! Returned by everything in `transport`; `gossip` and `flow` wrap it. Codes PEER1201 to PEER1210 are about another peer,
 //! PEER1211 to PEER1216 (`key`) about the key file.
 
 use std::net::SocketAddr;
@@ -31,6 +31,11 @@ pub const BIND: &str = "PEER1207";
 pub const BYTES: &str = "PEER1208";
 /// Code: a refusal for another reason: too many connections, or a code this build does not know.
 pub const REFUSED: &str = "PEER1209";
+/// Code of a refusal: an admin has shut one of the two peers out.
+pub const REVOKED: &str = "PEER1210";
+
+/// QUIC application code with which the connection of a revoked peer is closed.
+pub(super) const CLOSED_AS_REVOKED: quinn::VarInt = quinn::VarInt::from_u32(1);
 
 /// TLS alerts that say "your certificate is not one of ours": bad, unsupported, unknown, unknown CA, decrypt error,
 /// required (RFC 8446 section 6).
@@ -68,6 +73,12 @@ pub enum TransportError {
         code: String,
         /// Its reason, for people.
         text: String,
+    },
+    /// The other peer is revoked. The connection to it is closed.
+    #[error("the peer at {addr} is revoked")]
+    Revoked {
+        /// The other peer.
+        addr: SocketAddr,
     },
     /// The certificate is ours but carries no node id.
     #[error("the certificate of {addr} names no peer")]
@@ -125,12 +136,20 @@ impl TransportError {
         if CERTIFICATE_ALERTS.iter().any(|alert| code == CRYPTO_ERRORS + alert) {
             return Self::KeyMismatch { addr };
         }
-        if matches!(error, Cause::LocallyClosed) {
-            return Self::ShutDown;
-        }
-        Self::Lost {
-            addr,
-            reason: error.to_string(),
+        match error {
+            Cause::ApplicationClosed(close) if close.error_code == CLOSED_AS_REVOKED => Self::Refused {
+                addr,
+                code: REVOKED.to_owned(),
+                text: "the cluster has revoked the peer that calls".to_owned(),
+            },
+            Cause::LocallyClosed => Self::Lost {
+                addr,
+                reason: "this peer closed it, because it is leaving or the other one was revoked".to_owned(),
+            },
+            _ => Self::Lost {
+                addr,
+                reason: error.to_string(),
+            },
         }
     }
 
@@ -147,7 +166,9 @@ impl TransportError {
             Self::Key(_) => Disposition::Fatal,
             Self::Bind { .. } | Self::KeyMismatch { .. } | Self::Refused { .. } | Self::Nameless { .. } => Disposition::Replace,
             Self::Wire { source, .. } => source.disposition(),
-            Self::TimedOut { .. } | Self::Lost { .. } | Self::Ended { .. } | Self::ShutDown => Disposition::Retry,
+            Self::TimedOut { .. } | Self::Lost { .. } | Self::Ended { .. } | Self::Revoked { .. } | Self::ShutDown => {
+                Disposition::Retry
+            }
         }
     }
 
@@ -172,6 +193,7 @@ impl TransportError {
                 KEY_FIX,
             ),
             Self::Refused { addr, code, text } => refusal(peer(addr), code, text),
+            Self::Revoked { addr } => refusal(peer(addr), REVOKED, "it is revoked"),
             Self::Nameless { addr } => Fault::new(
                 IDENTITY,
                 peer(addr),
@@ -226,6 +248,11 @@ fn refusal(object: String, code: &str, text: &str) -> Fault {
             IDENTITY,
             "the node id of its own certificate",
             "give each peer its own data_dir",
+        ),
+        REVOKED => (
+            REVOKED,
+            "a peer that is not revoked",
+            "`peer audit` on a member says who revoked it and why; `peer revoke NAME --undo` lets it in again",
         ),
         _ => (REFUSED, "to be accepted", "see the log of that peer"),
     };

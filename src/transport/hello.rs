@@ -9,6 +9,7 @@ use quinn::Connection;
 
 use crate::core::ids::NodeId;
 use crate::transport::error::{CLUSTER_NAME, IDENTITY, TransportError, WIRE_VERSION};
+use crate::transport::revocation::RevocationFilter;
 use crate::transport::stream::Stream;
 use crate::transport::tls::peer_of;
 use crate::wire::message::{Hello, HelloAnswer, StreamKind};
@@ -24,6 +25,8 @@ pub struct Local {
     pub wire_version: u32,
     /// Bytes that a connection buffers at most until they are acknowledged.
     pub send_window_max: u64,
+    /// The peers that it does not talk to.
+    pub revocations: RevocationFilter,
 }
 
 /// Why a stream is not accepted: sent to the other side and logged here.
@@ -51,15 +54,16 @@ pub async fn greet(connection: &Connection, local: &Local, kind: StreamKind) -> 
 
 async fn greet_on(connection: &Connection, local: &Local, kind: StreamKind, addr: SocketAddr) -> Result<Stream, TransportError> {
     let peer = peer_of(connection)?;
+    let connection = local.revocations.admit(connection.clone())?;
     let opened = connection.open_bi().await;
     let halves = opened.map_err(|error| TransportError::from_connection(addr, &error))?;
-    let mut stream = Stream::new(halves, connection.clone(), local.send_window_max, peer);
+    let mut stream = Stream::new(halves, connection, local.send_window_max, peer);
     stream.set_priority(priority(kind));
     let Local {
         node_id,
         cluster_name,
         wire_version,
-        send_window_max: _,
+        ..
     } = local.clone();
     stream
         .send(&Hello {
@@ -128,6 +132,7 @@ mod tests {
             cluster_name: "prod".into(),
             wire_version: 1,
             send_window_max: 1 << 20,
+            revocations: RevocationFilter::default(),
         }
     }
 

@@ -129,7 +129,7 @@ fn signed(key: &ClusterKey, names: &[String]) -> Result<Arc<CertifiedKey>, KeyEr
     all.extend(names.iter().cloned());
     let leaf = key.https_leaf(all)?;
     // With its CA, so that a client can pin that.
-    let chain = vec![leaf.certificate, leaf.authority];
+    let chain = [leaf.chain, vec![leaf.authority]].concat();
     let certified = CertifiedKey::from_der(chain, leaf.private_key, &ring::default_provider());
     certified.map(Arc::new).map_err(|error| unmade(&error))
 }

@@ -2,8 +2,10 @@
 //!
 //! Made by `peer keygen` and the first `start`, copied to every peer. `tls` takes from it the certificates to trust and a leaf
 //! for this peer from each CA. A rotation puts a new CA before the last one and drops all older ones; a line of its own keeps
-//! the cluster's id, which the targets know the cluster's jobs by. Whoever has the file can be any peer: one stolen peer is the
-//! cluster. What it does not do: talk to anyone.
+//! the cluster's id, which the targets know the cluster's jobs by. Whoever has the file can be any peer.
+//!
+//! A *peer key* is a file for one machine. In place of each CA's private key it has an intermediate CA that carries the peer's name, so
+//! every certificate that the machine can make is refused once that name is revoked (docs/decisions/access.md).
 
 use std::fmt;
 use std::fs;
@@ -12,6 +14,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use data_encoding::BASE64;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
 };
@@ -40,6 +43,9 @@ const CLUSTER_ID_LINE: &str = "cluster-id: ";
 
 /// What node names end with in certificates.
 const NAME_SUFFIX: &str = ".peer";
+
+/// Begins the common name of the intermediate CA in a peer key; the peer's name follows.
+const PEER_KEY_PREFIX: &str = "peer key ";
 
 /// Longest label of a DNS name (RFC 1035 section 2.3.4).
 const NAME_BYTES_MAX: usize = 63;
@@ -92,6 +98,14 @@ pub enum KeyError {
         found: ClusterId,
         /// The cluster of this peer.
         own: ClusterId,
+    },
+    /// A peer key was given where another key is needed.
+    #[error("the key file is the peer key of `{name}`, expected {expected}")]
+    PeerKey {
+        /// The peer that it was made for.
+        name: String,
+        /// The key that is needed.
+        expected: String,
     },
     /// Never overwritten: the old key may be the only copy.
     #[error("key file `{path}` exists already")]
@@ -157,6 +171,11 @@ impl KeyError {
                 let fix = "put the old file back and rotate it with `peer keygen --rotate --out FILE`; or add the line `cluster-id: ` with the expected id to the file; a peer that changes to another cluster starts with an empty data_dir";
                 Fault::new("PEER2122", object(path), format!("the key of cluster {found}"), expected, fix)
             }
+            Self::PeerKey { name, expected } => {
+                let fix =
+                    "keys are made and rotated where cluster.key is kept: `peer keygen --peer NAME` makes one for each peer";
+                Fault::new("PEER2123", "key file", format!("the peer key of `{name}`"), expected, fix)
+            }
             Self::Exists { path } => {
                 let fix = "use it, or move it away first; peers with the old key are then refused";
                 Fault::new("PEER1215", object(path), "a file", "no file", fix)
@@ -176,17 +195,66 @@ struct Inner {
     cluster_id: ClusterId,
     /// The newest first.
     authorities: Vec<CertificateDer<'static>>,
-    /// The private key of each; `None` if the file lacks it, which only the first must have.
-    signers: Vec<Option<KeyPair>>,
+    /// One for each CA that this file can sign under, in the same order. The newest CA always has one.
+    signers: Vec<Signer>,
     pem: String,
+}
+
+/// A private key whose certificates lead to one of the cluster's CAs.
+struct Signer {
+    authority: CertificateDer<'static>,
+    /// The certificate of `key` in a peer key; `None` if `key` is that of the CA itself.
+    intermediate: Option<CertificateDer<'static>>,
+    key: KeyPair,
+}
+
+impl Signer {
+    /// Finds in a file the private key of a CA, or of an intermediate CA that it signed; `None` if there is neither.
+    fn find(
+        authority: &CertificateDer<'static>,
+        intermediates: &[CertificateDer<'static>],
+        pem: &[u8],
+    ) -> Result<Option<Self>, String> {
+        let intermediate = intermediates.iter().find(|certificate| is_issued_by(certificate, authority));
+        let public_key = authority_public_key(intermediate.unwrap_or(authority))?;
+        Ok(private_keys(pem).find(|key| key.der_bytes() == public_key).map(|key| Self {
+            authority: authority.clone(),
+            intermediate: intermediate.cloned(),
+            key,
+        }))
+    }
+
+    /// Makes a new private key and a certificate for it.
+    fn issue(&self, subject: &str, mut params: CertificateParams) -> Result<(rcgen::Certificate, KeyPair), rcgen::Error> {
+        let issuer = Issuer::from_ca_cert_der(self.intermediate.as_ref().unwrap_or(&self.authority), &self.key)?;
+        params.distinguished_name.push(DnType::CommonName, subject);
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate()?;
+        Ok((params.signed_by(&key, &issuer)?, key))
+    }
+
+    fn leaf(&self, subject: &str, names: Vec<String>, usages: Vec<ExtendedKeyUsagePurpose>) -> Result<Leaf, rcgen::Error> {
+        let mut params = CertificateParams::new(names)?;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = usages;
+        let (certificate, key) = self.issue(subject, params)?;
+        Ok(Leaf {
+            chain: [certificate.der().clone()]
+                .into_iter()
+                .chain(self.intermediate.clone())
+                .collect(),
+            authority: self.authority.clone(),
+            private_key: PrivatePkcs8KeyDer::from(key.serialize_der()).into(),
+        })
+    }
 }
 
 /// A peer's own certificate and its private key, made at each start and kept in memory.
 #[derive(Debug)]
 pub struct Leaf {
-    /// The certificate.
-    pub certificate: CertificateDer<'static>,
-    /// The CA that signed it.
+    /// The certificate, and after it that of the peer key which signed it, if one did.
+    pub chain: Vec<CertificateDer<'static>>,
+    /// The CA that the chain leads to.
     pub authority: CertificateDer<'static>,
     /// Its private key.
     pub private_key: PrivateKeyDer<'static>,
@@ -213,39 +281,72 @@ impl ClusterKey {
             reason: error.to_string(),
         };
         let signer = KeyPair::generate().map_err(made)?;
-        let mut params = CertificateParams::default();
+        let mut params = authority_params(1);
         // Names differ between clusters, so that a foreign certificate is an unknown issuer, not a bad signature.
         let name = format!("peer cluster {}", &hex256(signer.der_bytes())[..16]);
         params.distinguished_name.push(DnType::CommonName, name);
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let certificate = params.self_signed(&signer).map_err(made)?;
         let pem = format!("{}{}", certificate.pem(), signer.serialize_pem());
-        Ok(Self {
-            inner: Arc::new(Inner {
-                cluster_id: ClusterId(hex256(certificate.der())),
-                authorities: vec![certificate.der().clone()],
-                signers: vec![Some(signer)],
-                pem,
-            }),
-        })
+        Self::parse(pem.as_bytes(), Path::new("the new key"))
     }
 
     /// Makes the next key of the same cluster: a new CA signs, the one that signed until now is still trusted, older ones are not.
     /// So a peer that missed one rotation still meets the others, and a second one ends what a stolen key can do.
     ///
     /// # Errors
-    /// [`KeyError::Make`] when the system gives no random numbers.
+    /// [`KeyError::Make`] when the system gives no random numbers, [`KeyError::PeerKey`] when this is a peer key.
     pub fn rotated(&self) -> Result<Self, KeyError> {
+        self.require_cluster_key()?;
         let next = Self::generate()?;
         let pem = format!(
             "{CLUSTER_ID_LINE}{}\n{}{}{}",
             self.inner.cluster_id.0,
             next.inner.pem,
-            first_certificate(&self.inner.pem.replace('\r', "")),
+            certificate_pem(&self.inner.authorities[0]),
             self.newest_signer().serialize_pem()
         );
         Self::parse(pem.as_bytes(), Path::new("the rotated key"))
+    }
+
+    /// Makes the key of one peer. It lets the machine in until that name is revoked, and no other key can be made from it.
+    ///
+    /// # Errors
+    /// As [`ClusterKey::rotated`].
+    pub fn for_peer(&self, name: &str) -> Result<Self, KeyError> {
+        self.require_cluster_key()?;
+        let mut pem = format!("{CLUSTER_ID_LINE}{}\n{}", self.inner.cluster_id.0, self.certificates());
+        for signer in &self.inner.signers {
+            let issued = signer.issue(&format!("{PEER_KEY_PREFIX}{name}"), authority_params(0));
+            let (certificate, key) = issued.map_err(|error| KeyError::Make {
+                what: "peer key",
+                reason: error.to_string(),
+            })?;
+            pem.push_str(&certificate.pem());
+            pem.push_str(&key.serialize_pem());
+        }
+        Self::parse(pem.as_bytes(), Path::new("the peer key"))
+    }
+
+    /// Returns the peer that it was made for; `None` if it is the cluster key.
+    #[must_use]
+    pub fn peer_name(&self) -> Option<String> {
+        self.inner.signers[0].intermediate.as_ref().and_then(peer_name_in)
+    }
+
+    /// Refuses the key of another peer than `own`: revoking `own` would not shut it out.
+    ///
+    /// # Errors
+    /// [`KeyError::PeerKey`].
+    pub fn check_owner(&self, own: &str) -> Result<(), KeyError> {
+        let expected = format!("that of this peer, `{own}`");
+        let other = self.peer_name().filter(|name| name != own);
+        other.map_or(Ok(()), |name| Err(KeyError::PeerKey { name, expected }))
+    }
+
+    fn require_cluster_key(&self) -> Result<(), KeyError> {
+        let expected = "the cluster key".to_owned();
+        self.peer_name()
+            .map_or(Ok(()), |name| Err(KeyError::PeerKey { name, expected }))
     }
 
     /// Reads the file, and warns when others than its owner can.
@@ -286,18 +387,20 @@ impl ClusterKey {
             path: path.to_owned(),
             reason,
         };
-        let authorities: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(pem)
+        let certificates: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(pem)
             .collect::<Result<_, _>>()
             .map_err(|error| no_certificate(format!("not a PEM file: {error}")))?;
+        let (intermediates, authorities): (Vec<_>, Vec<_>) = certificates
+            .into_iter()
+            .partition(|certificate| peer_name_in(certificate).is_some());
         let first = authorities
             .first()
             .ok_or_else(|| no_certificate("no certificate in PEM form".into()))?;
         let mut signers = Vec::new();
         for authority in &authorities {
-            let public_key = authority_public_key(authority).map_err(no_certificate)?;
-            signers.push(private_keys(pem).find(|key| key.der_bytes() == public_key));
+            signers.extend(Signer::find(authority, &intermediates, pem).map_err(no_certificate)?);
         }
-        if signers.first().is_none_or(Option::is_none) {
+        if signers.first().is_none_or(|signer| signer.authority != *first) {
             return Err(KeyError::NoPrivateKey { path: path.to_owned() });
         }
         let pem = String::from_utf8_lossy(pem).into_owned();
@@ -376,20 +479,10 @@ impl ClusterKey {
         self.inner.pem == other.inner.pem
     }
 
-    /// The same as text in PEM form, without anything secret.
+    /// Returns the certificates of the CAs in PEM form. They are no secret.
     #[must_use]
     pub fn certificates(&self) -> String {
-        let mut is_inside = false;
-        let mut text = String::new();
-        for line in self.inner.pem.lines().map(str::trim_end) {
-            is_inside |= line == "-----BEGIN CERTIFICATE-----";
-            if is_inside {
-                text.push_str(line);
-                text.push('\n');
-            }
-            is_inside &= line != "-----END CERTIFICATE-----";
-        }
-        text
+        self.inner.authorities.iter().map(certificate_pem).collect()
     }
 
     /// The certificates to trust.
@@ -398,7 +491,7 @@ impl ClusterKey {
         &self.inner.authorities
     }
 
-    /// 32 secret bytes that all peers with this key derive alike, different for each purpose.
+    /// Returns 32 secret bytes that depend on this file and on the purpose only.
     #[must_use]
     pub fn derive(&self, purpose: &[&[u8]]) -> [u8; 32] {
         let mut hash = Sha256::new();
@@ -423,13 +516,13 @@ impl ClusterKey {
                 reason,
             });
         }
-        let signing = self.inner.authorities.iter().zip(&self.inner.signers);
-        let signing = signing.filter_map(|(authority, signer)| Some((authority, signer.as_ref()?)));
-        signing
-            .map(|(authority, signer)| {
+        self.inner
+            .signers
+            .iter()
+            .map(|signer| {
                 let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
                 let names = vec![format!("{node_id}{NAME_SUFFIX}")];
-                leaf(authority, signer, &node_id.0, names, usages).map_err(|error| KeyError::Make {
+                signer.leaf(&node_id.0, names, usages).map_err(|error| KeyError::Make {
                     what: "peer certificate",
                     reason: error.to_string(),
                 })
@@ -444,12 +537,12 @@ impl ClusterKey {
     /// [`KeyError::Make`] for a name that cannot stand in a certificate, or without random numbers.
     pub fn https_leaf(&self, names: Vec<String>) -> Result<Leaf, KeyError> {
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        let signing = self.inner.authorities.iter().zip(&self.inner.signers);
-        let oldest = signing
-            .filter_map(|(authority, signer)| Some((authority, signer.as_ref()?)))
-            .next_back();
-        let (authority, signer) = oldest.expect("a key without a signer is refused when it is made");
-        let made = leaf(authority, signer, "peer", names, usages);
+        let oldest = self
+            .inner
+            .signers
+            .last()
+            .expect("a key without a signer is refused when it is made");
+        let made = oldest.leaf("peer", names, usages);
         made.map_err(|error| KeyError::Make {
             what: "certificate for HTTPS",
             reason: error.to_string(),
@@ -457,32 +550,16 @@ impl ClusterKey {
     }
 
     fn newest_signer(&self) -> &KeyPair {
-        self.inner.signers[0]
-            .as_ref()
-            .expect("a key without it is refused when it is made")
+        &self.inner.signers[0].key
     }
 }
 
-fn leaf(
-    authority: &CertificateDer<'static>,
-    signer: &KeyPair,
-    subject: &str,
-    names: Vec<String>,
-    usages: Vec<ExtendedKeyUsagePurpose>,
-) -> Result<Leaf, rcgen::Error> {
-    let issuer = Issuer::from_ca_cert_der(authority, signer)?;
-    let mut params = CertificateParams::new(names)?;
-    params.distinguished_name.push(DnType::CommonName, subject);
-    params.use_authority_key_identifier_extension = true;
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = usages;
-    let key = KeyPair::generate()?;
-    let certificate = params.signed_by(&key, &issuer)?;
-    Ok(Leaf {
-        certificate: certificate.der().clone(),
-        authority: authority.clone(),
-        private_key: PrivatePkcs8KeyDer::from(key.serialize_der()).into(),
-    })
+/// Returns the settings of a CA below which there may be so many levels of other CAs.
+fn authority_params(levels: u8) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(levels));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params
 }
 
 fn unusable(path: &Path, error: &io::Error) -> KeyError {
@@ -507,12 +584,10 @@ fn cluster_id_in(text: &str, path: &Path) -> Result<Option<ClusterId>, KeyError>
     })
 }
 
-/// The first certificate of a key file, as it stands there.
-fn first_certificate(pem: &str) -> &str {
-    const END: &str = "-----END CERTIFICATE-----\n";
-    let from = pem.find("-----BEGIN CERTIFICATE-----").unwrap_or(0);
-    let to = pem[from..].find(END).map_or(pem.len(), |at| from + at + END.len());
-    &pem[from..to]
+fn certificate_pem(certificate: &CertificateDer<'_>) -> String {
+    // 48 bytes are a line of 64 characters (RFC 7468 section 2).
+    let lines: String = certificate.chunks(48).map(|line| BASE64.encode(line) + "\n").collect();
+    format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
 }
 
 /// The node id in a peer's certificate; `None` when it is not one of ours.
@@ -527,6 +602,20 @@ pub fn node_id_in(certificate: &CertificateDer<'_>) -> Option<NodeId> {
         }
         _ => None,
     })
+}
+
+/// Returns the name in the certificate of a peer key; `None` for any other certificate.
+#[must_use]
+pub fn peer_name_in(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    let subject = parsed.subject().iter_common_name().next()?.as_str().ok()?;
+    subject.strip_prefix(PEER_KEY_PREFIX).map(str::to_owned)
+}
+
+/// Compares names only. The signature is verified by the peers to which the certificate is shown.
+fn is_issued_by(certificate: &CertificateDer<'_>, authority: &CertificateDer<'_>) -> bool {
+    let parse = x509_parser::parse_x509_certificate;
+    matches!((parse(certificate), parse(authority)), (Ok((_, one)), Ok((_, other))) if one.issuer() == other.subject())
 }
 
 fn is_label(id: &str) -> bool {
@@ -599,10 +688,26 @@ mod tests {
     }
 
     #[test]
+    fn a_peer_key_holds_no_private_key_of_the_cluster_and_makes_no_other_key() {
+        let cluster = ClusterKey::generate().expect("random").rotated().expect("random");
+        let own = cluster.for_peer("bj-1").expect("random");
+        for signer in &cluster.inner.signers {
+            assert!(!pem_of(&own).contains(&signer.key.serialize_pem()));
+        }
+        assert_eq!(
+            (own.cluster_id(), own.certificates()),
+            (cluster.cluster_id(), cluster.certificates())
+        );
+        assert_eq!(own.leaves(&NodeId("n1".into())).expect("valid id").len(), 2);
+        assert!(own.check_owner("bj-1").is_ok() && own.check_owner("bj-2").is_err());
+        assert!(own.rotated().is_err() && own.for_peer("bj-2").is_err());
+    }
+
+    #[test]
     fn a_leaf_is_no_authority() {
         let key = ClusterKey::generate().expect("random");
         let leaves = key.leaves(&NodeId("n1".into())).expect("valid id");
-        assert!(authority_public_key(&leaves[0].certificate).is_err());
+        assert!(authority_public_key(&leaves[0].chain[0]).is_err());
     }
 
     #[test]
@@ -659,7 +764,7 @@ mod tests {
     fn the_certificate_names_the_peer() {
         let key = ClusterKey::generate().expect("random");
         let id = NodeId("0a1b-2c".into());
-        assert_eq!(node_id_in(&key.leaves(&id).expect("valid id")[0].certificate), Some(id));
+        assert_eq!(node_id_in(&key.leaves(&id).expect("valid id")[0].chain[0]), Some(id));
         assert_eq!(node_id_in(&key.authorities()[0]), None);
     }
 

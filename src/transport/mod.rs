@@ -12,6 +12,7 @@ pub mod links;
 pub mod quic;
 mod rate_cap;
 pub mod rate_limit;
+pub mod revocation;
 mod send_window;
 pub mod stream;
 pub mod tls;

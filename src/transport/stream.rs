@@ -5,6 +5,7 @@
 //! QUIC's: a receiver that does not read stops the sender. Not here: what frames mean, pacing.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -37,6 +38,8 @@ pub struct FrameSender {
     pending: [Bytes; 2],
     window: SendWindow,
     addr: SocketAddr,
+    /// Through this handle a revocation closes the connection.
+    _admitted: Arc<Connection>,
 }
 
 /// The direction from the other peer.
@@ -45,6 +48,8 @@ pub struct FrameReceiver {
     stream: RecvStream,
     reading: Reading,
     addr: SocketAddr,
+    /// The same handle as in [`FrameSender`], which may be dropped first.
+    _admitted: Arc<Connection>,
 }
 
 /// Where receiving stands. Header → Body → Header, and from both to Broken, which stays.
@@ -68,7 +73,7 @@ impl Stream {
     /// A stream of `connection`, which buffers `send_window_max` bytes at most until they are acknowledged.
     pub(super) fn new(
         (send, recv): (SendStream, RecvStream),
-        connection: Connection,
+        connection: Arc<Connection>,
         send_window_max: u64,
         peer: NodeId,
     ) -> Self {
@@ -76,13 +81,15 @@ impl Stream {
         let sender = FrameSender {
             stream: send,
             pending: [Bytes::new(), Bytes::new()],
-            window: SendWindow::new(connection, send_window_max),
+            window: SendWindow::new(Connection::clone(&connection), send_window_max),
             addr,
+            _admitted: Arc::clone(&connection),
         };
         let receiver = FrameReceiver {
             stream: recv,
             reading: Reading::start(),
             addr,
+            _admitted: connection,
         };
         Self { sender, receiver, peer }
     }

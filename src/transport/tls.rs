@@ -93,7 +93,7 @@ impl Leaves {
             let mut authority = RootCertStore::empty();
             authority.add(leaf.authority)?;
             let name = authority.subjects().remove(0);
-            let certified = CertifiedKey::from_der(vec![leaf.certificate], leaf.private_key, provider)?;
+            let certified = CertifiedKey::from_der(leaf.chain, leaf.private_key, provider)?;
             Ok((name, Arc::new(certified)))
         });
         Ok(Self(signed.collect::<Result<_, rustls::Error>>()?))
@@ -130,11 +130,14 @@ impl ResolvesServerCert for Leaves {
 /// [`TransportError::Nameless`] for a certificate that no peer made for itself.
 pub fn peer_of(connection: &quinn::Connection) -> Result<NodeId, TransportError> {
     let addr: SocketAddr = connection.remote_address();
-    let chain = connection
-        .peer_identity()
-        .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-    let leaf = chain.as_ref().and_then(|chain| chain.first());
-    leaf.and_then(node_id_in).ok_or(TransportError::Nameless { addr })
+    let node = chain_of(connection).first().and_then(node_id_in);
+    node.ok_or(TransportError::Nameless { addr })
+}
+
+/// Returns the certificates that the other end showed, its own first.
+pub(super) fn chain_of(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
+    let chain = connection.peer_identity().and_then(|any| any.downcast().ok());
+    chain.map_or_else(Vec::new, |chain| *chain)
 }
 
 /// Accepts a server whose certificate one of the cluster's CAs signed, whatever its name.

@@ -9,6 +9,7 @@ use bincode::{Decode, Encode};
 use bytes::Bytes;
 
 use crate::core::access::audit::{AuditRecord, AuditSeen};
+use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::apply::conflict::TargetLook;
 use crate::core::check::report::{CheckQuestion, CheckReport};
@@ -288,6 +289,11 @@ pub enum Request {
         /// What it has of the audit.
         seen: Json<AuditSeen>,
     },
+    /// Take up these revocations, and answer with all that are known there.
+    ShareRevocations {
+        /// Those of the asking peer.
+        list: Json<RevocationList>,
+    },
 }
 
 /// The answer to a [`Request`].
@@ -361,6 +367,11 @@ pub enum Response {
         tokens: Json<TokenTable>,
         /// Entries that the asking peer lacks; there may be more.
         records: Json<Vec<AuditRecord>>,
+    },
+    /// To `ShareRevocations`.
+    RevocationsShared {
+        /// Those of both peers.
+        list: Json<RevocationList>,
     },
 }
 

@@ -16,6 +16,7 @@ mod plan;
 mod promises;
 mod reach;
 mod retry;
+mod revocation;
 mod running_cluster;
 mod secrecy;
 mod starting_points;

@@ -77,6 +77,17 @@ impl TestCluster {
         self.folder.join("cluster.key")
     }
 
+    /// Makes a key for one peer and returns its path.
+    pub fn peer_key(&self, name: &str) -> String {
+        let made = peer_command()
+            .current_dir(&self.folder)
+            .args(["keygen", "--peer", name])
+            .output()
+            .expect("keygen runs");
+        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        self.folder.join(format!("{name}.key")).display().to_string()
+    }
+
     /// Starts one more peer and waits until it is ready.
     pub fn add(&mut self, name: &str, datacenter: &str, extra: &[&str]) -> &TestPeer {
         self.add_peer(name, datacenter, extra, &[])
@@ -107,7 +118,9 @@ impl TestCluster {
                 .map(|arg| (*arg).to_owned()),
         );
         args.extend(["--data-dir".into(), folder.join("data").display().to_string()]);
-        args.extend(["--key-file".into(), self.key_file().display().to_string()]);
+        if !extra.contains(&"--key-file") {
+            args.extend(["--key-file".into(), self.key_file().display().to_string()]);
+        }
         let mut peer = TestPeer {
             name: name.to_owned(),
             args,

@@ -1,4 +1,4 @@
-//! Keeps tokens and audit equal on all peers.
+//! Keeps tokens, revocations and audit equal on all peers.
 //!
 //! Each peer publishes by gossip what it has, as one hash. One that sees another hash asks that peer: it gives its tokens and gets those of
 //! the other, with the entries of the audit that it lacks. A command that changes a token asks all peers at once, so that the token is valid
@@ -14,9 +14,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use crate::actors::access::audit_log::AuditLog;
+use crate::actors::access::revocations::Revocations;
 use crate::actors::access::tokens::Tokens;
 use crate::actors::peer_context::PeerContext;
 use crate::core::access::audit::AuditSeen;
+use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::member::{MemberState, find};
 use crate::core::stable_hash::hex256;
@@ -40,6 +42,8 @@ pub struct SharedAccess {
     me: PeerContext,
     /// The tokens.
     pub tokens: Tokens,
+    /// The peers that are shut out.
+    pub revocations: Revocations,
     /// The audit.
     pub audit: AuditLog,
     /// Until when tokens are not taken; `None` once they were compared with another peer, or there is none.
@@ -56,13 +60,14 @@ pub struct Reached {
 }
 
 impl SharedAccess {
-    /// Shares these two. `has_others`: the cluster had other peers when this one was stopped.
+    /// Shares these three. `has_others`: the cluster had other peers when this one was stopped.
     #[must_use]
-    pub fn new(me: PeerContext, tokens: Tokens, audit: AuditLog, has_others: bool) -> Self {
+    pub fn new(me: PeerContext, tokens: Tokens, revocations: Revocations, audit: AuditLog, has_others: bool) -> Self {
         let outdated_until = watch::Sender::new(has_others.then(|| Instant::now() + FIRST_EXCHANGE_MAX));
         Self {
             me,
             tokens,
+            revocations,
             audit,
             outdated_until,
         }
@@ -102,11 +107,14 @@ impl SharedAccess {
         }
     }
 
-    /// Gives every peer that has not left the tokens, and takes what they have.
+    /// Gives every peer that has not left and is not revoked the tokens and the revocations, and takes what they have.
     pub async fn exchange_with_all(&self) -> Reached {
         let peers = self.me.membership.facts().borrow().clone();
         let roster = self.me.roster().borrow().clone();
-        let others = peers.iter().filter(|peer| !peer.is_self && peer.state != MemberState::Left);
+        let revoked = self.revocations.list();
+        let others = peers
+            .iter()
+            .filter(|peer| !peer.is_self && peer.state != MemberState::Left && !revoked.has_node(&peer.id));
         let asked = others.map(|peer| async {
             let name = find(&roster, &peer.id).map_or_else(|| peer.id.0.clone(), |member| member.name.clone());
             (name, peer.is_live() && self.exchange(peer.address).await)
@@ -140,8 +148,40 @@ impl SharedAccess {
         }
     }
 
+    /// Takes up the revocations of another peer, and answers with all that are known here.
+    pub async fn answer_revocations(&self, theirs: RevocationList) -> Response {
+        self.take_up_revocations(theirs).await;
+        Response::RevocationsShared {
+            list: Json::new(self.revocations.list()),
+        }
+    }
+
     /// Compares with one peer; false if it did not answer, or its version does not know the question.
     async fn exchange(&self, address: SocketAddr) -> bool {
+        let (has_revocations, has_tokens) = tokio::join!(self.exchange_revocations(address), self.exchange_tokens(address));
+        has_revocations && has_tokens
+    }
+
+    /// Returns whether the other peer has all revocations of this one.
+    async fn exchange_revocations(&self, address: SocketAddr) -> bool {
+        let mine = self.revocations.list();
+        let has_none = mine.is_empty();
+        let question = Request::ShareRevocations { list: Json::new(mine) };
+        let asked = timeout(ANSWER_TIME_MAX, self.me.endpoint.ask(address, &question)).await;
+        let Ok(Ok(Response::RevocationsShared { list })) = asked else {
+            return has_none;
+        };
+        self.take_up_revocations(list.into_inner()).await;
+        true
+    }
+
+    async fn take_up_revocations(&self, theirs: RevocationList) {
+        if let Err(error) = self.revocations.merge(theirs).await {
+            warn!(%error, "revocations of another peer are in force, but were not written to the disk");
+        }
+    }
+
+    async fn exchange_tokens(&self, address: SocketAddr) -> bool {
         let question = Request::ShareAccess {
             tokens: Json::new((*self.tokens.table()).clone()),
             seen: Json::new(self.audit.seen()),
@@ -167,8 +207,7 @@ impl SharedAccess {
 
     /// Hash of what this peer has.
     fn root(&self) -> String {
-        let seen = serde_json::to_string(&self.audit.seen()).expect("a map with text keys serializes");
-        let both = format!("{}{seen}", self.tokens.table().root());
-        hex256(both.as_bytes())[..16].to_owned()
+        let all = (self.tokens.table().root(), self.audit.seen(), self.revocations.list());
+        hex256(&serde_json::to_vec(&all).expect("maps with text keys serialize"))[..16].to_owned()
     }
 }

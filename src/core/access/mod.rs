@@ -3,5 +3,6 @@
 pub mod audit;
 pub mod caller;
 pub mod job_pattern;
+pub mod revocation;
 pub mod role;
 pub mod token;

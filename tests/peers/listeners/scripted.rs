@@ -223,6 +223,7 @@ fn planned(text: &str) -> PlanView {
     };
     PlanView {
         name: "orders".to_owned(),
+        revoked: Default::default(),
         as_seen_by: "sh-1".to_owned(),
         result,
         version: Some(2),
@@ -334,6 +335,7 @@ impl Scripted {
                 let action = if leave.restart { "leave_for_restart" } else { "leave" };
                 CommandAnswer::Leave(peer_change(leave.peer.as_deref().unwrap_or("sh-1"), action)?)
             }
+            Command::Revoke(_) => CommandAnswer::Revoke(Default::default()),
             Command::Forget(forget) => CommandAnswer::Forget(peer_change(&forget.peer, "forget")?),
             Command::Explain(explain) => CommandAnswer::Explain(ExplainView::of(&explain.code)?),
             Command::Token(_) => CommandAnswer::Token(TokensView::default()),
@@ -372,6 +374,7 @@ fn members() -> MembersView {
         meta: [("rack".to_owned(), "r1".to_owned())].into(),
         version: Some("0.1.0".to_owned()),
         cluster_key: None,
+        peer_key: false,
         address: Some("203.0.113.7:7420".to_owned()),
         admin: None,
         http: None,

@@ -1,0 +1,82 @@
+//! A revoked peer is shut out, whatever it does with its key, and the others go on with theirs.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use peer::core::ids::NodeId;
+use peer::transport::endpoint::{Endpoint, EndpointConfig};
+use peer::transport::key::ClusterKey;
+use peer::wire::message::{Request, Response, StreamKind};
+use serde_json::json;
+use tokio::task::block_in_place;
+
+use crate::support::job_bed::JobBed;
+use crate::support::peers::TestCluster;
+use crate::support::wait::until;
+
+/// An endpoint with a stolen key, under a node id that nobody has seen.
+fn thief(key_file: &str) -> Endpoint {
+    let key = ClusterKey::load(Path::new(key_file)).unwrap();
+    let config = EndpointConfig::new("127.0.0.1:0".parse().unwrap(), NodeId("thief".into()), key, "default");
+    Endpoint::bind(config).unwrap().0
+}
+
+fn address(cluster: &TestCluster, name: &str) -> SocketAddr {
+    cluster.peer(name).run_field("peer").parse().unwrap()
+}
+
+async fn assert_refused(thief: &Endpoint, address: SocketAddr) {
+    let error = thief.ask(address, &Request::Ping).await.expect_err("the thief is refused");
+    assert_eq!(error.fault().code, "PEER1210", "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn p8_a_revoked_key_is_refused_on_open_and_new_connections_by_every_peer_and_after_restarts() {
+    let mut cluster = TestCluster::new("revoked");
+    let (own, stolen) = (cluster.peer_key("one"), cluster.peer_key("lost"));
+    cluster.add("one", "dc1", &["--key-file", &own]);
+    cluster.add("absent", "dc1", &[]);
+    cluster.await_members(2);
+    cluster.peer_mut("absent").kill();
+    let thief = thief(&stolen);
+    let mut open = thief.open(address(&cluster, "one"), StreamKind::Control).await.unwrap();
+
+    for mistake in [&["revoke", "lost"][..], &["revoke", "one"], &["revoke", "lost", "--undo"]] {
+        assert!(cluster.any().json(mistake).unwrap_err().contains("PEER2212"), "{mistake:?}");
+    }
+    let answer = cluster.any().json(&["revoke", "lost", "--force"]).unwrap();
+    assert_eq!(answer["silent"], json!(["absent"]));
+    assert_eq!(open.recv::<Response>().await.unwrap_err().fault().code, "PEER1210");
+    assert_refused(&thief, address(&cluster, "one")).await;
+
+    block_in_place(|| cluster.restart_all());
+    assert_refused(&thief, address(&cluster, "one")).await;
+    until("the peer that was down has learnt of it", Duration::from_secs(20), || {
+        (cluster.peer("absent").json(&["members"]).ok()?["revoked"] == json!(["lost"])).then_some(())
+    });
+    assert_refused(&thief, address(&cluster, "absent")).await;
+
+    cluster.any().json(&["revoke", "lost", "--undo"]).unwrap();
+    assert_eq!(
+        thief.ask(address(&cluster, "one"), &Request::Ping).await.unwrap(),
+        Response::Pong
+    );
+}
+
+#[test]
+fn a_revoked_peer_ends_and_its_job_moves() {
+    let mut bed = JobBed::streaming("revoke_job", &["t"]);
+    let key = bed.cluster.peer_key("two");
+    bed.cluster.add("two", "dc1", &["--key-file", &key]);
+    bed.cluster.await_members(2);
+    bed.await_seen(bed.cluster.peer("two"), "the second peer knows the job", |status| {
+        status["state"] == "streaming"
+    });
+    let answer = bed.cluster.peer("two").cli(&["revoke", "one"]);
+    let text = String::from_utf8_lossy(&answer.stdout);
+    assert!(text.contains("Warning: its machine has the cluster key"), "{text}");
+    bed.cluster.peer_mut("one").await_end();
+    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'after')"]);
+    bed.await_equal(Duration::from_secs(60));
+}
