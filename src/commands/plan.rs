@@ -3,12 +3,15 @@
 //! The answer is what one peer sees: the differences and what they cost (`core::job::update_plan`), where the tasks would run, the tables as a
 //! peer near the source has them, and other jobs that go into the same ones. `submit` refuses with the faults from here.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::handle::PeerHandle;
+use crate::actors::requests::check::check_job;
 use crate::actors::requests::job_overlap::job_clashes;
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::access::{Access, AccessScope};
@@ -17,11 +20,12 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::job_summary::JobSummary;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
-use crate::commands::resync::merged_again;
+use crate::commands::resync::shared_copied_again;
 use crate::commands::text::{count, put, put_wrapped};
-use crate::commands::{AnswerText, PeerCommand};
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::check::finding::{Finding, Severity, faults};
+use crate::core::check::report::{CheckLine, Checks};
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::merge::{Effective, with_orders};
 use crate::core::job::record::JobRecord;
@@ -38,7 +42,8 @@ Example: peer plan orders.toml
 
 Each difference takes effect at once (live), restarts the tasks, copies the
 tables that are new or changed while all others stream on, needs a new copy, or
-is refused while the job runs.
+is refused while the job runs. For an operator the databases are checked as
+the update would check them; `check` does that for a new job.
 The answer is that of one peer: it says how many others have the same job table.
 
 Exit codes: 0 nothing would change, or what would is listed (`result` in --json);
@@ -64,6 +69,7 @@ impl PeerCommand for Plan {
     type Answer = PlanView;
 
     const ROUTES: &'static [Route] = &[Route::post("/v1/plan")];
+    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
 
     fn access(&self) -> Access<'_> {
         Access::to_ask(Role::Viewer, AccessScope::Text)
@@ -106,12 +112,20 @@ impl PeerCommand for Plan {
         } else {
             tables.own.clone()
         };
-        plan.faults
-            .extend(scope.map_or_else(Vec::new, |scope| merged_again(&scope, &spec, &own)));
+        if let Some(scope) = &scope {
+            plan.faults.extend(shared_copied_again(peer, scope, &spec, &own).await);
+        }
         let others = job_clashes(peer, &spec, &own).await;
         let json = serde_json::to_value(&spec).expect("a spec has only text keys");
         let begins = old.is_none_or(|old| update_recheck(old, &json, &view) == Recheck::Everything);
-        Ok(plan.with_tables(tables).with_other_jobs(others, begins))
+        let mut plan = plan.with_tables(tables).with_other_jobs(others, begins);
+        // The check reads rows, which a viewer may not.
+        if let Some(old) = old.filter(|_| plan.result == PlanResult::Update && peer.caller.may(Role::Operator))
+            && let Err(refusal) = check_update(peer, old, &spec).await
+        {
+            (plan.result, plan.faults) = (PlanResult::Refused, refusal.faults.0);
+        }
+        Ok(plan)
     }
 }
 
@@ -290,6 +304,35 @@ fn digest(view: &ClusterView, root: &str) -> TableDigestView {
         digest: root.to_owned(),
         agree: agree.count() as u64,
         peers: live.len() as u64,
+    }
+}
+
+/// Lets the databases be looked at again for an update in what they decide, and refuses one that they cannot carry. Returns what an operator
+/// should know. An update that is refused for another reason needs no look.
+pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
+    let (json, view) = (serde_json::to_value(spec).expect("a spec has only text keys"), peer.view());
+    if !update_faults(old, &json, &view).is_empty() {
+        return Ok(Vec::new());
+    }
+    let recheck = update_recheck(old, &json, &view);
+    if recheck == Recheck::None {
+        return Ok(Vec::new());
+    }
+    let checks = check_job(peer, spec, true).await;
+    taken(match recheck {
+        Recheck::None | Recheck::Everything => checks,
+        Recheck::Databases => checks.of_going_on(),
+        Recheck::Tables => checks.of_other_tables(),
+    })
+}
+
+/// Returns the warnings of a check, or refuses with its failures.
+pub(super) fn taken(checks: Checks) -> Result<Vec<CheckLine>, CommandError> {
+    let refusals = checks.refusals();
+    if refusals.is_empty() {
+        Ok(checks.remarks())
+    } else {
+        Err(CommandError::invalid(refusals))
     }
 }
 

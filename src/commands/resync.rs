@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
+use crate::actors::requests::job_overlap::writers_of_cluster;
+use crate::actors::requests::table_plan::job_tables;
 use crate::commands::PeerCommand;
 use crate::commands::access::{Access, AccessScope};
 use crate::commands::arguments::{job_name, table_name};
@@ -103,11 +105,13 @@ impl PeerCommand for Resync {
         let record = living_job(peer, &self.job)?;
         let spec = readable_spec(&record)?;
         let mut faults = unknown(&spec, &self.tables);
-        let is_merged = |table: &&TableName| {
-            let chosen = choose_one(&spec.tables, &spec.selection, table);
-            chosen.is_some_and(|chosen| chosen.rule.is_some_and(|rule| rule.merge))
-        };
-        faults.extend(self.tables.iter().filter(is_merged).map(|table| not_again(&spec, table)));
+        let own = job_tables(&peer.me, &spec).await;
+        let asked = self
+            .tables
+            .iter()
+            .filter_map(|table| choose_one(&spec.tables, &spec.selection, table));
+        let asked: Vec<Own> = asked.map(|chosen| Own::of(&chosen, None)).collect();
+        faults.extend(shared_tables(peer, &spec, &own, &asked).await);
         if !faults.is_empty() {
             return Err(CommandError::invalid(Faults(faults)));
         }
@@ -116,23 +120,40 @@ impl PeerCommand for Resync {
 }
 
 /// The tables that an update from `before` to `next` would copy again although others write into them too. `tables` are those of `next`.
-pub(super) fn merged_again(before: &JobScope, next: &JobSpec, tables: &[Own]) -> Vec<Fault> {
+pub(super) async fn shared_copied_again(peer: &PeerHandle, before: &JobScope, next: &JobSpec, tables: &[Own]) -> Vec<Fault> {
     // No job file has the orders to copy a table again, and none of them ends with another text.
     let after = JobScope::new(next.tables.clone(), next.selection.clone(), before.resyncs().clone());
-    let is_again = |own: &&Own| own.is_merged && before.effect(&after, &own.source) == Some(ScopeEffect::CopiedAgain);
-    tables
-        .iter()
-        .filter(is_again)
-        .map(|own| not_again(next, &own.source))
-        .collect()
+    let is_again = |own: &&Own| before.effect(&after, &own.source) == Some(ScopeEffect::CopiedAgain);
+    let again: Vec<Own> = tables.iter().filter(is_again).cloned().collect();
+    shared_tables(peer, next, tables, &again).await
 }
 
-/// Rows of others would go with those of the table.
-fn not_again(spec: &JobSpec, table: &TableName) -> Fault {
+/// Returns a fault for each table in `copied` that shares its table on the target with another writer. `all` are the tables of the job.
+async fn shared_tables(peer: &PeerHandle, spec: &JobSpec, all: &[Own], copied: &[Own]) -> Vec<Fault> {
+    let writers = writers_of_cluster(&peer.jobs, spec, copied).await;
+    let fault = |table: &Own| {
+        let sibling = all
+            .iter()
+            .find(|other| other.source != table.source && other.target == table.target);
+        let other = match sibling {
+            Some(sibling) => format!("table {}", sibling.source),
+            None if table.is_merged => "somebody else (merge = true)".to_owned(),
+            None if writers.iter().any(|writer| writer.is_certain_to_write(&table.target)) => "another job".to_owned(),
+            None => return None,
+        };
+        Some(not_again(spec, table, &other))
+    };
+    copied.iter().filter_map(fault).collect()
+}
+
+fn not_again(spec: &JobSpec, table: &Own, other: &str) -> Fault {
     Fault::new(
         "PEER1743",
-        format!("table {table}"),
-        "merge = true: others write into its table of the target too, and a copy takes all rows of their place".to_owned(),
+        format!("table {}", table.source),
+        format!(
+            "{other} writes into {} too, and a new copy would delete those rows",
+            table.target
+        ),
         "a table that only this job writes",
         format!(
             "take the table out of job {}, delete its rows on the target by hand, and add it again",

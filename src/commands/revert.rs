@@ -13,7 +13,8 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::job_change::living_job;
 use crate::commands::known_databases::check_spec;
-use crate::commands::submit::{SubmitView, check_update, next_version, refuse_update};
+use crate::commands::plan::check_update;
+use crate::commands::submit::{SubmitView, next_version, refuse_update};
 use crate::commands::{CHECKED_ANSWER_TIME_MAX, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
@@ -58,7 +59,7 @@ impl PeerCommand for Revert {
         let old = living_job(peer, &self.job)?;
         let mut warnings = Vec::new();
         if let Ok(wanted) = spec_of(&old, self.version) {
-            refuse_update(peer, &old, wanted)?;
+            refuse_update(peer, &old, wanted).await?;
             // One that this version cannot read is refused where it is to run.
             if let Ok(spec) = serde_json::from_value::<JobSpec>(wanted.clone()) {
                 // An admin may have taken the job away from the databases of that version.

@@ -225,7 +225,8 @@ impl StatusView {
         let runs = matches!(view.state, JobPhase::Copying | JobPhase::Streaming | JobPhase::Done);
         let is_well = runs && view.reason.is_none() && view.retries.is_empty();
         let is_old = |error: &ErrorReport| wall_ms(&error.at).is_none_or(|at_ms| at_ms + SOLVED_AFTER_MS < now.0);
-        let gets_on = view.caught_up || (view.state == JobPhase::Copying && view.sink.now.is_none());
+        let has_recovered = report.sink.as_ref().is_some_and(|sink| sink.has_recovered);
+        let gets_on = view.caught_up || has_recovered || (view.state == JobPhase::Copying && view.sink.now.is_none());
         // A job that stands has the error that ended it, and none if an operator holds it: what came before was solved when it ran.
         let stands = matches!(view.state, JobPhase::Paused | JobPhase::Stopped | JobPhase::Failed);
         let ended_by = view.failure.as_ref().map(|failure| (&failure.error.code, &failure.error.at));

@@ -13,19 +13,20 @@ use serde_json::Value;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::{JobTableChange, JobTableError};
 use crate::actors::requests::check::check_job;
+use crate::actors::requests::table_plan::job_tables;
 use crate::actors::requests::target_commands::adopt_in_target;
 use crate::commands::access::{Access, AccessScope};
 use crate::commands::arguments::JobText;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::job_change::{living_job, table_error};
-use crate::commands::plan::{spec_with_progress, update_faults, update_recheck};
-use crate::commands::resync::merged_again;
+use crate::commands::plan::{check_update, spec_with_progress, taken, update_faults};
+use crate::commands::resync::shared_copied_again;
 use crate::commands::target::not_done;
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand, check};
 use crate::core::access::role::Role;
 use crate::core::check::finding::Severity;
-use crate::core::check::report::{CheckLine, Checks, Side};
+use crate::core::check::report::{CheckLine, Side};
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::{Incarnation, JobId, JobInstanceId, JobName};
 use crate::core::job::merge::with_orders;
@@ -33,9 +34,7 @@ use crate::core::job::operations::OperationError;
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::spec_diff::differences;
-use crate::core::job::update_plan::Recheck;
 use crate::core::size::parse_time;
-use crate::core::table::overlap::Own;
 
 /// Accept a job; --wait follows it until it streams
 #[derive(Clone, Debug, PartialEq, Args)]
@@ -144,7 +143,7 @@ impl PeerCommand for Submit {
         let known = peer.jobs.view().get(&spec.name).cloned();
         let old = known.clone().filter(|record| record.is_alive());
         if let Some(old) = old.as_deref().filter(|_| self.update) {
-            refuse_update(peer, old, &json)?;
+            refuse_update(peer, old, &json).await?;
         }
         // Before the job is taken: whoever starts it must find the progress adopted.
         let adopted_epoch = match self.adopt && self.will_be_taken(old.as_deref(), &json) {
@@ -207,40 +206,15 @@ pub(super) fn json_of(spec: &JobSpec) -> Value {
     serde_json::to_value(spec).expect("a spec has only text keys")
 }
 
-/// Lets the databases be looked at again for an update in what they decide, and refuses one that they cannot carry. Returns what an operator
-/// should know. An update that is refused for another reason needs no look.
-pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
-    let (json, view) = (json_of(spec), peer.view());
-    if !update_faults(old, &json, &view).is_empty() {
-        return Ok(Vec::new());
-    }
-    let recheck = update_recheck(old, &json, &view);
-    if recheck == Recheck::None {
-        return Ok(Vec::new());
-    }
-    let checks = check_job(peer, spec, true).await;
-    taken(match recheck {
-        Recheck::None | Recheck::Everything => checks,
-        Recheck::Databases => checks.of_going_on(),
-        Recheck::Tables => checks.of_other_tables(),
-    })
-}
-
-fn taken(checks: Checks) -> Result<Vec<CheckLine>, CommandError> {
-    let refusals = checks.refusals();
-    if refusals.is_empty() {
-        Ok(checks.remarks())
-    } else {
-        Err(CommandError::invalid(refusals))
-    }
-}
-
 /// Refuses a text that does not fit what the job has in its target.
-pub(super) fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Value) -> Result<(), CommandError> {
+pub(super) async fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Value) -> Result<(), CommandError> {
     let mut faults = update_faults(old, new, &peer.view());
     // One that this version cannot read is refused where it is to run.
-    if let (Some(before), Ok(new)) = (spec_with_progress(old, &peer.view()), serde_json::from_value(new.clone())) {
-        faults.extend(merged_again(&before.scope(), &new, &Own::named(&new)));
+    if let (Some(before), Ok(new)) = (spec_with_progress(old, &peer.view()), JobSpec::deserialize(new))
+        && (&before.tables, &before.selection) != (&new.tables, &new.selection)
+    {
+        let tables = job_tables(&peer.me, &new).await;
+        faults.extend(shared_copied_again(peer, &before.scope(), &new, &tables).await);
     }
     if faults.is_empty() {
         return Ok(());

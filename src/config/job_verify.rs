@@ -14,11 +14,16 @@ const ROWS_PER_S: (u64, u64) = (10, 100_000);
 /// Bounds of `verify.full_pass`.
 const FULL_PASS: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(90 * 86_400));
 
-/// Reads `[verify]`. `None` if the job has no such table, or says `manual` in it.
+const MODES: [&str; 2] = ["continuous", "manual"];
+
+/// Reads `[verify]`, or its short form `verify = "continuous"`. `None` if the job has neither, or says `manual`.
 pub(crate) fn verify(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<ContinuousSpec> {
-    root.node("verify")?;
+    if root.node("verify")?.get_ref().as_str().is_some() {
+        let mode = root.word("verify", &MODES, faults)?;
+        return (mode.value == "continuous").then(ContinuousSpec::default);
+    }
     let section = root.section("verify", &["mode", "rate", "full_pass"], faults);
-    let mode = section.word("mode", &["continuous", "manual"], faults);
+    let mode = section.word("mode", &MODES, faults);
     let default = ContinuousSpec::default();
     let expected = format!(
         "rows per second from {} to {}, such as `5000 rows/s`",

@@ -133,6 +133,7 @@ impl SinkMeter {
         let mut state = self.lock();
         state.status.source = source;
         state.status.reason = Some(reason);
+        state.status.has_recovered = false;
     }
 
     /// A batch arrived: its bytes on the link and unpacked.
@@ -249,6 +250,7 @@ impl SinkMeter {
         state.status.totals.transactions += group.transactions as u64;
         state.status.totals.rows += group.rows;
         state.status.totals.groups += 1;
+        state.status.has_recovered |= group.rows > 0;
         if let Some(position) = group.position {
             state.commits.note(now, group.transactions as u64, group.rows);
             state.status.binlog_file.clone_from(&position.file);

@@ -16,6 +16,7 @@ use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::schema::TableName;
 use crate::core::verify::continuous::ContinuousReport;
 use crate::core::verify::recent_changes::RecentChanges;
+use crate::core::verify::report::VerifyReport;
 
 /// How far a job is.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +39,8 @@ struct State {
     changes: RecentChanges,
     applied: Applied,
     report: Option<ContinuousReport>,
+    /// A comparison that an operator asked for and that found all rows equal, with the time when it began.
+    proof: Option<(VerifyReport, Instant)>,
 }
 
 impl Default for VerifyFeed {
@@ -47,6 +50,7 @@ impl Default for VerifyFeed {
             changes: RecentChanges::default(),
             applied: Applied::default(),
             report: None,
+            proof: None,
         };
         Self {
             state: Arc::new(Mutex::new(state)),
@@ -97,6 +101,18 @@ impl VerifyFeed {
     /// Changes what the job's status says of the comparison.
     pub fn tell(&self, change: impl FnOnce(&mut ContinuousReport)) {
         change(self.lock().report.get_or_insert_default());
+    }
+
+    /// Hands over a comparison that began at `started_at` and found all rows equal: what was known to differ before is mended.
+    pub fn offer_proof(&self, proof: VerifyReport, started_at: Instant) {
+        let state = &mut *self.lock();
+        state.proof = state.report.is_some().then_some((proof, started_at));
+    }
+
+    /// Takes what `offer_proof` handed over; `None` if there is nothing new.
+    #[must_use]
+    pub fn take_proof(&self) -> Option<(VerifyReport, Instant)> {
+        self.lock().proof.take()
     }
 
     /// The job has no such comparison any more.

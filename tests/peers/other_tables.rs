@@ -418,8 +418,34 @@ fn a_shard_that_comes_takes_no_rows_of_those_that_are_there() {
     let rows = "SELECT GROUP_CONCAT(id, v ORDER BY id) FROM {}.every";
     assert_eq!(bed.text(&servers().target, rows), "1a,11b");
 
-    let table = bed.filled("{}.b");
-    let refused = bed.cluster.any().json(&["resync", &bed.job.name, "--table", &table, "--yes"]);
-    let refused = refused.unwrap_err();
-    assert!(refused.contains("PEER1743"), "{refused}");
+    // The first one does not say `merge`, and shares its table all the same.
+    for table in ["{}.a", "{}.b"] {
+        let refused = bed
+            .cluster
+            .any()
+            .json(&["resync", &bed.job.name, "--table", &bed.filled(table), "--yes"]);
+        assert!(refused.unwrap_err().contains("PEER1743"), "{table}");
+    }
+    bed.job.extra = bed.job.extra.replace("id < 10", "id < 9");
+    for command in [&["plan", &bed.file()][..], &["submit", &bed.file(), "--update"]] {
+        assert!(
+            bed.cluster.any().json(command).unwrap_err().contains("PEER1743"),
+            "{command:?}"
+        );
+    }
+}
+
+#[test]
+fn plan_and_submit_refuse_a_table_that_would_stop_the_running_job() {
+    let bed = JobBed::streaming("deep", &["a"]);
+    let cascades_in_its_engine = |server: support::servers::Server| bed.runtime.block_on(server.is_before_9());
+    let is_too_deep = cascades_in_its_engine(bed.source) && !cascades_in_its_engine(servers().target);
+    bed.on_source(&[
+        "CREATE TABLE {}.tree (id INT PRIMARY KEY, up INT, FOREIGN KEY (up) REFERENCES {}.tree (id) ON DELETE CASCADE)",
+    ]);
+    let file = bed.file_of(&["a", "tree"]);
+    for command in [&["plan", &file][..], &["submit", &file, "--update"]] {
+        let refusal = bed.cluster.any().json(command).err().unwrap_or_default();
+        assert_eq!(refusal.contains("PEER2049"), is_too_deep, "{command:?}: {refusal}");
+    }
 }

@@ -432,6 +432,25 @@ fn a_job_that_is_compared_all_the_time_says_in_its_status_what_differs() {
 }
 
 #[test]
+fn a_repair_ends_the_difference_that_the_continuous_comparison_reports() {
+    let bed = JobBed::streaming("mended", &["a"]);
+    bed.on_target(&["INSERT INTO {}.a VALUES (1, 'too many')"]);
+    let file = bed.file();
+    std::fs::write(
+        &file,
+        format!("verify = \"continuous\"\n{}", std::fs::read_to_string(&file).unwrap()),
+    )
+    .unwrap();
+    bed.cluster.any().json(&["submit", &file, "--update"]).unwrap();
+    let differences = |status: &Value| status["verification"]["last_pass"]["differences"].as_u64();
+    bed.await_status("the row is found", |status| differences(status) == Some(1));
+    verify(&bed, &["--repair", "apply"]);
+    bed.await_status("the difference is gone a week before the next pass", |status| {
+        differences(status) == Some(0)
+    });
+}
+
+#[test]
 fn tables_with_another_name_fewer_columns_and_a_filter_are_compared_as_they_are_mapped() {
     let mut bed = JobBed::new("mapped", &[]);
     bed.on_source(&[

@@ -4,11 +4,12 @@
 //! find goes into the job's status through `flow::verify_feed`; how far the comparison of all rows is stands in the target, where the next peer finds it.
 
 use std::collections::{BTreeMap, HashMap};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
@@ -96,6 +97,8 @@ struct Continuous {
     limits: ContinuousSpec,
     target: Ownership,
     known: watch::Sender<KnownResults>,
+    /// When a row was last found to differ; `None` if none was since this began.
+    differed_at: watch::Sender<Option<Instant>>,
 }
 
 impl Continuous {
@@ -108,6 +111,7 @@ impl Continuous {
             limits: spec.verify?,
             target: Ownership::of(spec.sink.mysql()),
             known: watch::Sender::default(),
+            differed_at: watch::Sender::default(),
             spec,
         })
     }
@@ -165,7 +169,7 @@ impl Continuous {
             tables,
             copy,
             report,
-            read_at: Some(tokio::time::Instant::now()),
+            read_at: Some(Instant::now()),
         })
     }
 
@@ -231,6 +235,7 @@ impl Continuous {
                 }
                 for row in named.into_iter().take(DIFFERING_MAX.saturating_sub(known.differing.len())) {
                     warn!(job = %self.job, table = %table.name, row = %row.key, "a changed row differs between source and target");
+self.differed_at.send_replace(Some(Instant::now()));
                     known.differing.insert((table.name.clone(), row.key));
                 }
             });
@@ -243,6 +248,32 @@ impl Continuous {
         let mut state = self.stored_state().await;
         self.known.send_modify(|known| known.last_pass.clone_from(&state.last_pass));
         loop {
+            let proof = tokio::select! {
+                never = self.repeat_passes(&mut state) => match never {},
+                proof = self.next_proof() => proof,
+            };
+            // It counts as the pass that was under way or due.
+            (state.pass, state.started_ms) = (proof, self.peer.me.clock.wall_ms());
+            self.known.send_modify(|known| known.differing.clear());
+            self.end_pass(&mut state).await;
+        }
+    }
+
+    /// Waits for a comparison by `peer verify` that found all rows equal, and began after the last difference was found here.
+    async fn next_proof(&self) -> VerifyReport {
+        loop {
+            sleep(LOOK_EVERY).await;
+            let offered = self.peer.me.verify_feeds.of(&self.job).and_then(|feed| feed.take_proof());
+            if let Some((proof, started_at)) = offered
+                && self.differed_at.borrow().is_none_or(|at| at < started_at)
+            {
+                return proof;
+            }
+        }
+    }
+
+    async fn repeat_passes(&self, state: &mut ContinuousState) -> Infallible {
+        loop {
             let due_ms = if state.pass.is_done {
                 state.started_ms + self.limits.full_pass_ms
             } else {
@@ -252,7 +283,7 @@ impl Continuous {
                 sleep(LOOK_EVERY).await;
                 continue;
             }
-            if let Err(reason) = self.compare_once(&mut state).await {
+            if let Err(reason) = self.compare_once(state).await {
                 warn!(job = %self.job, %reason, "the comparison of all rows goes on later");
                 self.tell(|report| report.reason = Some(reason));
                 sleep(TRY_PAUSE).await;
@@ -298,11 +329,18 @@ impl Continuous {
         let mut comparing = std::pin::pin!(verification::run(self.args(tables, copy, sender)));
         let (mut looks, mut keeps) = (interval(LOOK_EVERY), interval(KEEP_EVERY));
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut counted = found.borrow().differences();
+        let mut note_differences = |report: &VerifyReport| {
+            if std::mem::replace(&mut counted, report.differences()) < report.differences() {
+                self.differed_at.send_replace(Some(Instant::now()));
+            }
+        };
         let ended = loop {
             tokio::select! {
                 ended = &mut comparing => break ended,
                 _ = looks.tick() => {
                     let seen = found.borrow().clone();
+                    note_differences(&seen);
                     self.tell(|report| report.pass = Some(PassProgress {
                         rows: seen.rows(),
                         rows_estimate: estimate,
@@ -317,10 +355,17 @@ impl Continuous {
             }
         };
         state.pass = found.borrow().clone();
+        note_differences(&state.pass);
         if let Err(error) = ended {
             self.keep(state).await;
             return Err(error.to_string());
         }
+        self.end_pass(state).await;
+        Ok(())
+    }
+
+    /// Stores and publishes the result of `state.pass`.
+    async fn end_pass(&self, state: &mut ContinuousState) {
         state.pass.is_done = true;
         let result = PassResult::of(&state.pass, self.peer.me.clock.wall_text(), self.peer.me.clock.wall_ms());
         info!(
@@ -338,7 +383,6 @@ impl Continuous {
             report.pass = None;
             report.reason = None;
         });
-        Ok(())
     }
 
     async fn keep(&self, state: &ContinuousState) {
@@ -357,5 +401,5 @@ struct KnownTables {
     /// A report of them in which nothing is compared yet.
     report: VerifyReport,
     /// `None` if they must be read again.
-    read_at: Option<tokio::time::Instant>,
+    read_at: Option<Instant>,
 }

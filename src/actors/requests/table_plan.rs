@@ -12,6 +12,7 @@ use crate::core::ids::NodeId;
 use crate::core::job::spec::JobSpec;
 use crate::core::member::name_of;
 use crate::core::placement::summary::Placed;
+use crate::core::table::overlap::Own;
 use crate::core::table::table_plan::TablesPlan;
 use crate::flow::prerequisites;
 use crate::wire::json::Json;
@@ -36,6 +37,12 @@ pub async fn planned_tables(me: &PeerContext, spec: &JobSpec) -> TablesPlan {
             &format!("no answer through peer {name} within {} s", PLAN_TIME_MAX.as_secs()),
         ),
     }
+}
+
+/// Returns the tables of a job: those of its source, or those that its text names if the source cannot be asked.
+pub async fn job_tables(me: &PeerContext, spec: &JobSpec) -> Vec<Own> {
+    let own = planned_tables(me, spec).await.own;
+    if own.is_empty() { Own::named(spec) } else { own }
 }
 
 async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPlan> {

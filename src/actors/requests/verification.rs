@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -326,6 +326,8 @@ async fn run(
     report: watch::Sender<VerifyReport>,
     stop: CancellationToken,
 ) -> bool {
+    // One that goes on after an interruption has read its first rows at some earlier time.
+    let started_at = (report.borrow().rows() == 0).then(Instant::now);
     let mut comparing = std::pin::pin!(verification::run(args));
     let mut ticks = interval(KEEP_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -348,6 +350,11 @@ async fn run(
         report.is_done = ended.is_ok();
         report.reason = ended.as_ref().err().map(ToString::to_string);
     });
+    if let (Some(feed), Some(started_at)) = (peer.me.verify_feeds.of(job), started_at)
+        && report.borrow().proves_equal()
+    {
+        feed.offer_proof(report.borrow().clone(), started_at);
+    }
     let is_kept = store_report(&target, job, &report).await;
     let (rows, differences) = (report.borrow().rows(), report.borrow().differences());
     match ended {

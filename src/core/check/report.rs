@@ -186,6 +186,9 @@ pub struct SourceFacts {
     /// Jobs that write into these tables on the source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstream: Vec<Upstream>,
+    /// A table that only a target whose engine cascades keeps right (`core::table::cascade`); `None` if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deep_cascade: Option<TableName>,
 }
 
 impl SourceFacts {

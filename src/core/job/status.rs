@@ -132,6 +132,9 @@ pub struct SinkStatus {
     /// Whose locks on the target keep that work waiting; `None` if no lock does, as far as is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock_wait: Option<LockWait>,
+    /// Whether rows were committed since the task started or failed last: its errors are solved then, even while it lags.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_recovered: bool,
 }
 
 /// Work that takes longer than a moment.

@@ -187,6 +187,18 @@ impl VerifyReport {
             .sum()
     }
 
+    /// Whether it has read every row of the job, and all of them are equal or were repaired.
+    #[must_use]
+    pub fn proves_equal(&self) -> bool {
+        let is_whole = self.is_done && self.order.tables.is_empty() && self.order.one_of <= 1;
+        is_whole
+            && self.differences() == 0
+            && self
+                .tables
+                .iter()
+                .all(|table| table.failure.is_none() && table.unsettled == 0)
+    }
+
     /// Rows of the source that were read, in all tables.
     #[must_use]
     pub fn rows(&self) -> u64 {

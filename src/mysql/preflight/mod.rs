@@ -31,6 +31,7 @@ use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::sink::cascade_check;
 use crate::mysql::sink::meta::TARGET_NAME;
 use crate::mysql::source::binlog::prepared_search::is_xa_used;
 use crate::mysql::source::session;
@@ -90,6 +91,7 @@ pub async fn check_source(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
         server,
         tables: tables.usable,
         upstream,
+        deep_cascade: tables.deep_cascade,
     }));
     Ok(report)
 }
@@ -184,6 +186,7 @@ pub async fn check_target(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
         report
             .findings
             .push(circular::finding(&spec.name.0, &[rings, question.rings.clone()].concat()));
+        report.findings.extend(deep_cascade(&mut session, source).await?);
         report.findings.extend(left_out(source));
         report
             .findings
@@ -298,6 +301,20 @@ fn bounded(mut facts: SourceFacts) -> SourceFacts {
         facts.left_out += 1;
     }
     facts
+}
+
+/// Returns the refusal of a table whose cascades this target does not carry to the end; `None` if there is none.
+async fn deep_cascade(session: &mut Session, source: &SourceFacts) -> Result<Option<Finding>, Error> {
+    let Some(table) = &source.deep_cascade else { return Ok(None) };
+    match cascade_check::require_engine_cascades(session, table).await {
+        Err(Error::Unsuitable {
+            object,
+            found,
+            expected,
+            fix,
+        }) => Ok(Some(Finding::bad(Severity::Fail, "PEER2049", object, found, expected, fix))),
+        other => other.map(|()| None),
+    }
 }
 
 fn left_out(source: &SourceFacts) -> Option<Finding> {

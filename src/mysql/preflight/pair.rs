@@ -332,8 +332,7 @@ mod tests {
         let source = SourceFacts {
             server: of(here),
             tables: tables.iter().map(table).collect(),
-            left_out: 0,
-            upstream: Vec::new(),
+            ..SourceFacts::default()
         };
         check_names(&source, &of(there)).severity
     }

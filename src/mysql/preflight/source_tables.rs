@@ -11,6 +11,7 @@ use crate::core::fault::Faults;
 use crate::core::job::grants::pattern_scopes;
 use crate::core::job::spec::JobSpec;
 use crate::core::nearest_name::nearest;
+use crate::core::table::cascade::beyond_the_server;
 use crate::core::table::mapping::TableMap;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::core::table::selection::Chosen;
@@ -39,6 +40,8 @@ pub(super) struct ReadableTables {
     placed: Vec<String>,
     /// Those with generated columns, as they are on the source.
     pub generated: Vec<TableSchema>,
+    /// As in `SourceFacts`.
+    pub deep_cascade: Option<TableName>,
 }
 
 /// A finding for each table, and for whatever is wrong with the choice.
@@ -87,6 +90,7 @@ pub(super) async fn check(
         let object = format!("table {} of the source", error.fault().object);
         findings.push(refused("PEER1362", &object, &error, &error.fix()));
     }
+    tables.deep_cascade = beyond_the_server(&schemas).map(|table| table.on_target().name.clone());
     schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
     tables.generated = schemas;
     Ok(tables)

@@ -5,7 +5,7 @@
 
 mod applier;
 pub mod apply_session;
-mod cascade_check;
+pub(super) mod cascade_check;
 mod chunk_rows;
 pub mod commit_queue;
 mod committed_progress;
