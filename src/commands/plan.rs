@@ -178,7 +178,6 @@ impl PlanView {
     #[must_use]
     pub fn with_other_jobs(mut self, findings: Vec<Finding>, begins: bool) -> Self {
         self.other_jobs = findings;
-        self.other_jobs.retain(|finding| finding.severity > Severity::Ok);
         if begins {
             self.faults.extend(faults(&self.other_jobs, Severity::Fail).0);
         }
@@ -424,7 +423,9 @@ fn tables(text: &mut String, view: &PlanView, width: u16) {
             ..
         } = finding;
         put_wrapped(text, "others", &format!("{} {id}: {found}", severity.as_str()), width);
-        put_wrapped(text, "", &format!("expected {expected}; {fix}"), width);
+        if *severity > Severity::Ok {
+            put_wrapped(text, "", &format!("expected {expected}; {fix}"), width);
+        }
     }
 }
 

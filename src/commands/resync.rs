@@ -23,7 +23,7 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
 use crate::core::table::job_scope::{JobScope, ScopeEffect};
-use crate::core::table::overlap::Own;
+use crate::core::table::overlap::{Certainty, Own};
 use crate::core::table::schema::TableName;
 use crate::core::table::selection::choose_one;
 
@@ -137,8 +137,14 @@ async fn shared_tables(peer: &PeerHandle, spec: &JobSpec, all: &[Own], copied: &
             .find(|other| other.source != table.source && other.target == table.target);
         let other = match sibling {
             Some(sibling) => format!("table {}", sibling.source),
+            None if spec.has_loop_guard() => "the target's own site (loop = \"guard\")".to_owned(),
             None if table.is_merged => "somebody else (merge = true)".to_owned(),
-            None if writers.iter().any(|writer| writer.is_certain_to_write(&table.target)) => "another job".to_owned(),
+            None if writers.iter().any(|writer| {
+                writer.certainty == Certainty::Writes && writer.target.eq_ignore_ascii_case(&table.target.to_string())
+            }) =>
+            {
+                "another job".to_owned()
+            }
             None => return None,
         };
         Some(not_again(spec, table, &other))

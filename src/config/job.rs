@@ -19,7 +19,8 @@ use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::fault::Faults;
 use crate::core::ids::JobName;
 use crate::core::job::spec::{
-    ApplySpec, Compression, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec, SnapshotSpec, SourceSpec,
+    ApplySpec, Compression, Constraint, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec, SnapshotSpec,
+    SourceSpec,
 };
 use crate::core::placement::reach;
 use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, parse_rate, parse_size, parse_time};
@@ -88,7 +89,7 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
             "datacenters = [\"shanghai\"]",
         );
     }
-    let constraints = constraints(root, faults);
+    let mut constraints = constraints(root, faults);
     let preferences = preferences(root, faults);
     let source = source(root, faults);
     let mut sink = sink(root, faults);
@@ -101,7 +102,10 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
         .map_or(META_SCHEMA_DEFAULT, |sink| sink.mysql().meta_schema.as_str());
     let (tables, selection) = job_tables::choice(root, meta_schema, skip, faults);
     let link = link(root, faults);
-    let apply = apply(root, faults);
+    let has_loop_guard = sink.as_ref().is_some_and(|sink| sink.mysql().has_loop_guard);
+    constraints.extend(has_loop_guard.then(knows_loop_guard));
+    // Where both sides are written, a key alone does not show that somebody else changed the row.
+    let apply = apply(root, if has_loop_guard { RowCheck::Image } else { RowCheck::Key }, faults);
     let restart = job_policy::restart(root, faults);
     let reschedule = job_policy::reschedule(root, faults);
     let verify = job_verify::verify(root, faults);
@@ -127,6 +131,15 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     };
     reaches_its_own(root, &spec, faults);
     Some(spec)
+}
+
+/// A peer of an earlier version would ignore `loop` and send changes round. It does obey a constraint.
+fn knows_loop_guard() -> Constraint {
+    Constraint {
+        attribute: "${attr.peer.loop_guard}".into(),
+        operator: "=".into(),
+        value: "true".into(),
+    }
 }
 
 /// A peer tries only databases that the job uses, so another one would keep it waiting for ever.
@@ -188,7 +201,7 @@ fn snapshot(source: &Section<'_, '_>, faults: &mut FaultList) -> SnapshotSpec {
 
 fn sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTaskSpec> {
     let mut known = ENDPOINT_KEYS.to_vec();
-    known.extend(["on_conflict", "existing_table", "on_ddl", "drop_triggers"]);
+    known.extend(["on_conflict", "existing_table", "on_ddl", "drop_triggers", "loop"]);
     let section = root.section("sink", &known, faults);
     let endpoint = database(&section, &["mysql", "kafka"], faults);
     let existing_table = match section.word("existing_table", &["empty", "truncate", "drop", "merge"], faults) {
@@ -221,6 +234,9 @@ fn sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTaskSpec> 
     let constraints = constraints(&section, faults);
     let preferences = preferences(&section, faults);
     let drop_triggers = section.flag("drop_triggers", faults).is_some_and(|found| found.value);
+    let has_loop_guard = section
+        .word("loop", &["refuse", "guard"], faults)
+        .is_some_and(|found| found.value == "guard");
     Some(SinkTaskSpec {
         constraints,
         preferences,
@@ -231,6 +247,7 @@ fn sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTaskSpec> 
             on_conflict,
             drop_triggers,
             existing_table,
+            has_loop_guard,
         }),
     })
 }
@@ -259,13 +276,14 @@ fn link(root: &Section<'_, '_>, faults: &mut FaultList) -> LinkSpec {
     }
 }
 
-fn apply(root: &Section<'_, '_>, faults: &mut FaultList) -> ApplySpec {
+fn apply(root: &Section<'_, '_>, usual_check: RowCheck, faults: &mut FaultList) -> ApplySpec {
     let section = root.section("apply", &["group_transactions", "group_bytes", "check"], faults);
     let transactions = section.number("group_transactions", GROUP_TRANSACTIONS, 1000, faults);
     let bytes = bounded_size(&section, "group_bytes", GROUP_BYTES, "8 MiB", faults);
     let check = match section.word("check", &["key", "image"], faults) {
         Some(found) if found.value == "image" => RowCheck::Image,
-        _ => RowCheck::Key,
+        Some(_) => RowCheck::Key,
+        None => usual_check,
     };
     ApplySpec {
         group_transactions: transactions.map_or(1000, |found| found.value),

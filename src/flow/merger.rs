@@ -38,6 +38,8 @@ struct OpenTxn {
     prepared: Option<Gtid>,
     /// Where it was before it came to the source.
     origin: Origin,
+    /// The job has a loop guard, and the target has had this transaction.
+    is_returning: bool,
 }
 
 /// Bytes of changes after which a transaction goes on as a new part: a quarter of what the sender cuts at, so that a large
@@ -56,6 +58,8 @@ pub struct Merger {
     txn: Option<OpenTxn>,
     /// Prepared XA transactions, in the order of the stream. They count as merged, but not as applied before their XA COMMIT.
     waiting: Vec<Waiting>,
+    /// `server_uuid` of the target; `None` if the job has no loop guard.
+    guarded_target: Option<String>,
 }
 
 /// A prepared XA transaction that has not ended.
@@ -77,7 +81,16 @@ impl Merger {
             position: BinlogPosition::default(),
             txn: None,
             waiting: Vec::new(),
+            guarded_target: None,
         }
+    }
+
+    /// The same merger, which leaves out the changes of transactions that have been on this server: two jobs in opposite directions would send
+    /// them round for ever (docs/algorithms/two-way.md). Those that a chunk needs still become part of it.
+    #[must_use]
+    pub fn guarding(mut self, server_uuid: Option<String>) -> Self {
+        self.guarded_target = server_uuid;
+        self
     }
 
     /// How far the copy is.
@@ -156,20 +169,20 @@ impl Merger {
                     pending_bytes: 0,
                     prepared: None,
                     origin: Origin::default(),
+                    is_returning: false,
                 });
-                Ok(())
+                self.set_origin(Origin::default())
             }
-            ReaderEvent::Origin(origin) => {
-                let txn = self.txn.as_mut();
-                txn.ok_or_else(|| out_of_order("the origin of no transaction"))?.origin = origin;
-                Ok(())
-            }
+            ReaderEvent::Origin(origin) => self.set_origin(origin),
             ReaderEvent::Changes { changes, bytes } => {
                 let (kept, kept_bytes) = self.route(changes, bytes).await?;
                 let txn = self
                     .txn
                     .as_mut()
                     .ok_or_else(|| out_of_order("changes outside of a transaction"))?;
+                if txn.is_returning {
+                    return Ok(());
+                }
                 if txn.pending_bytes >= PART_BYTES && !kept.is_empty() {
                     out.push(part(txn, &self.position, false));
                 }
@@ -196,10 +209,13 @@ impl Merger {
                 });
                 Ok(())
             }
-            ReaderEvent::Ddl(ddl) => {
+            ReaderEvent::Ddl(mut ddl) => {
                 let is_alone = |txn: &OpenTxn| !txn.is_begun && txn.pending.is_empty();
                 if !self.txn.take().is_some_and(|txn| is_alone(&txn)) {
                     return Err(out_of_order("a schema change that is not alone in its transaction"));
+                }
+                if self.guarded_target.is_some() {
+                    ddl.origin = ddl.origin.numbered_by(&ddl.gtid);
                 }
                 self.position.clone_from(&ddl.position);
                 out.push(Item::Ddl(ddl));
@@ -212,11 +228,30 @@ impl Merger {
         }
     }
 
+    fn set_origin(&mut self, origin: Origin) -> Result<(), FlowError> {
+        let txn = self
+            .txn
+            .as_mut()
+            .ok_or_else(|| out_of_order("the origin of no transaction"))?;
+        txn.origin = origin;
+        if let Some(target) = &self.guarded_target {
+            txn.origin = txn.origin.numbered_by(&txn.gtid);
+            txn.is_returning = txn.origin.contains(target);
+        }
+        Ok(())
+    }
+
     fn commit(&mut self, position: BinlogPosition, prepared: Option<Gtid>, out: &mut Vec<Item>) -> Result<(), FlowError> {
         let mut txn = self
             .txn
             .take()
             .ok_or_else(|| out_of_order("the end of a transaction that did not begin"))?;
+        if txn.is_returning {
+            if txn.is_begun {
+                return Err(came_late(&txn.gtid).into());
+            }
+            txn.pending.clear();
+        }
         self.copy.commit(&position);
         self.position = position;
         self.waiting.retain(|waiting| Some(&waiting.gtid) != prepared.as_ref());
@@ -316,6 +351,16 @@ fn part(txn: &mut OpenTxn, position: &BinlogPosition, is_last: bool) -> Item {
         prepared: txn.prepared.clone(),
         origin: txn.origin.clone(),
     })
+}
+
+/// The first parts are on their way to the target, which has them already.
+fn came_late(gtid: &Gtid) -> Error {
+    Error::NotReplicable {
+        gtid: gtid.to_string(),
+        found: "a large transaction that a job without a loop guard brought here from the target".into(),
+        expected: "loop = \"guard\" in every job of a ring".into(),
+        fix: "set it in that job, then `peer skip` this transaction: the target has it".into(),
+    }
 }
 
 fn out_of_order(found: &str) -> FlowError {

@@ -253,7 +253,8 @@ impl SourceStages {
         let pump = Pump::new(ReaderSeries::of(&self.task), self.spill.clone(), events_out);
         readers.spawn(read_changes(reader, pump));
         readers.spawn(read_heartbeats(endpoint.clone(), heartbeats_out));
-        let merger = Merger::new(endpoint, &start.tables, &start.copy, start.position);
+        let merger = Merger::new(endpoint, &start.tables, &start.copy, start.position)
+            .guarding(self.spec.has_loop_guard().then_some(start.target_uuid));
         let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone()).reading_as(self.spec.source.snapshot);
         let merging = merge_stage::run(MergeArgs {
             merger,

@@ -57,6 +57,8 @@ pub struct Start {
     pub copy_from: Option<BinlogPosition>,
     /// The sink understands where a transaction was before.
     pub takes_origins: bool,
+    /// The target server; empty if the sink is of an older version.
+    pub target_uuid: String,
 }
 
 /// Finds where to begin: at the target's progress, or for a job without progress at the present. `told` learns how many tables are read.
@@ -76,8 +78,11 @@ pub async fn prepare(
     } else {
         go_on(session, spec, progress).await?
     };
-    check_circular(session, spec, &start.tables, &target_uuid).await?;
-    start.takes_origins = takes_origins;
+    // With a loop guard it is for the other job to refuse, if that has none.
+    if !spec.has_loop_guard() {
+        check_circular(session, spec, &start.tables, &target_uuid).await?;
+    }
+    (start.takes_origins, start.target_uuid) = (takes_origins, target_uuid);
     Ok(start)
 }
 
@@ -87,7 +92,7 @@ async fn check_circular(session: &mut Session, spec: &JobSpec, tables: &[TableSc
     let (names, own): (Vec<TableName>, Vec<Own>) = tables.iter().map(|table| (table.name.clone(), Own::of_table(table))).unzip();
     loop {
         let upstream = preflight::upstream(session, &names, Some(target_uuid)).await?;
-        let finding = circular::finding(&spec.name.0, &circular::rings_with(spec, &own, &upstream, target_uuid));
+        let finding = circular::finding(spec, &circular::rings_with(spec, &own, &upstream, target_uuid, &[]));
         if finding.severity < Severity::Fail {
             return Ok(());
         }
@@ -123,6 +128,7 @@ async fn go_on(session: &mut Session, spec: &JobSpec, progress: Progress) -> Res
         items,
         copy_from,
         takes_origins: false,
+        target_uuid: String::new(),
     })
 }
 
@@ -190,6 +196,7 @@ async fn begin(session: &mut Session, spec: &JobSpec, told: &watch::Sender<Optio
         items,
         copy_from,
         takes_origins: false,
+        target_uuid: String::new(),
     })
 }
 

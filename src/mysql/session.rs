@@ -3,6 +3,7 @@
 //! Everything in `mysql` talks through it. It knows nothing of jobs. After `Error::is_connection_gone` it is useless and is
 //! dropped; whoever holds it decides what the unknown outcome means.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use mysql_async::prelude::{FromRow, Queryable};
@@ -10,6 +11,7 @@ use mysql_async::{Conn, DriverError, OptsBuilder, Value};
 use tokio::time::timeout;
 
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::stream::origin::Origin;
 use crate::mysql::credentials::credentials_of;
 use crate::mysql::driver_login::{self, Passage};
 use crate::mysql::error::Error;
@@ -29,6 +31,8 @@ const PACKET_BYTES_MAX: usize = 1 << 30;
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// What a value costs beside its bytes.
 const VALUE_BYTES: usize = 32;
+/// First words of the statements that change tables or schemas.
+const DEFINING: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
 
 /// Servers whose binlog and statements this version knows.
 pub(super) const SUPPORTED: &str = "MySQL 8.0 or later";
@@ -48,6 +52,8 @@ pub struct Session {
     server_uuid: String,
     version: String,
     call_limit: Duration,
+    /// What it marks its DDL with; local if it marks none.
+    origin: Origin,
 }
 
 /// The driver's own Debug would show its options, the password among them.
@@ -81,6 +87,7 @@ impl Session {
             server_uuid: String::new(),
             version: String::new(),
             call_limit: CALL_LIMIT,
+            origin: Origin::default(),
         };
         let (version, uuid) = session.who_is_there().await?;
         if !is_supported(&version) {
@@ -111,19 +118,46 @@ impl Session {
 
     /// Runs one or more statements separated by `;` whose rows do not matter; returns the affected rows of the last.
     pub async fn execute(&mut self, sql: impl AsRef<str>) -> Result<u64, Error> {
-        let limit = self.call_limit;
+        let (limit, sql) = (self.call_limit, self.marked(sql.as_ref().as_bytes()));
         self.within(limit, "a statement", async |conn| {
-            conn.query_drop(sql.as_ref()).await?;
+            conn.query_drop(&*sql).await?;
             Ok(conn.affected_rows())
         })
         .await
     }
 
+    /// From now on each DDL statement begins with a comment that names this origin (`core::stream::origin`).
+    pub fn set_origin(&mut self, origin: Origin) {
+        self.origin = origin;
+    }
+
+    /// What `set_origin` set.
+    #[must_use]
+    pub fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
+    fn marked<'a>(&self, statement: &'a [u8]) -> Cow<'a, [u8]> {
+        let begins_with = |word: &&str| {
+            let start = statement.get(..word.len());
+            start.is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
+        };
+        if self.origin.is_local() || !DEFINING.iter().any(begins_with) {
+            return Cow::Borrowed(statement);
+        }
+        Cow::Owned([self.origin.comment().as_bytes(), statement].concat())
+    }
+
     /// Runs one statement that another server wrote, and nothing that may stand behind it: only as a prepared statement does this server
     /// read a text as one, whatever it holds. `limit` bounds the run.
     pub async fn execute_one(&mut self, text: &[u8], limit: Duration) -> Result<(), Error> {
+        let mark = if self.origin.is_local() {
+            String::new()
+        } else {
+            self.origin.comment()
+        };
         let mut sql = String::from("SET @peer_statement = ");
-        quote::push_hex(&mut sql, text);
+        quote::push_hex(&mut sql, &[mark.as_bytes(), text].concat());
         sql.push_str("; PREPARE peer_statement FROM @peer_statement; EXECUTE peer_statement; DEALLOCATE PREPARE peer_statement");
         self.within(limit, "a statement of the source", async |conn| conn.query_drop(sql).await)
             .await

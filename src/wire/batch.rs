@@ -565,6 +565,7 @@ mod tests {
             rows_estimate: None,
         };
         Item::Ddl(Box::new(Ddl {
+            origin: Origin::default(),
             gtid: "3e11fa47-71ca-11e1-9e33-c80aa9429562:tag:7".parse().expect("a gtid"),
             commit_us: 5,
             position: BinlogPosition::default(),

@@ -24,4 +24,5 @@ mod status_words;
 #[path = "../support/mod.rs"]
 mod support;
 mod target_orders;
+mod two_way;
 mod verify;

@@ -96,7 +96,7 @@ impl JobBed {
         self.run(&servers().target, statements);
     }
 
-    fn run(&self, server: &Server, statements: &[&str]) {
+    pub fn run(&self, server: &Server, statements: &[&str]) {
         let statements: Vec<String> = statements.iter().map(|sql| self.filled(sql)).collect();
         let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
         self.runtime.block_on(server.run(&statements));

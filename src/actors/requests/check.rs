@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
-use crate::actors::requests::job_overlap::{rings_of_cluster, writers_of_cluster};
+use crate::actors::requests::job_overlap::{topology, writers_of_cluster};
 use crate::core::check::cluster::{self, ReachAnswer};
 use crate::core::check::report::{
     CheckQuestion, CheckReport, Checks, ClockReading, NotReached, Part, ReplicaIds, Side, SourceFacts,
@@ -205,11 +205,14 @@ impl Round<'_> {
         let name = name_of(&self.peer.me.roster().borrow(), &looker);
         let part = if side == Side::Source { Part::Source } else { Part::Target };
         let own = source.as_ref().map(|source| source.own(self.spec)).unwrap_or_default();
+        let topology = topology(&self.peer.jobs, self.spec, &own).await;
+        self.checks.add(side, &self.peer.me.name, topology.two_ways);
         let question = CheckQuestion {
             source,
             is_known: self.is_known,
             writers: writers_of_cluster(&self.peer.jobs, self.spec, &own).await,
-            rings: rings_of_cluster(&self.peer.jobs, self.spec, &own).await,
+            rings: topology.rings,
+            guarded: topology.guarded,
             replica: Some(replica_ids(self.peer, self.spec)),
             ..CheckQuestion::of(part, self.spec)
         };

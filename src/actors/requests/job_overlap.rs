@@ -32,8 +32,12 @@ pub async fn job_clashes(peer: &PeerHandle, spec: &JobSpec, own: &[Own]) -> Vec<
             findings
         }
     };
-    let circular = circular::finding(&spec.name.0, &rings_of_cluster(&peer.jobs, spec, own).await);
-    findings.extend(Some(circular).filter(|finding| finding.severity > Severity::Ok));
+    findings.retain(|finding| finding.severity > Severity::Ok);
+    let Topology { rings, two_ways, .. } = topology(&peer.jobs, spec, own).await;
+    // A ring is shown also when nothing is wrong with it.
+    let circular =
+        Some(circular::finding(spec, &rings)).filter(|finding| finding.severity > Severity::Ok || spec.has_loop_guard());
+    findings.extend(circular.into_iter().chain(two_ways));
     findings
 }
 
@@ -49,14 +53,29 @@ pub async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[Own]) ->
     writers.await.expect("comparing names does not panic, and nobody cancels it")
 }
 
-/// Rings that the job would close with others of the job table. Worked out as those are.
-pub(super) async fn rings_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[Own]) -> Vec<Ring> {
+/// How a job would be connected with the others of the job table.
+pub(super) struct Topology {
+    /// The rings that it would close.
+    pub rings: Vec<Ring>,
+    /// The names of the jobs with a loop guard.
+    pub guarded: Vec<String>,
+    /// See [`circular::two_ways`].
+    pub two_ways: Option<Finding>,
+}
+
+/// Works that out on a thread of its own, since the patterns of all jobs are compiled.
+pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[Own]) -> Topology {
     let (table, spec, own) = (jobs.view(), spec.clone(), own.to_vec());
-    let rings = tokio::task::spawn_blocking(move || {
+    let found = tokio::task::spawn_blocking(move || {
         let others: Vec<OtherJob> = table.records().filter_map(|record| OtherJob::of(record)).collect();
-        circular::rings(&spec, &own, &others)
+        let guarded = others.iter().filter(|other| other.spec.has_loop_guard());
+        Topology {
+            rings: circular::rings(&spec, &own, &others),
+            guarded: guarded.map(|other| other.spec.name.0.clone()).collect(),
+            two_ways: circular::two_ways(&spec, &own, &others),
+        }
     });
-    rings.await.expect("comparing names does not panic, and nobody cancels it")
+    found.await.expect("comparing names does not panic, and nobody cancels it")
 }
 
 async fn writers_of_target(me: &PeerContext, spec: &JobSpec, own: &[Own]) -> Result<Vec<OverlappingTable>, String> {

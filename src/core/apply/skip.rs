@@ -103,6 +103,7 @@ mod tests {
             steps,
             schemas: BTreeMap::new(),
             indexes: None,
+            origin: crate::core::stream::origin::Origin::default(),
         }
     }
 

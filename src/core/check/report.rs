@@ -71,6 +71,9 @@ pub struct CheckQuestion {
     /// Jobs of the cluster that would bring the rows back; only with `Part::Target`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rings: Vec<Ring>,
+    /// Names of the jobs of the cluster that have a loop guard.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub guarded: Vec<String>,
     /// Under which numbers the job would read the binlog; only with `Part::Source`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<ReplicaIds>,
@@ -128,6 +131,7 @@ impl CheckQuestion {
             is_known: false,
             writers: Vec::new(),
             rings: Vec::new(),
+            guarded: Vec::new(),
             replica: None,
             own: Vec::new(),
         }

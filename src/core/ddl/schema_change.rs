@@ -12,6 +12,7 @@ use crate::core::printable::one_line;
 use crate::core::sql::token::Reading;
 use crate::core::stream::change::{BinlogPosition, CopyRow};
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::origin::Origin;
 use crate::core::stream::progress::Progress;
 use crate::core::table::schema::{TableName, TableSchema};
 
@@ -44,6 +45,9 @@ pub struct Ddl {
     /// The indexes that the table with another definition has on the source by now; `None` if the statement is about none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub indexes: Option<Vec<String>>,
+    /// Where it was before it came to the source.
+    #[serde(default, skip_serializing_if = "Origin::is_local")]
+    pub origin: Origin,
 }
 
 impl Ddl {
@@ -70,6 +74,25 @@ impl Ddl {
             _ => verb,
         };
         format!("{verb} {table}")
+    }
+
+    /// Returns the name and the text of the table that a job with a loop guard made with this statement; `None` for any other statement.
+    #[must_use]
+    pub fn table_made_by_peer(&self) -> Option<TableSchema> {
+        let [DdlStep::Replace { table, by }] = &self.steps[..] else {
+            return None;
+        };
+        let text = std::str::from_utf8(&self.statement).ok()?;
+        let head = format!(
+            "{}CREATE TABLE `{}`.",
+            Origin::of_statement(text)?.comment(),
+            table.schema.replace('`', "``")
+        );
+        Some(TableSchema {
+            create_sql: format!("CREATE TABLE {}", text.strip_prefix(&head)?),
+            schema_collation: by.as_ref().and_then(|by| by.table.schema_collation.clone()),
+            ..TableSchema::new(table.clone(), Vec::new(), 0)
+        })
     }
 
     /// The table that gets another definition, when its indexes may be others afterwards.
@@ -190,6 +213,8 @@ pub struct DdlOutcome {
     pub tables: Vec<TableSchema>,
     /// Tables that were emptied because their copy cannot go on where it was.
     pub emptied: Vec<TableName>,
+    /// A table that came with the statement is not copied: the target has its rows, or gets all of them from the stream.
+    pub needs_no_copy: bool,
 }
 
 /// Progress once the statement is done: its transaction, the tables and the copy.
@@ -209,6 +234,9 @@ pub fn progress_after(mut progress: Progress, ddl: &Ddl, outcome: &DdlOutcome) -
                 forget(&mut progress, table);
                 if let Some(by) = by {
                     progress.tables.push(by.table.clone());
+                    if outcome.needs_no_copy {
+                        continue;
+                    }
                     let row = CopyRow::begun(table.clone(), by.rows_estimate);
                     progress.copy.push(CopyRow {
                         since: by.since.clone(),
@@ -317,6 +345,7 @@ mod tests {
             steps,
             schemas: BTreeMap::new(),
             indexes: None,
+            origin: Origin::default(),
         }
     }
 
@@ -351,7 +380,7 @@ mod tests {
         before.tables[0].cascades = vec![refers_to("a"), refers_to("c")];
         let outcome = DdlOutcome {
             tables: vec![table("a", 3)],
-            emptied: Vec::new(),
+            ..DdlOutcome::default()
         };
         let after = progress_after(before, &ddl(vec![DdlStep::Rename { pairs, moved }]), &outcome);
         assert_eq!(names(&after), ["b", "a"]);

@@ -1,14 +1,15 @@
-//! Circular replication: jobs that carry the rows of a table away from a server and back to it, for ever.
+//! Circular replication: jobs that carry the rows of a table away from a server and back to it.
 //!
-//! Nothing is left out by its origin yet (`core::stream::origin`), so such a ring multiplies the rows of a table without a key and makes those of others
-//! clash. It is refused when a job is checked or submitted, and when its tasks start (two jobs may be submitted at once). Other jobs are known from the
-//! job table, those of other clusters from peer's own tables on the source (`mysql::preflight::other_jobs`). Chains are no rings. Pure.
+//! Unless all jobs of such a ring have `loop = "guard"` (docs/two-way.md), it multiplies the rows of a table without a key and makes those of others
+//! clash. It is refused then when a job is checked or submitted, and when its tasks start (two jobs may be submitted at once). Other jobs are known from
+//! the job table, those of other clusters from peer's own tables on the source (`mysql::preflight::other_jobs`). Chains are no rings. Pure.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::job::merge::{Effective, effective};
 use crate::core::job::record::JobRecord;
@@ -58,6 +59,28 @@ pub struct Ring {
     /// Rows do pass all of them; false if their `where` may keep the directions apart in a way that their texts do not show.
     #[serde(default = "yes")]
     is_certain: bool,
+    /// The name under which its rows come back to the server; `None` if it is that of the table.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    other_name: Option<String>,
+    /// How many of the other jobs are known to have a loop guard.
+    #[serde(default)]
+    guards: usize,
+}
+
+impl Ring {
+    fn words(&self, job: &str) -> String {
+        let Self { table, jobs, .. } = self;
+        let others = jobs.join(", then job ");
+        let when = if self.is_closed { "" } else { " when it runs again" };
+        let name = self.other_name.iter().map(|name| format!(" as {name}"));
+        let name: String = name.collect();
+        let unless = if self.is_certain {
+            ""
+        } else {
+            ", unless no row passes the `where` of both"
+        };
+        format!("job {job} carries {table} away, and job {others} brings it back{name}{when}{unless}")
+    }
 }
 
 fn yes() -> bool {
@@ -154,13 +177,17 @@ impl<'a> Search<'a> {
 
     /// The ring that is the most certain to multiply the rows of this table, and the shortest of those.
     fn worst_ring(&self, table: &Own) -> Option<Ring> {
-        [(true, Answer::Yes), (true, Answer::Unknown), (false, Answer::Unknown)]
-            .into_iter()
-            .find_map(|(only_wanted, least)| self.ring(table, only_wanted, least))
+        let ways = [(true, Answer::Yes), (true, Answer::Unknown), (false, Answer::Unknown)];
+        let ring = |is_same_table| {
+            let mut ways = ways.into_iter();
+            ways.find_map(|(only_wanted, least)| self.ring(table, only_wanted, least, is_same_table))
+        };
+        ring(true).or_else(|| ring(false))
     }
 
-    /// The shortest ring through jobs that run, or through any, between which rows travel on with at least this certainty.
-    fn ring(&self, table: &Own, only_wanted: bool, least: Answer) -> Option<Ring> {
+    /// The shortest ring through jobs that run, or through any, between which rows travel on with at least this certainty, to the table where they began
+    /// or to another one of its server.
+    fn ring(&self, table: &Own, only_wanted: bool, least: Answer, is_same_table: bool) -> Option<Ring> {
         let mut seen = HashSet::new();
         let mut next = VecDeque::from([Arrived {
             place: self.start.clone(),
@@ -181,8 +208,12 @@ impl<'a> Search<'a> {
                 let rows = Rows::of_chosen(&chosen);
                 let travels = arrived.rows.travel_on(&rows);
                 let place = address(&other.spec.sink.mysql().endpoint);
-                let is_home = place == self.home && folded(&chosen.to) == folded(&table.source);
-                let returns = if is_home { rows.travel_on(&table.rows) } else { Answer::Yes };
+                let is_home = place == self.home && (folded(&chosen.to) == folded(&table.source)) == is_same_table;
+                let returns = if is_home && is_same_table {
+                    rows.travel_on(&table.rows)
+                } else {
+                    Answer::Yes
+                };
                 if travels.min(returns) < least {
                     continue;
                 }
@@ -194,6 +225,8 @@ impl<'a> Search<'a> {
                         jobs: passed.iter().map(|one| one.spec.name.0.clone()).collect(),
                         is_closed: passed.iter().all(|one| one.is_wanted),
                         is_certain,
+                        other_name: (!is_same_table).then(|| chosen.to.to_string()),
+                        guards: passed.iter().filter(|one| one.spec.has_loop_guard()).count(),
                     });
                 }
                 if seen.len() < HOPS_MAX && seen.insert((&other.spec.name, folded(&chosen.to))) {
@@ -212,69 +245,150 @@ impl<'a> Search<'a> {
 }
 
 /// The rings of two that a job would close with jobs that write into its source from its target, whatever cluster they are of.
+/// `guarded` names the jobs that are known to have a loop guard.
 #[must_use]
-pub fn rings_with(spec: &JobSpec, own: &[Own], upstream: &[Upstream], target_uuid: &str) -> Vec<Ring> {
+pub fn rings_with(spec: &JobSpec, own: &[Own], upstream: &[Upstream], target_uuid: &str, guarded: &[String]) -> Vec<Ring> {
     let mut rings = Vec::new();
     for back in upstream
         .iter()
         .filter(|back| follows(spec) && back.source_uuid == target_uuid)
     {
-        let is_back = |own: &&Own| {
-            back.writer.target.to_lowercase() == folded(&own.source) && back.writer.source.to_lowercase() == folded(&own.target)
-        };
-        let certainty = |own: &Own| {
-            own.rows
-                .travel_on(&back.writer.rows)
-                .min(back.writer.rows.travel_on(&own.rows))
-        };
-        let ways = own.iter().filter(is_back).map(|own| (own, certainty(own)));
-        rings.extend(ways.filter(|(_, answer)| *answer > Answer::No).map(|(own, answer)| Ring {
-            table: own.source.to_string(),
-            jobs: vec![back.writer.job.clone()],
-            is_closed: back.is_running,
-            is_certain: answer == Answer::Yes,
-        }));
+        let writer = &back.writer;
+        for own in own.iter().filter(|own| writer.target.to_lowercase() == folded(&own.source)) {
+            let is_same_table = writer.source.to_lowercase() == folded(&own.target);
+            let returns = if is_same_table {
+                own.rows.travel_on(&writer.rows)
+            } else {
+                Answer::Yes
+            };
+            let certainty = returns.min(writer.rows.travel_on(&own.rows));
+            if certainty > Answer::No {
+                rings.push(Ring {
+                    table: own.source.to_string(),
+                    jobs: vec![writer.job.clone()],
+                    is_closed: back.is_running,
+                    is_certain: certainty == Answer::Yes,
+                    other_name: (!is_same_table).then(|| own.target.to_string()),
+                    guards: usize::from(guarded.contains(&writer.job)),
+                });
+            }
+        }
     }
     rings
 }
 
-/// The finding about a job's rings: it fails when rows will go round in one of them, and warns when they may.
+/// The finding about a job's rings: it fails when rows will go round or get lost in one of them, and warns when they may.
 #[must_use]
-pub fn finding(job: &str, rings: &[Ring]) -> Finding {
-    let closed: Vec<&Ring> = rings.iter().filter(|ring| ring.is_closed && ring.is_certain).collect();
-    let (severity, told) = match (closed.is_empty(), rings.is_empty()) {
-        (true, true) => return Finding::ok(CIRCULAR, OBJECT, "no other job brings the rows back"),
-        (true, false) => (Severity::Warn, rings.iter().collect()),
-        _ => (Severity::Fail, closed),
-    };
-    let mut found: Vec<String> = told.iter().take(SHOWN_MAX).map(|ring| words(job, ring)).collect();
-    if told.len() > SHOWN_MAX {
-        found.push(format!("and {} more tables", told.len() - SHOWN_MAX));
+pub fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
+    let (job, has_guard) = (&spec.name.0, spec.has_loop_guard());
+    let (renamed, same): (Vec<&Ring>, Vec<&Ring>) = rings.iter().partition(|ring| ring.other_name.is_some());
+    let (guarded, open): (Vec<&Ring>, Vec<&Ring>) =
+        same.into_iter().partition(|ring| has_guard && ring.guards == ring.jobs.len());
+    let lost: Vec<&Ring> = renamed.into_iter().filter(|ring| has_guard || ring.guards > 0).collect();
+    if !lost.is_empty() {
+        let expected =
+            "tables that come back under their own name: a loop guard writes no change to the server where it was made";
+        let fix = "leave the table out with [[exclude]], and carry it with a job without a loop guard";
+        return Finding::bad(Severity::Fail, CIRCULAR, OBJECT, words(job, &lost), expected, fix);
     }
-    let other = &told[0].jobs[0];
+    if !open.is_empty() {
+        return unguarded(job, open);
+    }
+    if guarded.is_empty() {
+        return Finding::ok(CIRCULAR, OBJECT, "no other job brings the rows back");
+    }
+    let (policy, found) = (spec.conflict_policy(), words(job, &guarded));
+    if (policy.check, policy.on_conflict) != (RowCheck::Image, OnConflict::Pause) {
+        let expected = "a job that pauses when two sites change one row at once: with its settings they may stay different";
+        let fix = "leave out `on_conflict` and `check`, or let `verify = \"continuous\"` find such rows";
+        return Finding::bad(Severity::Warn, CIRCULAR, OBJECT, found, expected, fix);
+    }
+    Finding::ok(CIRCULAR, OBJECT, format!("{found}; all of them have a loop guard"))
+}
+
+fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
+    let closed: Vec<&Ring> = rings
+        .iter()
+        .copied()
+        .filter(|ring| ring.is_closed && ring.is_certain)
+        .collect();
+    let (severity, named) = if closed.is_empty() {
+        (Severity::Warn, rings)
+    } else {
+        (Severity::Fail, closed)
+    };
+    let other = &named[0].jobs[0];
     Finding::bad(
         severity,
         CIRCULAR,
         OBJECT,
-        found.join("; "),
-        "no way back for the rows of a table: each change would go round for ever",
+        words(job, &named),
+        "no way back for the rows of a table, or a loop guard: each change would go round for ever",
         format!(
-            "leave the table out of one of the jobs with [[exclude]], or keep the rows of the two directions apart by the numbers of a \
-             column with `where` in both; or `peer purge {other}` when the direction has changed"
+            "write loop = \"guard\" under [sink] in all of these jobs, which must be in one cluster (docs/two-way.md); or leave the table out of one \
+             of them with [[exclude]]; or `peer purge {other}` when the direction has changed"
         ),
     )
 }
 
-fn words(job: &str, ring: &Ring) -> String {
-    let table = &ring.table;
-    let others = ring.jobs.join(", then job ");
-    let when = if ring.is_closed { "" } else { " when it runs again" };
-    let unless = if ring.is_certain {
-        ""
-    } else {
-        ", unless no row passes the `where` of both"
-    };
-    format!("job {job} carries {table} away, and job {others} brings it back{when}{unless}")
+/// Refuses a job with a loop guard if a change could then reach a server in two ways, as in a full mesh: it would be applied twice. Jobs count
+/// that carry a table of the same name. `None` if there is one way at most.
+#[must_use]
+pub fn two_ways(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Option<Finding> {
+    let others = others
+        .iter()
+        .map(|other| &other.spec)
+        .filter(|other| other.name != spec.name && follows(other));
+    let jobs: Vec<&JobSpec> = others
+        .chain([spec])
+        .filter(|job| job.has_loop_guard() && spec.has_loop_guard())
+        .collect();
+    own.iter().find_map(|table| {
+        let carries = |job: &&&JobSpec| choose_one(&job.tables, &job.selection, &table.source).is_some();
+        let hop = |job: &&JobSpec| (address(&job.source.endpoint), address(&job.sink.mysql().endpoint));
+        let hops: BTreeSet<(Address, Address)> = jobs.iter().filter(carries).map(hop).collect();
+        let (from, to) = hops
+            .iter()
+            .find_map(|(from, _)| Some((from, reached_twice(&hops, &[from], &mut HashSet::new())?)))?;
+        let found = format!(
+            "changes of {} would go from {}:{} to {}:{} in two ways",
+            table.source, from.0, from.1, to.0, to.1
+        );
+        let fix = "connect the servers as a ring in one direction, or as a star";
+        Some(Finding::bad(
+            Severity::Fail,
+            CIRCULAR,
+            OBJECT,
+            found,
+            "one way: each change would be applied twice",
+            fix,
+        ))
+    })
+}
+
+/// Follows a change that has been on the servers of `path`, and returns the first server at which it arrives a second time.
+fn reached_twice<'a>(
+    hops: &'a BTreeSet<(Address, Address)>,
+    path: &[&'a Address],
+    reached: &mut HashSet<&'a Address>,
+) -> Option<&'a Address> {
+    let mut onward = hops
+        .iter()
+        .filter(|(from, to)| path.last() == Some(&from) && !path.contains(&to));
+    onward.find_map(|(_, to)| match reached.insert(to) {
+        true => reached_twice(hops, &[path, &[to]].concat(), reached),
+        false => Some(to),
+    })
+}
+
+fn words(job: &str, rings: &[&Ring]) -> String {
+    // The job table and the source may both know of a ring.
+    let all: BTreeSet<String> = rings.iter().map(|ring| ring.words(job)).collect();
+    let mut words: Vec<String> = all.iter().take(SHOWN_MAX).cloned().collect();
+    if all.len() > SHOWN_MAX {
+        words.push(format!("and {} more tables", all.len() - SHOWN_MAX));
+    }
+    words.join("; ")
 }
 
 fn folded(name: &TableName) -> String {
@@ -328,7 +442,7 @@ impl Rivals {
             .map(|spec| OtherJob { spec, is_wanted: true })
             .collect();
         let own = likely_tables(spec, &others);
-        let finding = finding(&spec.name.0, &rings(spec, &own, &others));
+        let finding = finding(spec, &rings(spec, &own, &others));
         (finding.severity == Severity::Fail).then_some(finding)
     }
 }
@@ -397,7 +511,7 @@ mod tests {
                 is_wanted: true,
             })
             .collect();
-        let finding = finding(&new.name.0, &rings(new, &likely_tables(new, &others), &others));
+        let finding = finding(new, &rings(new, &likely_tables(new, &others), &others));
         (finding.severity == Severity::Fail).then_some(finding.found)
     }
 
@@ -464,7 +578,7 @@ mod tests {
         };
         let back = way("back", "b", "a", "region = 'us'");
         let others = [there];
-        let finding = finding("back", &rings(&back, &likely_tables(&back, &others), &others));
+        let finding = finding(&back, &rings(&back, &likely_tables(&back, &others), &others));
         assert_eq!(finding.severity, Severity::Warn);
         assert!(
             finding.found.ends_with("unless no row passes the `where` of both"),
@@ -494,5 +608,44 @@ mod tests {
         let mut back = job("back", "b", "a", &[("shop.orders", "", "")]);
         back.source.start = StartPoint::SnapshotOnly;
         assert_eq!(told(&back, &[there]), None);
+    }
+
+    fn guarded(name: &str, from: &str, to: &str, target: &str) -> JobSpec {
+        let mut job = job(name, from, to, &[("shop.orders", target, "")]);
+        job.sink.mysql_mut().has_loop_guard = true;
+        job
+    }
+
+    #[test]
+    fn a_ring_is_taken_only_if_all_of_its_jobs_have_a_loop_guard() {
+        let (there, back) = (guarded("there", "a", "b", ""), guarded("back", "b", "a", ""));
+        let unguarded = job("there", "a", "b", &[("shop.orders", "", "")]);
+        assert_eq!(told(&back, &[there]), None);
+        assert!(told(&back, std::slice::from_ref(&unguarded)).is_some());
+        assert!(told(&unguarded, &[back]).is_some());
+    }
+
+    #[test]
+    fn rows_that_a_loop_guard_would_keep_from_another_table_at_home_are_refused() {
+        let back = guarded("back", "b", "a", "archive.orders");
+        let found = told(&guarded("there", "a", "b", ""), &[back]).expect("it is refused");
+        assert!(found.contains("job back brings it back as archive.orders"), "{found}");
+    }
+
+    #[test]
+    fn rings_and_stars_have_one_way_between_two_servers_and_a_mesh_has_two() {
+        let has_two_ways = |hops: &[&str]| {
+            let job = |hop: &&str| OtherJob {
+                spec: guarded(hop, &hop[..1], &hop[1..], ""),
+                is_wanted: true,
+            };
+            let jobs: Vec<OtherJob> = hops.iter().map(job).collect();
+            two_ways(&jobs[0].spec, &Own::named(&jobs[0].spec), &jobs).is_some()
+        };
+        assert!(!has_two_ways(&["ab", "bc", "ca"]));
+        assert!(!has_two_ways(&["ha", "ah", "hb", "bh"]));
+        assert!(has_two_ways(&["ac", "ab", "bc"]));
+        assert!(has_two_ways(&["bc", "ab", "ac"]));
+        assert!(has_two_ways(&["ba", "ab", "bc", "ca"]));
     }
 }

@@ -79,6 +79,12 @@ impl JobSpec {
         }
     }
 
+    /// Whether it may be part of a ring of jobs.
+    #[must_use]
+    pub fn has_loop_guard(&self) -> bool {
+        self.sink.mysql().has_loop_guard
+    }
+
     /// How failures are answered.
     #[must_use]
     pub fn policy(&self) -> Policy {
@@ -223,6 +229,8 @@ pub struct MysqlSink {
     pub drop_triggers: bool,
     /// What becomes of tables with rows that are there before the copy.
     pub existing_table: ExistingTable,
+    /// `loop = "guard"`: changes that have been on this server are not written to it again (docs/algorithms/two-way.md).
+    pub has_loop_guard: bool,
 }
 
 /// `sink` as JSON, in job tables and between peers: the fields of a [`MysqlSink`] stand beside those that every kind has. Stored texts are
@@ -242,6 +250,8 @@ struct StoredSink {
     drop_triggers: bool,
     #[serde(default, skip_serializing_if = "ExistingTable::is_default")]
     existing_table: ExistingTable,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    loop_guard: bool,
 }
 
 impl From<StoredSink> for SinkTaskSpec {
@@ -256,6 +266,7 @@ impl From<StoredSink> for SinkTaskSpec {
                 on_conflict: stored.on_conflict,
                 drop_triggers: stored.drop_triggers,
                 existing_table: stored.existing_table,
+                has_loop_guard: stored.loop_guard,
             }),
         }
     }
@@ -273,6 +284,7 @@ impl From<SinkTaskSpec> for StoredSink {
             on_conflict: sink.on_conflict,
             drop_triggers: sink.drop_triggers,
             existing_table: sink.existing_table,
+            loop_guard: sink.has_loop_guard,
         }
     }
 }

@@ -33,10 +33,11 @@ const LIVE: [&str; 13] = [
 ];
 
 /// What decides whether the two databases can carry the job, each with everything below it.
-const OF_DATABASES: [&str; 7] = [
+const OF_DATABASES: [&str; 8] = [
     "selection",
     "sink.drop_triggers",
     "sink.endpoint",
+    "sink.loop_guard",
     "sink.meta_schema",
     "source.endpoint",
     "source.start",

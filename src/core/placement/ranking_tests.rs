@@ -44,6 +44,7 @@ pub(crate) fn spec(name: &str) -> JobSpec {
             constraints: vec![constraint("${node.datacenter}", "beijing")],
             preferences: Preferences::default(),
             kind: SinkSpec::Mysql(MysqlSink {
+                has_loop_guard: false,
                 endpoint: database(),
                 meta_schema: "m".into(),
                 on_ddl: Default::default(),

@@ -22,7 +22,8 @@ pub enum ReaderEvent {
         /// Original commit time, microseconds since the epoch.
         commit_us: u64,
     },
-    /// Where the open transaction was before it came to this source. It comes behind the changes, and not at all if an application wrote them here.
+    /// Where the open transaction was before it came to this source. It comes after the changes, and also before them if a job with a loop
+    /// guard wrote them. It does not come if an application wrote them.
     Origin(Origin),
     /// The next changes of the open transaction. There is at least one. A reader of MySQL gives those of one rows event, 8 KiB unless a row
     /// is larger or the server's `binlog_row_event_max_size` is.

@@ -36,14 +36,6 @@ pub struct Own {
     pub is_merged: bool,
 }
 
-impl OverlappingTable {
-    /// Whether it goes into this table of the target, and not only might by a pattern.
-    #[must_use]
-    pub fn is_certain_to_write(&self, table: &TableName) -> bool {
-        self.certainty == Certainty::Writes && self.target.eq_ignore_ascii_case(&table.to_string())
-    }
-}
-
 impl Own {
     /// A table as the job chooses it.
     #[must_use]

@@ -182,10 +182,16 @@ pub async fn check_target(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
         };
         let on_tables = target_tables::check(&mut session, spec, source, &grants, &begun, &question.writers).await?;
         report.findings.extend(on_tables);
-        let rings = rings_with(spec, &source.own(spec), &source.upstream, session.server_uuid());
+        let rings = rings_with(
+            spec,
+            &source.own(spec),
+            &source.upstream,
+            session.server_uuid(),
+            &question.guarded,
+        );
         report
             .findings
-            .push(circular::finding(&spec.name.0, &[rings, question.rings.clone()].concat()));
+            .push(circular::finding(spec, &[rings, question.rings.clone()].concat()));
         report.findings.extend(deep_cascade(&mut session, source).await?);
         report.findings.extend(left_out(source));
         report

@@ -540,6 +540,7 @@ impl<'a> Applier<'a> {
         self.commit_empty().await?;
         self.build_indexes(&|row| ddl.needs_indexes(row)).await?;
         let seq = match self.job.spec.sink.mysql().on_ddl.action(ddl.kind) {
+            _ if self.target.is_returning(ddl) => self.run_schema_change(ddl, None).await?,
             _ if self.target.is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
             DdlAction::Skip => self.target.skip_ddl(ddl, &self.wanted()).await?,
             DdlAction::Apply => self.run_schema_change(ddl, None).await?,

@@ -194,6 +194,14 @@ impl ApplySession {
         self.settle(outcome).await
     }
 
+    /// Runs `mark`, if there is one, and then the statements as `execute` does.
+    pub async fn execute_marked(&mut self, mark: Option<&str>, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
+        if let Some(mark) = mark {
+            self.session.execute(mark).await.map_err(GroupFailure::Other)?;
+        }
+        self.execute(statements).await
+    }
+
     /// Runs statements inside the transaction, in packets, and checks every count.
     pub async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
         let mut from = 0;

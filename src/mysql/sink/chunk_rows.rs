@@ -18,13 +18,19 @@ pub(super) enum LoadOutcome {
     Refused,
 }
 
-/// Writes the rows. After an error some of them may be in the open transaction.
-pub(super) async fn write(session: &mut ApplySession, table: &TargetTable, chunk: &Chunk) -> Result<LoadOutcome, GroupFailure> {
+/// Writes the rows behind `mark`. After an error some of them may be in the open transaction.
+pub(super) async fn write(
+    session: &mut ApplySession,
+    table: &TargetTable,
+    chunk: &Chunk,
+    mark: Option<&str>,
+) -> Result<LoadOutcome, GroupFailure> {
     let mut load_outcome = LoadOutcome::Fine;
     if table.is_loadable
         && let Some(statement) = load_data::statement(&table.sql)
         && session.takes_load_data().await.map_err(GroupFailure::Other)?
     {
+        session.execute_marked(mark, &[]).await?;
         match load(session, &table.sql, chunk, &statement).await {
             Ok(true) => return Ok(LoadOutcome::Fine),
             Err(error) if error.is_connection_gone() || matches!(error, Error::BadRow { .. }) => {
@@ -35,6 +41,7 @@ pub(super) async fn write(session: &mut ApplySession, table: &TargetTable, chunk
         }
         load_outcome = LoadOutcome::Refused;
     }
+    session.execute_marked(mark, &[]).await?;
     insert(session, &table.sql, chunk).await?;
     Ok(load_outcome)
 }

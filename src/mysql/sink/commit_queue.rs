@@ -28,7 +28,7 @@ use crate::mysql::sink::committed_progress::{NextProgress, copied};
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::statement::CheckedStatement;
 use crate::mysql::sink::target_tables::{GROUP_ROWS_MIN, TargetTable};
-use crate::mysql::sink::writer::TransactionWriter;
+use crate::mysql::sink::writer::{CommitFrame, TransactionWriter};
 
 /// Groups in flight at most; more gain nothing (measured: two to four are enough).
 const GROUPS_MAX: usize = 4;
@@ -207,13 +207,11 @@ impl CommitQueue {
                 next.copied = Some(self.copy_row(chunk, writer)?);
             }
         }
-        let (inside, progress) = writer.progress_statements(&next, commit_us);
         let (stage, staged) = watch::channel(Stage::Begun);
         let transaction = QueuedTransaction {
             tables: tables_of(&work, writer)?,
             check: writer.tables().policy().check,
-            inside,
-            progress,
+            frame: writer.commit_frame(&next, commit_us),
             wait_for: match next.copied.is_some() || self.is_independent(span.as_ref()) {
                 true => Stage::Begun,
                 false => Stage::Executed,
@@ -366,9 +364,7 @@ fn tables_of(work: &Work, writer: &mut TransactionWriter) -> Result<Vec<TargetTa
 struct QueuedTransaction {
     tables: Vec<TargetTable>,
     check: RowCheck,
-    /// What is written to peer's own tables beside progress.
-    inside: Vec<String>,
-    progress: String,
+    frame: CommitFrame,
     /// What the transaction before must have reached before this one executes.
     wait_for: Stage,
     before: Option<watch::Receiver<Stage>>,
@@ -396,9 +392,10 @@ impl QueuedTransaction {
         if !self.has_before_reached(self.wait_for, session).await? {
             return Ok(TransactionOutcome::RolledBack);
         }
+        let mark = self.frame.front_mark.as_deref();
         let executed = match work {
-            Work::Group(_) => session.execute(&statements).await.map(|()| LoadOutcome::Fine),
-            Work::Chunk(chunk, _) => chunk_rows::write(session, &self.tables[0], chunk).await,
+            Work::Group(_) => session.execute_marked(mark, &statements).await.map(|()| LoadOutcome::Fine),
+            Work::Chunk(chunk, _) => chunk_rows::write(session, &self.tables[0], chunk, mark).await,
         };
         let load_outcome = session.settle(executed).await?;
         drop(statements);
@@ -409,7 +406,7 @@ impl QueuedTransaction {
             session.rollback().await.map_err(GroupFailure::Other)?;
             return Ok(TransactionOutcome::RolledBack);
         }
-        let committed = session.commit_open(&self.inside, &self.progress).await;
+        let committed = session.commit_open(&self.frame.inside, &self.frame.progress).await;
         session.settle(committed).await?;
         self.stage.send_replace(Stage::Committed);
         Ok(TransactionOutcome::Committed(load_outcome))

@@ -15,7 +15,7 @@ use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::sink::conflict_store::{self, RecordedConflicts};
 use crate::mysql::sink::owner::Owner;
-use crate::mysql::sink::progress_commit::ProgressCommit;
+use crate::mysql::sink::progress_commit::{ProgressCommit, front_mark};
 use crate::mysql::sink::progress_store;
 use crate::mysql::sink::target_tables::unknown_table;
 
@@ -217,6 +217,14 @@ impl CommittedProgress {
         let is_to_come = |gtid: Gtid| !self.progress.executed.gtids().contains(&gtid);
         let has_notes = self.noted().any(is_to_come);
         self.has_notes = has_notes;
+    }
+
+    /// Returns what a transaction with rows must begin with; `None` if the job has no loop guard.
+    pub fn front_mark(&self, owner: &Owner, next: &NextProgress) -> Option<String> {
+        let origin = || next.origin.through(&self.progress.source_uuid);
+        owner
+            .has_loop_guard()
+            .then(|| front_mark(owner.meta(), owner.job(), &origin()))
     }
 
     /// Returns the values of the progress row.

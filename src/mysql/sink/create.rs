@@ -19,6 +19,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::counters;
 use crate::mysql::sink::ddl_session;
 use crate::mysql::sink::foreign_charsets;
+use crate::mysql::sink::meta::Meta;
 use crate::mysql::source::schema::inspect;
 
 /// The account has no right to the schema as a whole.
@@ -177,6 +178,23 @@ pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Result<(), Error> {
         expected: finding.expected,
         fix: finding.fix,
     })
+}
+
+/// Drops a table if it is there. The server logs this statement without its comment, so the origin stands in the names of empty marker tables that
+/// are dropped with it (docs/algorithms/two-way.md#ddl).
+pub(super) async fn drop_table(session: &mut Session, meta: &Meta, name: &TableName) -> Result<(), Error> {
+    let mut names = vec![quote::table(name)];
+    for marker in session.origin().marker_tables(session.connection_id()) {
+        let marker = meta.table(&marker);
+        let sql = format!("CREATE TABLE IF NOT EXISTS {marker} (one INT PRIMARY KEY) ENGINE=InnoDB");
+        session.execute(sql).await?;
+        names.push(marker);
+    }
+    match ddl_session::statement(session, format!("DROP TABLE IF EXISTS {}", names.join(", ")).as_bytes()).await {
+        // The schema is gone, and the table with it.
+        Err(error) if error.server_code() == Some(1049) => Ok(()),
+        other => other,
+    }
 }
 
 pub(super) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {

@@ -101,6 +101,37 @@ pub(super) async fn altered(
     Ok(change)
 }
 
+/// Returns the table that the CREATE TABLE in `made` defines.
+pub(super) async fn made(
+    session: &mut Session,
+    meta: &Meta,
+    ddl: &Ddl,
+    made: &TableSchema,
+    wanted: &Wanted,
+) -> Result<TableSchema, Error> {
+    let mut shadows = Shadows::hold(session, meta).await?;
+    let mut table = shadows.inspected(made).await?;
+    shadows.release().await?;
+    table.map = way(ddl, &table, wanted, &[])?;
+    Ok(table)
+}
+
+/// Returns the table behind a statement that the target had before the source.
+pub(super) async fn followed(
+    session: &mut Session,
+    meta: &Meta,
+    ddl: &Ddl,
+    before: &TableSchema,
+    wanted: &Wanted,
+) -> Result<TableSchema, Error> {
+    let changes = column_changes(ddl)?;
+    let mut shadows = Shadows::hold(session, meta).await?;
+    let mut after = shadows.after(before, ddl).await?;
+    shadows.release().await?;
+    after.map = way(ddl, &after, wanted, &left_out(before, &changes))?;
+    Ok(after)
+}
+
 /// Returns the table behind a statement that is skipped: the target stays as it is, and rows have the columns that both sides have.
 pub(super) async fn skipped(
     session: &mut Session,

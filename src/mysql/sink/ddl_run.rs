@@ -12,6 +12,7 @@ use crate::core::ddl::schema_change::{Ddl, DdlOutcome, DdlSession, DdlStep, Repl
 use crate::core::ddl::takeover::{Attempt, TakeoverDecision};
 use crate::core::disposition::Disposition;
 use crate::core::ids::{JobId, Seq};
+use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::progress::Progress;
 use crate::core::table::definition;
 use crate::core::table::fit;
@@ -53,6 +54,10 @@ pub(super) struct DdlRun {
     expectation: Option<DdlExpectation>,
     /// The target answered with an error: the statement was not run.
     is_refused: bool,
+    /// The statement was on this target before it came to the source: nothing is to be done here.
+    is_returning: bool,
+    /// The table that another job made on the source with this statement; `None` if none did, or this job has no loop guard.
+    made_by_peer: Option<TableSchema>,
     /// Progress before.
     progress: Progress,
 }
@@ -64,7 +69,14 @@ impl DdlRun {
         let (meta, job) = (writer.owner().meta().clone(), writer.owner().job().clone());
         let mut session = writer.owner().connect_for_schema_change().await?;
         let progress = writer.committed().get().clone();
-        refuse_shared(&mut session, &meta, &job, &progress.tables, ddl).await?;
+        let has_loop_guard = writer.owner().has_loop_guard();
+        if has_loop_guard {
+            session.set_origin(ddl.origin.through(&progress.source_uuid));
+        }
+        let is_returning = writer.has_had(&ddl.origin);
+        if !is_returning {
+            refuse_shared(&mut session, &meta, &job, &progress.tables, ddl).await?;
+        }
         let pending = ddl_journal::pending(&mut session, &meta, &job).await?;
         let (seq, attempt) = match pending {
             Some(intent) if intent.gtid != ddl.gtid.to_string() => return Err(other_intent(&intent, ddl)),
@@ -92,13 +104,15 @@ impl DdlRun {
             attempt,
             expectation: None,
             is_refused: false,
+            is_returning,
+            made_by_peer: ddl.table_made_by_peer().filter(|_| has_loop_guard),
             progress,
         })
     }
 
     /// Commits the intent, unless one is there.
     pub async fn record_intent(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
-        if self.attempt.is_begun() || self.is_executed() {
+        if self.is_returning || self.attempt.is_begun() || self.is_executed() {
             return Ok(());
         }
         if let Some(DdlStep::Rename { .. }) = self.ddl.steps.first() {
@@ -148,6 +162,9 @@ impl DdlRun {
         let Some(before) = self.known(table).cloned() else {
             return Err(unknown_table(&self.ddl, table));
         };
+        if self.is_returning {
+            return Ok(());
+        }
         let is_shared = before.map.is_some() && self.has_other_writer(&before).await?;
         let is_wider = self.is_wider(&before).await?;
         let at = ddl_expectation::DdlContext {
@@ -172,6 +189,14 @@ impl DdlRun {
 
     /// Does what is to be done; may take as long as the server needs.
     pub async fn run(&mut self) -> Result<DdlOutcome, Error> {
+        if let Some(made) = self.made_by_peer.take() {
+            let followed = self.follow_made_table(&made).await;
+            return followed.map_err(|error| self.explain(error));
+        }
+        if self.is_returning {
+            let followed = self.follow_source().await;
+            return followed.map_err(|error| self.explain(error));
+        }
         let steps = self.ddl.steps.clone();
         let mut tables = Vec::new();
         for step in &steps {
@@ -183,7 +208,64 @@ impl DdlRun {
             followed.map_err(|error| self.explain(error))?;
         }
         let emptied = self.empty_what_cannot_go_on(&steps, &tables).await?;
-        Ok(DdlOutcome { tables, emptied })
+        Ok(DdlOutcome {
+            tables,
+            emptied,
+            needs_no_copy: false,
+        })
+    }
+
+    /// Takes a table into the job as it was made, empty. Its rows follow in the stream with their origins, which a copy would lose.
+    async fn follow_made_table(&mut self, made: &TableSchema) -> Result<DdlOutcome, Error> {
+        self.ddl.steps.clear();
+        if self.protected.allow(&made.name).is_err() {
+            // It is one of the other job's own tables.
+            return Ok(DdlOutcome::default());
+        }
+        let mut table = ddl_mapped::made(&mut self.session, &self.meta, &self.ddl, made, &self.wanted).await?;
+        table.schema_collation.clone_from(&made.schema_collation);
+        let by = Replacement {
+            table,
+            since: GtidSet::default(),
+            rows_estimate: None,
+        };
+        if !self.is_returning {
+            self.replace(&made.name, Some(&by)).await?;
+        }
+        self.ddl.steps.push(DdlStep::Replace {
+            table: made.name.clone(),
+            by: Some(Box::new(by)),
+        });
+        Ok(DdlOutcome {
+            needs_no_copy: true,
+            ..DdlOutcome::default()
+        })
+    }
+
+    /// Works out the definitions that the source has after a statement which the target has had already.
+    async fn follow_source(&mut self) -> Result<DdlOutcome, Error> {
+        let (meta, ddl, wanted) = (&self.meta, &self.ddl, &self.wanted);
+        let known = |name: &TableName| self.progress.tables.iter().find(|table| table.name == *name);
+        let mut tables = Vec::new();
+        match ddl.steps.first() {
+            Some(DdlStep::Execute { table }) => {
+                let before = known(table).ok_or_else(|| unknown_table(ddl, table))?;
+                tables.push(ddl_mapped::followed(&mut self.session, meta, ddl, before, wanted).await?);
+            }
+            Some(DdlStep::Rename { moved, .. }) => {
+                for (from, to) in moved {
+                    if let (Some(before), Some(to)) = (known(from), to) {
+                        tables.push(ddl_mapped::renamed(&mut self.session, meta, ddl, before, to, wanted).await?);
+                    }
+                }
+            }
+            _ => {}
+        }
+        Ok(DdlOutcome {
+            tables,
+            emptied: Vec::new(),
+            needs_no_copy: true,
+        })
     }
 
     /// Gives the target's schemas the default collations that the source's have, unless tables from other schemas are in them too.
@@ -317,12 +399,7 @@ impl DdlRun {
 
     async fn drop_table(&mut self, table: &TableName) -> Result<(), Error> {
         self.protected.allow(table).map_err(Error::unsuitable)?;
-        let sql = format!("DROP TABLE IF EXISTS {}", quote::table(table));
-        match ddl_session::statement(&mut self.session, sql.as_bytes()).await {
-            // The schema is gone, and the table with it.
-            Err(error) if error.server_code() == Some(1049) => Ok(()),
-            other => other,
-        }
+        create::drop_table(&mut self.session, &self.meta, table).await
     }
 
     async fn truncate(&mut self, table: &TableName) -> Result<(), Error> {

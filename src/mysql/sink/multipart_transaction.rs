@@ -15,7 +15,7 @@ use crate::mysql::sink::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::commit_queue::{CommitQueue, joined};
 use crate::mysql::sink::row_events::is_row_event;
 use crate::mysql::sink::writer::TransactionWriter;
-use crate::mysql::sink::writer::replay::{Origin, RowConflicts, is_of_a_row};
+use crate::mysql::sink::writer::replay::{RowConflicts, SourceTransaction, is_of_a_row};
 
 /// The large transaction that is open, if there is one.
 #[derive(Debug, Default)]
@@ -24,6 +24,8 @@ pub(super) struct MultipartTransaction {
     in_flight: Option<PartInFlight>,
     /// Stands in for the writer's connection while that executes a part.
     spare: Option<ApplySession>,
+    /// Its first part was sent.
+    is_begun: bool,
 }
 
 /// A part the server works at.
@@ -38,6 +40,7 @@ impl MultipartTransaction {
     /// Begins one. Until `commit` or `abort` the writer must not write anything else.
     pub async fn begin(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
         self.conflicts = RowConflicts::default();
+        self.is_begun = false;
         writer.prepare_row_events().await
     }
 
@@ -51,6 +54,10 @@ impl MultipartTransaction {
         let limits = writer.session().limits();
         let statements = writer.tables().statements(&part, 1, limits)?;
         self.complete(writer).await?;
+        if !std::mem::replace(&mut self.is_begun, true) {
+            let next = writer.committed().after(&part);
+            writer.mark_front(&next).await?;
+        }
         let spare = match self.spare.take() {
             Some(spare) => spare,
             None => queue.connection(writer.owner()).await?,
@@ -106,7 +113,7 @@ impl MultipartTransaction {
         let next = writer.committed().after(&last);
         let conflicts = std::mem::take(&mut self.conflicts);
         let gtid = gtid_of(&last);
-        let origin = Origin {
+        let origin = SourceTransaction {
             gtid: &gtid,
             position: &last.position,
         };
@@ -169,7 +176,7 @@ impl MultipartTransaction {
             }
             other => other,
         };
-        let origin = Origin {
+        let origin = SourceTransaction {
             gtid: &gtid,
             position: &part.position,
         };

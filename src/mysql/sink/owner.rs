@@ -6,6 +6,7 @@
 use crate::core::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use crate::core::job::spec::{DatabaseSpec, MysqlSink};
 use crate::core::ownership::fence::{AcquireRequest, FenceRow};
+use crate::core::stream::origin::Origin;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -27,6 +28,9 @@ pub(super) struct Owner {
     epoch: Epoch,
     deaths_before: u32,
     endpoint: DatabaseSpec,
+    has_loop_guard: bool,
+    /// What its sessions mark their DDL with; local if the job has no loop guard.
+    origin: Origin,
 }
 
 impl Owner {
@@ -45,6 +49,8 @@ impl Owner {
             epoch,
             deaths_before,
             endpoint: spec.endpoint.clone(),
+            has_loop_guard: spec.has_loop_guard,
+            origin: Origin::default(),
         })
     }
 
@@ -73,6 +79,23 @@ impl Owner {
         self.control.server_uuid()
     }
 
+    /// With a loop guard, sessions that are opened from now on mark their DDL as coming from this server.
+    pub fn set_source(&mut self, server_uuid: &str) {
+        if self.has_loop_guard {
+            self.origin = Origin::default().through(server_uuid);
+        }
+    }
+
+    /// Whether what it writes must be marked with its origin.
+    pub fn has_loop_guard(&self) -> bool {
+        self.has_loop_guard
+    }
+
+    /// Returns the origin with which its sessions mark their DDL.
+    pub fn origin(&self) -> &Origin {
+        &self.origin
+    }
+
     /// The session for questions and for peer's own tables.
     pub fn control(&mut self) -> &mut Session {
         &mut self.control
@@ -81,6 +104,7 @@ impl Owner {
     /// Opens a connection that writes rows.
     pub async fn connect(&mut self) -> Result<ApplySession, Error> {
         let mut session = ApplySession::connect(&self.endpoint).await?;
+        session.session().set_origin(self.origin.clone());
         self.register(session.session()).await?;
         Ok(session)
     }
@@ -88,6 +112,7 @@ impl Owner {
     /// Opens a session for statements that change tables.
     pub async fn connect_for_ddl(&mut self) -> Result<Session, Error> {
         let mut session = Session::connect_for_rows(&self.endpoint).await?;
+        session.set_origin(self.origin.clone());
         self.register(&mut session).await?;
         ddl_session::prepare(&mut session).await?;
         Ok(session)

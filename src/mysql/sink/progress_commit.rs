@@ -75,6 +75,18 @@ pub fn expecting(progress_statement: &str, expected: u64) -> String {
     format!("{progress_statement}, inc = IF(ROW_COUNT() = {expected}, VALUES(inc), {NO_DOCUMENT})")
 }
 
+/// Returns statements that put the origin of a transaction into the binary log before its rows (docs/algorithms/two-way.md#rows). They insert a
+/// progress row and delete it again. Its key is far above every incarnation and differs by connection, so nobody waits for it.
+#[must_use]
+pub fn front_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
+    const NUMBER: &str = "(1 << 63 | CONNECTION_ID())";
+    let (table, name) = (meta.table("progress"), quote::text(&job.name.0));
+    format!(
+        "INSERT INTO {table} (job, inc, seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, commit_us) \
+         VALUES ({name}, {NUMBER}, 0, 0, '', '', '', 0, '{origin}', 0); DELETE FROM {table} WHERE job = {name} AND inc = {NUMBER}"
+    )
+}
+
 /// The statement that fails when the one before it did not affect `expected` rows.
 #[must_use]
 pub fn guard_statement(expected: u64) -> String {

@@ -11,6 +11,7 @@ use crate::core::apply::net_effect::TableEffect;
 use crate::core::ids::{Epoch, JobId};
 use crate::core::job::spec::MysqlSink;
 use crate::core::stream::change::{Change, Row};
+use crate::core::stream::origin::Origin;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::core::verify::report::ColumnDifference;
 use crate::mysql::error::Error;
@@ -18,6 +19,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::fence;
 use crate::mysql::sink::meta::{Meta, of_job};
+use crate::mysql::sink::progress_commit::front_mark;
 use crate::mysql::sink::progress_store;
 use crate::mysql::sink::registered_session;
 use crate::mysql::sink::row_display;
@@ -114,6 +116,8 @@ pub struct RowRepair {
     /// Its name on the source.
     table: TableName,
     sql: RepairSql,
+    /// Keeps a job in the other direction from carrying the repair to the source; `None` if this job has no loop guard.
+    front_mark: Option<String>,
 }
 
 impl RowRepair {
@@ -136,7 +140,10 @@ impl RowRepair {
         }
         let mut apply = ApplySession::connect(&sink.endpoint).await?;
         registered_session::register(&mut control, &meta, job, epoch, apply.session()).await?;
+        let sql = format!("SELECT source_uuid FROM {} WHERE {}", meta.table("progress"), of_job(job));
+        let origin = Origin::default().through(&control.first::<String>(sql).await?.unwrap_or_default());
         Ok(Self {
+            front_mark: sink.has_loop_guard.then(|| front_mark(&meta, job, &origin)),
             apply,
             control,
             meta,
@@ -183,7 +190,7 @@ impl RowRepair {
     }
 
     async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<bool, Error> {
-        let error = match self.apply.execute(statements).await {
+        let error = match self.apply.execute_marked(self.front_mark.as_deref(), statements).await {
             Ok(()) => return Ok(true),
             Err(GroupFailure::Statement { error: None, .. }) => return self.apply.rollback().await.map(|()| false),
             Err(GroupFailure::Statement { error: Some(error), .. }) => error,

@@ -234,12 +234,12 @@ pub(super) async fn clear_tables(writer: &mut TransactionWriter, stop: &Cancella
 }
 
 async fn remake(table: &TableSchema, writer: &mut TransactionWriter) -> Result<(), Error> {
+    let meta = writer.owner().meta().clone();
     let tables = &writer.committed().get().tables;
     let there: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
     let session = writer.session().session();
     ddl_session::take_all_definitions(session).await?;
-    let sql = format!("DROP TABLE IF EXISTS {}", quote::table(&table.name));
-    ddl_session::statement(session, sql.as_bytes()).await?;
+    create::drop_table(session, &meta, &table.name).await?;
     create::make(session, table, &there).await?;
     session.execute(STRICT).await.map(drop)
 }
@@ -258,10 +258,11 @@ async fn empty(name: &TableName, writer: &mut TransactionWriter, stop: &Cancella
                 outcome => return outcome.map(|()| true),
             }
         }
+        let next = writer.committed().next();
+        writer.mark_front(&next).await?;
         if writer.session().session().execute(&delete).await? < EMPTIED_ROWS {
             return Ok(true);
         }
-        let next = writer.committed().next();
         writer.commit(&[], next, 0).await?;
     }
     Ok(false)

@@ -95,8 +95,13 @@ impl<'a> Shadows<'a> {
 
     /// Returns the definition as this server prints it.
     pub async fn printed(&mut self, table: &TableSchema) -> Result<String, Error> {
+        Ok(self.inspected(table).await?.create_sql)
+    }
+
+    /// Returns columns, keys and all else that follows from the name and the CREATE TABLE of `table`.
+    pub async fn inspected(&mut self, table: &TableSchema) -> Result<TableSchema, Error> {
         let shadow = self.lay_out(table).await?;
-        Ok(self.read(&shadow, &table.name).await?.create_sql)
+        self.read(&shadow, &table.name).await
     }
 
     /// Returns the definition that a text makes of this one, of a table of the target; `None` if its name in the text cannot be read. `source` is
@@ -141,6 +146,14 @@ impl<'a> Shadows<'a> {
         self.take_away(shadow).await?;
         let mut table = found?.pop().expect("one name, one table");
         table.create_sql = near_parents(&table.create_sql, &name.schema);
+        // A parent without a schema in the text was looked for beside the shadow.
+        for cascade in table
+            .cascades
+            .iter_mut()
+            .filter(|cascade| cascade.parent.schema == self.schema)
+        {
+            cascade.parent.schema.clone_from(&name.schema);
+        }
         table.name = name.clone();
         Ok(table)
     }

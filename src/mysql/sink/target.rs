@@ -314,6 +314,11 @@ impl Target {
         build.commit(&mut self.writer).await
     }
 
+    /// The schema change was on this target before it came to the source.
+    pub(super) fn is_returning(&self, ddl: &Ddl) -> bool {
+        self.writer.has_had(&ddl.origin)
+    }
+
     /// Begins a schema change; `asks` as for `DdlRun::begin`.
     pub(super) async fn begin_ddl(&mut self, ddl: &Ddl, asks: Option<u64>, wanted: &Wanted) -> Result<DdlRun, Error> {
         DdlRun::begin(ddl, asks, wanted, &mut self.writer).await

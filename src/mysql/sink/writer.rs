@@ -15,6 +15,7 @@ use crate::core::job::spec::{ExistingTable, MysqlSink};
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::stream::change::{BinlogPosition, Change, Chunk, CopyPlan, CopyRow, OldRows, Row};
 use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::origin::Origin;
 use crate::core::stream::position::Position;
 use crate::core::stream::progress::Progress;
 use crate::core::table::job_scope::JobScope;
@@ -35,7 +36,7 @@ use crate::mysql::sink::shared;
 use crate::mysql::sink::statement::CheckedStatement;
 use crate::mysql::sink::target_tables::{GROUP_ROWS_MIN, TargetTables, unknown_table};
 use crate::mysql::sink::triggers;
-use crate::mysql::sink::writer::replay::{Origin, RowConflicts, is_of_a_row};
+use crate::mysql::sink::writer::replay::{RowConflicts, SourceTransaction, is_of_a_row};
 
 pub(super) mod replay;
 
@@ -74,6 +75,17 @@ async fn make_unless_there(
     })
 }
 
+/// What a transaction writes to peer's own tables.
+#[derive(Debug)]
+pub(super) struct CommitFrame {
+    /// The statements before its rows; `None` if the job has no loop guard.
+    pub front_mark: Option<String>,
+    /// The statements after its rows.
+    pub inside: Vec<String>,
+    /// The last statement before the COMMIT.
+    pub progress: String,
+}
+
 /// The connection that writes one transaction at a time, and what is known of the job behind it.
 #[derive(Debug)]
 pub(super) struct TransactionWriter {
@@ -93,6 +105,7 @@ impl TransactionWriter {
         let mut owner = Owner::acquire(spec, request).await?;
         let opening = async {
             let progress = CommittedProgress::read(&mut owner).await?;
+            owner.set_source(&progress.get().source_uuid);
             let session = owner.connect().await?;
             let meta = owner.meta().clone();
             Ok((progress, session, meta.protected(owner.control()).await?))
@@ -135,6 +148,11 @@ impl TransactionWriter {
     /// The target server.
     pub fn server_uuid(&self) -> &str {
         self.owner.server_uuid()
+    }
+
+    /// Whether the job has a loop guard, and a change of this origin has been on the target.
+    pub fn has_had(&self, origin: &Origin) -> bool {
+        self.owner.has_loop_guard() && origin.contains(self.server_uuid())
     }
 
     /// Minimal images that came must come again as whole ones.
@@ -185,10 +203,14 @@ impl TransactionWriter {
         &self.progress
     }
 
-    /// Returns what another connection has to write for this commit: to peer's own tables, and to the progress row.
-    pub fn progress_statements(&self, next: &NextProgress, commit_us: u64) -> (Vec<String>, String) {
+    /// Returns what another connection has to write for this commit.
+    pub fn commit_frame(&self, next: &NextProgress, commit_us: u64) -> CommitFrame {
         let (inside, _) = self.progress.statements(&self.owner, self.progress.conflicts().clone(), next);
-        (inside, self.owner.progress_statement(&self.progress.row(next, commit_us)))
+        CommitFrame {
+            front_mark: self.progress.front_mark(&self.owner, next),
+            inside,
+            progress: self.owner.progress_statement(&self.progress.row(next, commit_us)),
+        }
     }
 
     /// Another connection has committed this, with nothing else that the conflicts would tell.
@@ -227,6 +249,8 @@ impl TransactionWriter {
         scope: JobScope,
     ) -> Result<Seq, Error> {
         create::check_pair(source_uuid, self.owner.server_uuid())?;
+        self.owner.set_source(source_uuid);
+        self.session.session().set_origin(self.owner.origin().clone());
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
         for name in &names {
             self.tables.protected().allow(name).map_err(Error::unsuitable)?;
@@ -380,7 +404,8 @@ impl TransactionWriter {
                 };
                 let changes: Vec<Change> = chunk.rows.iter().map(insert).collect();
                 let next = self.progress.after_chunk(chunk)?;
-                self.apply_row_by_row(|| changes.iter(), Origin::of_the_copy(), next, 0).await
+                self.apply_row_by_row(|| changes.iter(), SourceTransaction::of_the_copy(), next, 0)
+                    .await
             }
             Err(failure) => Err(self.owner.explain(failure, &statements).await),
         }
@@ -406,7 +431,7 @@ impl TransactionWriter {
     /// Commits that a table was emptied, with the deletion of its rows if that is open.
     pub async fn commit_emptied(&mut self, next: NextProgress) -> Result<Seq, Error> {
         let committed = self
-            .commit_decided(RowConflicts::default(), Origin::of_the_copy(), next, 0)
+            .commit_decided(RowConflicts::default(), SourceTransaction::of_the_copy(), next, 0)
             .await;
         match committed {
             Ok(seq) => Ok(seq),
@@ -431,7 +456,11 @@ impl TransactionWriter {
         };
         next.copied = Some((at, row));
         let written = quote::table(self.tables.get(id)?.sql.name());
-        if let Err(error) = self.session.empty(&written).await {
+        let emptied = match self.mark_front(&next).await {
+            Ok(()) => self.session.empty(&written).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = emptied {
             return Err(self.undo(GroupFailure::Other(error)).await);
         }
         self.commit_emptied(next).await
@@ -453,6 +482,14 @@ impl TransactionWriter {
         }
     }
 
+    /// Begins a transaction with the origin of its rows, if the job has a loop guard.
+    pub async fn mark_front(&mut self, next: &NextProgress) -> Result<(), Error> {
+        match self.progress.front_mark(&self.owner, next) {
+            Some(mark) => self.session.session().execute(mark).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
     /// Commits; what locks made impossible is tried again.
     async fn try_commit(
         &mut self,
@@ -469,6 +506,9 @@ impl TransactionWriter {
         let mut tries = 0;
         loop {
             tries += 1;
+            if !statements.is_empty() {
+                self.mark_front(&next).await.map_err(GroupFailure::Other)?;
+            }
             match self.session.commit(statements, &inside, &progress).await {
                 Ok(()) => return Ok(self.progress.commit(next, conflicts)),
                 Err(failure) if tries < LOCK_TRIES && failure.error().is_some_and(Error::is_lock_conflict) => {}

@@ -44,14 +44,14 @@ impl RowConflicts {
 
 /// Where changes come from.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::mysql::sink) struct Origin<'a> {
+pub(in crate::mysql::sink) struct SourceTransaction<'a> {
     /// The transaction; empty for a row of the copy.
     pub gtid: &'a str,
     /// Its end in the source's binlog.
     pub position: &'a BinlogPosition,
 }
 
-impl Origin<'_> {
+impl SourceTransaction<'_> {
     /// Rows of the copy belong to no transaction.
     pub fn of_the_copy() -> Self {
         const NOWHERE: &BinlogPosition = &BinlogPosition {
@@ -104,7 +104,7 @@ impl TransactionWriter {
                 .unexpected("a group that fails without a transaction", "one with rows"));
         };
         let gtid = last.gtid.to_string();
-        let origin = Origin {
+        let origin = SourceTransaction {
             gtid: &gtid,
             position: &last.position,
         };
@@ -118,7 +118,7 @@ impl TransactionWriter {
     pub(super) async fn apply_row_by_row<'a, I: Iterator<Item = &'a Change>>(
         &mut self,
         changes: impl Fn() -> I,
-        origin: Origin<'_>,
+        origin: SourceTransaction<'_>,
         next: NextProgress,
         commit_us: u64,
     ) -> Result<Seq, Error> {
@@ -126,7 +126,10 @@ impl TransactionWriter {
         loop {
             tries += 1;
             let mut conflicts = RowConflicts::default();
-            let mut outcome = self.write_rows(changes(), &mut conflicts).await;
+            let mut outcome = match self.mark_front(&next).await {
+                Ok(()) => self.write_rows(changes(), &mut conflicts).await,
+                Err(error) => Err(error),
+            };
             if outcome.is_ok() || !conflicts.is_empty() {
                 outcome = match self.decide(conflicts, origin, outcome).await {
                     Ok(decided) => self.commit_decided(decided, origin, next.clone(), commit_us).await.map(drop),
@@ -173,7 +176,7 @@ impl TransactionWriter {
     pub(in crate::mysql::sink) async fn decide(
         &mut self,
         conflicts: RowConflicts,
-        origin: Origin<'_>,
+        origin: SourceTransaction<'_>,
         outcome: Result<(), Error>,
     ) -> Result<RowConflicts, Error> {
         let is_pause = conflicts.is_stuck || self.tables.policy().on_conflict == OnConflict::Pause;
@@ -198,7 +201,7 @@ impl TransactionWriter {
     pub(in crate::mysql::sink) async fn commit_decided(
         &mut self,
         conflicts: RowConflicts,
-        origin: Origin<'_>,
+        origin: SourceTransaction<'_>,
         next: NextProgress,
         commit_us: u64,
     ) -> Result<Seq, Error> {
@@ -218,7 +221,7 @@ impl TransactionWriter {
         &mut self,
         recorded: &mut RecordedConflicts,
         conflicts: RowConflicts,
-        origin: Origin<'_>,
+        origin: SourceTransaction<'_>,
         seq: Seq,
     ) -> Result<(), Error> {
         let (meta, job) = (self.owner.meta(), self.owner.job());
@@ -248,7 +251,7 @@ impl TransactionWriter {
     }
 }
 
-fn record(conflict: RowConflict, number: u64, origin: Origin<'_>, decision: &str) -> Conflict {
+fn record(conflict: RowConflict, number: u64, origin: SourceTransaction<'_>, decision: &str) -> Conflict {
     Conflict {
         number,
         at: String::new(),

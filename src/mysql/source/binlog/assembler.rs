@@ -37,7 +37,7 @@ struct OpenTransaction {
     has_changes: bool,
     /// Its name if it began with XA START.
     xid: Option<Xid>,
-    /// Where it was before. Nowhere until its last row says otherwise.
+    /// Where it was before, as its last row says; local until then.
     origin: Origin,
 }
 
@@ -228,8 +228,7 @@ impl Assembler {
         };
         let Some(table) = table else { return Ok(None) };
         if table.id == origin_mark::PROGRESS {
-            self.note_origin(event_kind, body);
-            return Ok(None);
+            return Ok(self.note_origin(event_kind, body));
         }
         let name = &table.schema.name;
         let changes = match rows_event::changes(event_kind, body, table) {
@@ -243,13 +242,13 @@ impl Assembler {
         self.changes(changes)
     }
 
-    /// Peer wrote the open transaction, and says with this row where it was before.
-    fn note_origin(&mut self, event_kind: u8, body: &[u8]) {
-        let changes = rows_event::changes(event_kind, body, &origin_mark::PROGRESS_TABLE);
-        let origin = changes.ok().and_then(|changes| origin_mark::origin_of(&changes));
-        if let (Some(open), Some(origin)) = (&mut self.open, origin) {
-            open.origin = origin;
-        }
+    /// Peer wrote the open transaction, and this row has its origin. A front mark is passed on at once, a progress row with the commit.
+    fn note_origin(&mut self, event_kind: u8, body: &[u8]) -> Option<ReaderEvent> {
+        let changes = rows_event::changes(event_kind, body, &origin_mark::PROGRESS_TABLE).ok()?;
+        let open = self.open.as_mut()?;
+        open.origin = origin_mark::origin_of(&changes)?;
+        let is_front_mark = matches!(changes[..], [Change::Insert { .. }]) && !open.origin.is_local();
+        (is_front_mark && self.tells_origins).then(|| ReaderEvent::Origin(open.origin.clone()))
     }
 
     /// Changes of the open transaction. Those of an XA transaction wait for its end.

@@ -13,6 +13,7 @@ use crate::core::ddl::scope::Touch;
 use crate::core::sql::client_charset::is_to_be_written_anew;
 use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::origin::Origin;
 use crate::mysql::source::binlog::event::{Query, excerpt};
 use crate::mysql::source::binlog::query_session;
 use crate::mysql::source::binlog::scope::{Meaning, Scope};
@@ -127,6 +128,7 @@ impl<'a> Statement<'a> {
             steps,
             schemas,
             indexes: None,
+            origin: Origin::of_statement(&String::from_utf8_lossy(&self.text)).unwrap_or_default(),
         }))
     }
 }

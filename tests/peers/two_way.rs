@@ -1,0 +1,227 @@
+//! Sites that are all written to: pairs, rings and stars of jobs with a loop guard, in which no change goes round.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::support::compare::schema_difference;
+use crate::support::job_bed::JobBed;
+use crate::support::servers::{self, Server, servers};
+use crate::support::{accounts, guard};
+
+const MANY_ROWS: &str = "INSERT INTO {}.bag SELECT n, REPEAT('x', 6000) FROM JSON_TABLE(CONCAT('[0', REPEAT(',0', 499), ']'), '$[*]' COLUMNS (n FOR ORDINALITY)) j";
+
+/// Servers with one schema, and a peer that runs the jobs between them. Site 0 has the tables to begin with.
+struct Sites {
+    bed: JobBed,
+    servers: Vec<Server>,
+    marks: Cell<u32>,
+}
+
+impl Sites {
+    fn new(word: &str, third: Option<Server>) -> Self {
+        let mut bed = JobBed::new(word, &["t", "marks"]);
+        bed.on_source(&["CREATE TABLE {}.bag (n INT, v TEXT)"]);
+        bed.cluster.add("one", "dc1", &[]);
+        let servers = [servers().source, servers().target].into_iter().chain(third).collect();
+        Self {
+            bed,
+            servers,
+            marks: Cell::new(0),
+        }
+    }
+
+    fn pair(word: &str) -> Self {
+        let sites = Self::new(word, None);
+        sites.connect(0, 1, "snapshot", "");
+        sites.connect(1, 0, "now", "");
+        sites
+    }
+
+    /// Writes the file of job `FROM-TO`; `rule` is one more line of its tables.
+    fn file(&self, from: usize, to: usize, start: &str, rule: &str) -> String {
+        let (base, meta) = (&self.bed.schema.base, &self.bed.schema.meta);
+        let end = |site: usize, user| {
+            let server = self.servers[site];
+            format!(
+                "host = \"127.0.0.1\"\nport = {}\n{}",
+                server.port,
+                accounts::login(server, user)
+            )
+        };
+        let text = format!(
+            "name = \"{from}-{to}\"\n[source]\n{}start = \"{start}\"\n[sink]\n{}meta_schema = \"{meta}\"\nloop = \"guard\"\n\
+             [[tables]]\nschema = \"{base}\"\n{rule}\n",
+            end(from, accounts::SOURCE),
+            end(to, accounts::TARGET)
+        );
+        let path = guard::folder().join(format!("{base}-{from}-{to}.toml"));
+        std::fs::write(&path, text).unwrap();
+        path.display().to_string()
+    }
+
+    fn connect(&self, from: usize, to: usize, start: &str, rule: &str) {
+        self.ask(&["submit", &self.file(from, to, start, rule)]);
+        self.bed.await_other(&format!("{from}-{to}"), "streaming");
+    }
+
+    fn ask(&self, args: &[&str]) -> Value {
+        self.bed.cluster.any().json(args).unwrap()
+    }
+
+    fn write(&self, site: usize, statements: &[&str]) {
+        self.bed.run(&self.servers[site], statements);
+    }
+
+    /// Waits until all sites are equal and no change is under way. A row that each site writes afterwards travels behind whatever would go
+    /// round, so that has arrived by the second time.
+    fn settle(&self) {
+        for _ in 0..2 {
+            for site in 0..self.servers.len() {
+                self.marks.set(self.marks.get() + 1);
+                self.write(site, &[&format!("INSERT INTO {{}}.marks VALUES ({}, '')", self.marks.get())]);
+            }
+            self.servers[1..].iter().for_each(|server| self.await_equal(server));
+        }
+    }
+
+    fn await_equal(&self, server: &Server) {
+        let (bed, start) = (&self.bed, Instant::now());
+        while let Some(difference) = bed.runtime.block_on(schema_difference(&bed.source, server, &bed.schema.base)) {
+            assert!(
+                start.elapsed() < Duration::from_secs(90),
+                "{difference}\n{:#}",
+                self.ask(&["jobs"])
+            );
+            std::thread::sleep(Duration::from_millis(300));
+        }
+    }
+
+    /// Settles, and returns how many rows each site has in a table.
+    fn rows(&self, table: &str) -> u64 {
+        self.settle();
+        self.bed.target_number(&format!("SELECT COUNT(*) FROM {{}}.{table}"))
+    }
+
+    fn insert_everywhere(&self) {
+        (0..self.servers.len()).for_each(|site| self.write(site, &["INSERT INTO {}.bag VALUES (0, 'one')"]));
+    }
+}
+
+#[test]
+fn p1_a_row_without_a_key_is_on_each_site_once_whatever_its_transaction_and_after_a_kill() {
+    let mut sites = Sites::pair("pair");
+    sites.write(0, &["INSERT INTO {}.bag VALUES (0, 'one')"]);
+    assert_eq!(sites.rows("bag"), 1);
+    sites.write(0, &[MANY_ROWS]);
+    sites.write(1, &[MANY_ROWS]);
+    sites.bed.cluster.restart_all();
+    sites.insert_everywhere();
+    assert_eq!(sites.rows("bag"), 1003);
+    let plan = sites.ask(&["plan", &sites.file(1, 0, "now", "")]).to_string();
+    assert!(
+        plan.contains("job 0-1 brings it back; all of them have a loop guard"),
+        "{plan}"
+    );
+}
+
+#[test]
+fn p1_schema_changes_of_either_site_are_made_once_although_they_come_back_late() {
+    let sites = Sites::pair("pair_ddl");
+    sites.ask(&["pause", "1-0"]);
+    for statements in [
+        &["CREATE TABLE {}.made (id INT PRIMARY KEY)", "INSERT INTO {}.made VALUES (1)"][..],
+        &[
+            "ALTER TABLE {}.made ADD n INT, ADD INDEX (n)",
+            "TRUNCATE {}.made",
+            "INSERT INTO {}.made VALUES (2, 2)",
+        ],
+        &[
+            "RENAME TABLE {}.made TO {}.renamed",
+            "DROP TABLE {}.t",
+            "CREATE TABLE {}.t (n INT)",
+            "INSERT INTO {}.t VALUES (1)",
+        ],
+    ] {
+        sites.write(0, statements);
+        sites.await_equal(&sites.servers[1]);
+    }
+    sites.ask(&["resume", "1-0"]);
+    sites.write(
+        1,
+        &[
+            "INSERT INTO {}.t VALUES (2)",
+            "ALTER TABLE {}.renamed DROP n",
+            "INSERT INTO {}.renamed VALUES (3)",
+        ],
+    );
+    assert_eq!((sites.rows("t"), sites.rows("renamed")), (2, 2));
+}
+
+#[test]
+fn a_row_that_both_sites_change_pauses_both_jobs_and_a_repair_does_not_come_back() {
+    let sites = Sites::pair("pair_conflict");
+    sites.write(
+        0,
+        &["INSERT INTO {}.t VALUES (1, 'old')", "INSERT INTO {}.bag VALUES (1, 'kept')"],
+    );
+    sites.settle();
+    let jobs = ["0-1", "1-0"];
+    for job in jobs {
+        sites.ask(&["stop", job, "--fence"]);
+    }
+    sites.write(0, &["UPDATE {}.t SET v = 'first'"]);
+    sites.write(
+        1,
+        &["UPDATE {}.t SET v = 'second'", "SET sql_log_bin = 0", "DELETE FROM {}.bag"],
+    );
+    for job in jobs {
+        sites.ask(&["resume", job]);
+        assert_eq!(sites.bed.await_other(job, "paused")["reason"], "conflict");
+    }
+    for (job, policy) in jobs.into_iter().zip(["source-wins", "target-wins"]) {
+        sites.ask(&["set", job, &format!("sink.on_conflict={policy}")]);
+        sites.ask(&["resume", job]);
+        sites.bed.await_other(job, "streaming");
+    }
+    sites.ask(&["verify", "0-1", "--repair", "apply"]);
+    assert_eq!(sites.rows("bag"), 1);
+    sites.bed.await_rows(sites.servers[1], "1first");
+}
+
+#[test]
+fn p1_in_a_ring_and_in_a_star_of_three_each_change_reaches_each_site_once() {
+    let sites = Sites::new("ring", Some(servers::start("ring", &[])));
+    sites.connect(0, 1, "snapshot", "");
+    sites.connect(1, 2, "snapshot", "");
+    sites.connect(2, 0, "now", "merge = true");
+    sites.insert_everywhere();
+    sites.write(
+        2,
+        &["XA START 'r'", MANY_ROWS, "XA END 'r'", "XA PREPARE 'r'", "XA COMMIT 'r'"],
+    );
+    sites.write(
+        0,
+        &[
+            "CREATE TABLE {}.made (n INT)",
+            "INSERT INTO {}.made VALUES (1)",
+            "DROP TABLE {}.t",
+        ],
+    );
+    assert_eq!((sites.rows("bag"), sites.rows("made")), (503, 1));
+
+    let shortcut = sites
+        .bed
+        .cluster
+        .any()
+        .json(&["submit", &sites.file(1, 0, "now", "merge = true")]);
+    assert!(shortcut.unwrap_err().contains("in two ways"));
+
+    sites.ask(&["purge", "1-2", "--yes", "--target"]);
+    sites.connect(1, 0, "now", "merge = true");
+    sites.connect(0, 2, "now", "");
+    sites.write(0, &["ALTER TABLE {}.made ADD m INT"]);
+    sites.insert_everywhere();
+    assert_eq!(sites.rows("bag"), 506);
+}
