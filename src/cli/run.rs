@@ -5,6 +5,7 @@
 use std::io::{BufRead, IsTerminal, Read};
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::Instant;
 
 use clap::{CommandFactory, FromArgMatches};
 use serde::Serialize;
@@ -124,10 +125,7 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
         read_file(text)?;
     }
     confirm(&command)?;
-    let json = client.ask(&command.to_request(), command.time_max())?;
-    let answer = command
-        .read_answer(&json)
-        .map_err(|error| client.not_a_peer(&error.to_string()))?;
+    let (json, answer) = final_answer(client, &mut command)?;
     if let (Command::Submit(submit), CommandAnswer::Submit(submitted)) = (&command, &answer)
         && submit.wait
     {
@@ -163,6 +161,24 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
         terminal::talk_line(&refusal.to_string());
     }
     Ok(CommandErrorKind::Failed.exit_code())
+}
+
+/// Returns the answer as JSON and as it was read. `wait` is asked again until its time is up.
+fn final_answer(client: &Client, command: &mut Command) -> Result<(String, CommandAnswer), CommandError> {
+    loop {
+        let asked_at = Instant::now();
+        let json = client.ask(&command.to_request(), command.time_max())?;
+        let answer = command
+            .read_answer(&json)
+            .map_err(|error| client.not_a_peer(&error.to_string()))?;
+        let spent = asked_at.elapsed();
+        match (&mut *command, &answer) {
+            (Command::Wait(wait), CommandAnswer::Wait(view)) if view.is_pending() && spent < wait.timeout => {
+                wait.timeout -= spent
+            }
+            _ => return Ok((json, answer)),
+        }
+    }
 }
 
 /// Reads at most one byte more than a job may have, so that a larger one is refused here, with the file's name.

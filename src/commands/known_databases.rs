@@ -70,6 +70,7 @@ fn with_known_databases(spec: &JobSpec, known: &[JobSpec]) -> Option<JobSpec> {
     let found = known.iter().find(|known| {
         let target = known.sink.mysql();
         is_same(source, &known.source.endpoint)
+            && spec.source.standbys == known.source.standbys
             && is_same(&sink.endpoint, &target.endpoint)
             && sink.meta_schema == target.meta_schema
     })?;

@@ -41,6 +41,7 @@ pub mod text;
 pub mod token;
 pub mod verify;
 pub mod version;
+pub mod wait;
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -427,6 +428,7 @@ commands! {
     "Look":
         Jobs(jobs::Jobs),
         Status(status::Status),
+        Wait(wait::WaitForGtids),
         History(history::History),
         Verify(verify::Verify),
         Conflicts(conflicts::Conflicts),
@@ -475,6 +477,7 @@ mod tests {
             "stop orders",
             "purge orders --yes --target",
             "skip orders 3e11fa47-71ca-11e1-9e33-c80aa9429562:7 --reason known",
+            "wait orders --gtid 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-7 --timeout 2m",
             "drain sh-1",
             "leave",
             "leave sh-1 --restart",

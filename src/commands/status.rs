@@ -184,7 +184,9 @@ impl StatusView {
         let mut view = Self::unmeasured(&record.name.0, record.incarnation.0, record.version(), seen.desired());
         view.state = seen.phase();
         if let Some(spec) = seen.spec() {
-            view.source.endpoint = Some(endpoint(&spec.source.endpoint));
+            let read = report.source.as_ref().and_then(|source| source.server.clone());
+            let all: Vec<String> = spec.source.servers().iter().map(endpoint).collect();
+            view.source.endpoint = Some(read.unwrap_or_else(|| all.join(" or ")));
             view.sink.endpoint = Some(endpoint(&spec.sink.mysql().endpoint));
         }
         view.sink.peer = seen.sink_peer();

@@ -66,7 +66,7 @@ pub struct Submit {
 /// Longest `--wait` unless another time is given.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(600);
 
-fn duration(text: &str) -> Result<Duration, String> {
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
     parse_time(text).ok_or_else(|| format!("`{text}` is not a time, expected one like `30 s` or `10m`"))
 }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::config::document::{Found, Section, parse};
 use crate::config::fault_list::{FaultList, JOB};
 use crate::config::job_ddl;
-use crate::config::job_endpoint::{ENDPOINT_KEYS, database, start};
+use crate::config::job_endpoint::{ENDPOINT_KEYS, address, addresses, database, start};
 use crate::config::job_placement::{constraints, preferences};
 use crate::config::job_policy;
 use crate::config::job_tables::{self, check_identifier};
@@ -111,6 +111,15 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     let verify = job_verify::verify(root, faults);
     if let (Some(source), Some(sink)) = (&source, &sink) {
         not_into_itself(root, source, sink.mysql(), faults);
+        // After a failover the job back would write to another server than the one that the origins name.
+        if has_loop_guard && !source.standbys.is_empty() {
+            faults.later(
+                "sink.loop",
+                root.key_at("sink").unwrap_or_default(),
+                "`guard` with several `hosts`",
+                "`refuse`",
+            );
+        }
     }
     let spec = JobSpec {
         name: name?,
@@ -172,15 +181,17 @@ fn name(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobName> {
 
 fn source(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SourceSpec> {
     let mut known: Vec<&str> = ENDPOINT_KEYS.into_iter().filter(|key| *key != "meta_schema").collect();
-    known.extend(["start", "snapshot"]);
+    known.extend(["hosts", "start", "snapshot"]);
     let section = root.section("source", &known, faults);
-    let endpoint = database(&section, &["mysql"], faults);
+    let addresses = addresses(&section, faults);
+    let endpoint = database(&section, &["mysql"], addresses.first(), faults);
     let start = start(&section, faults);
     let snapshot = snapshot(&section, faults);
     let constraints = constraints(&section, faults);
     let preferences = preferences(&section, faults);
     Some(SourceSpec {
         endpoint: endpoint?,
+        standbys: addresses.into_iter().skip(1).collect(),
         start,
         constraints,
         preferences,
@@ -203,7 +214,7 @@ fn sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTaskSpec> 
     let mut known = ENDPOINT_KEYS.to_vec();
     known.extend(["on_conflict", "existing_table", "on_ddl", "drop_triggers", "loop"]);
     let section = root.section("sink", &known, faults);
-    let endpoint = database(&section, &["mysql", "kafka"], faults);
+    let endpoint = database(&section, &["mysql", "kafka"], address(&section, faults).as_ref(), faults);
     let existing_table = match section.word("existing_table", &["empty", "truncate", "drop", "merge"], faults) {
         Some(found) if found.value == "truncate" => ExistingTable::Truncate,
         Some(found) if found.value == "drop" => ExistingTable::Drop,
@@ -301,7 +312,10 @@ fn bounded_size(section: &Section<'_, '_>, key: &str, bounds: (u64, u64), exampl
 
 /// One server cannot be both ends, also under new names: progress and rows would come back in its own binlog.
 fn not_into_itself(root: &Section<'_, '_>, source: &SourceSpec, sink: &MysqlSink, faults: &mut FaultList) {
-    let is_same = source.endpoint.host == sink.endpoint.host && source.endpoint.port == sink.endpoint.port;
+    let is_same = source
+        .servers()
+        .iter()
+        .any(|server| server.host == sink.endpoint.host && server.port == sink.endpoint.port);
     if let Some(at) = root.key_at("sink").filter(|_| is_same) {
         let found = format!("`{}:{}`, the source itself", sink.endpoint.host, sink.endpoint.port);
         let place = Found {

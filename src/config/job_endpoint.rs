@@ -27,6 +27,9 @@ pub(crate) const ENDPOINT_KEYS: [&str; 12] = [
     "meta_schema",
 ];
 
+/// The most servers in `hosts`: as many as a MySQL replication group can have.
+const HOSTS_MAX: usize = 9;
+
 /// What begins each certificate in PEM text.
 const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 const CA_EXAMPLE: &str = "-----BEGIN CERTIFICATE-----…";
@@ -40,13 +43,39 @@ const TLS_MODES: [(&str, TlsMode); 5] = [
     ("verify-identity", TlsMode::VerifyIdentity),
 ];
 
-/// Reads how to reach the database; `None` if it has a fault.
-pub(crate) fn database(section: &Section<'_, '_>, kinds: &[&str], faults: &mut FaultList) -> Option<DatabaseSpec> {
-    if let Some(kind) = section.word("kind", kinds, faults)
-        && kind.value != "mysql"
-    {
-        faults.later(&kind.key, kind.at, &format!("`{}`", kind.value), "`mysql`");
+/// Reads `hosts`, or `host` and `port`, as hosts with their ports. There is at least one unless they have a fault.
+pub(crate) fn addresses(section: &Section<'_, '_>, faults: &mut FaultList) -> Vec<(String, u16)> {
+    const FIX: &str = "hosts = [\"db1:3306\", \"db2:3306\"]";
+    let Some(node) = section.node("hosts") else {
+        return address(section, faults).into_iter().collect();
+    };
+    let (place, mut all) = (section.found("hosts", node, ()), Vec::new());
+    if section.node("host").or(section.node("port")).is_some() {
+        faults.value(&place, "`hosts` beside `host` or `port`", "one of the two forms", FIX);
     }
+    let Some(texts) = section.texts("hosts", "db1:3306", faults) else {
+        return all;
+    };
+    if !(1..=HOSTS_MAX).contains(&texts.len()) {
+        faults.value(&place, &format!("{} servers", texts.len()), &format!("1 to {HOSTS_MAX}"), FIX);
+    }
+    for text in &texts {
+        let split = secrets::parse_endpoint(&text.value).and(text.value.trim().rsplit_once(':'));
+        match split.and_then(|(host, port)| Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))) {
+            Some(address) if !all.contains(&address) => all.push(address),
+            _ => faults.value(
+                text,
+                &format!("`{}`", text.value.escape_debug()),
+                "HOST:PORT, each server once",
+                FIX,
+            ),
+        }
+    }
+    all
+}
+
+/// Reads `host` and `port`; `None` if the host is missing.
+pub(crate) fn address(section: &Section<'_, '_>, faults: &mut FaultList) -> Option<(String, u16)> {
     let host = section.required_text("host", "127.0.0.1", faults);
     if let Some(host) = &host
         && host.value.contains(|c: char| c.is_whitespace() || c == '/')
@@ -61,16 +90,29 @@ pub(crate) fn database(section: &Section<'_, '_>, kinds: &[&str], faults: &mut F
     let port = section
         .number("port", (1, 65535), 3306, faults)
         .map_or(3306, |port| port.value);
+    Some((host?.value, u16::try_from(port).expect("the bounds were checked")))
+}
+
+/// Reads how to log in to the database at `address`; `None` if it has a fault.
+pub(crate) fn database(
+    section: &Section<'_, '_>,
+    kinds: &[&str],
+    address: Option<&(String, u16)>,
+    faults: &mut FaultList,
+) -> Option<DatabaseSpec> {
+    if let Some(kind) = section.word("kind", kinds, faults)
+        && kind.value != "mysql"
+    {
+        faults.later(&kind.key, kind.at, &format!("`{}`", kind.value), "`mysql`");
+    }
     let user = section.required_text("user", "repl", faults);
-    let endpoint = secrets::endpoint(
-        host.as_ref().map_or("HOST", |host| &host.value),
-        u16::try_from(port).expect("the bounds were checked"),
-    );
+    let endpoint = address.map_or_else(|| "HOST:PORT".to_owned(), |(host, port)| secrets::endpoint(host, *port));
     let password = password(section, &endpoint, faults);
     let tls = tls(section, faults);
+    let (host, port) = address?.clone();
     Some(DatabaseSpec {
-        host: host?.value,
-        port: u16::try_from(port).expect("the bounds were checked"),
+        host,
+        port,
         user: user?.value,
         password: password?,
         tls: tls.mode,

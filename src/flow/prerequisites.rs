@@ -23,6 +23,7 @@ use crate::flow::sink_flow::{SinkArgs, SourcePeer};
 use crate::mysql::error::{Error, is_mended_at_the_server};
 use crate::mysql::preflight;
 use crate::mysql::session::Session;
+use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::schema::{inspect, tables};
 use crate::mysql::source::session;
 use crate::wire::json::Json;
@@ -87,7 +88,7 @@ async fn ask(args: &SinkArgs, peer: &SourcePeer) -> Result<Option<ErrorReport>, 
 /// # Errors
 /// As `source`, and when the database cannot be reached from here.
 pub async fn examine_source(spec: &JobSpec) -> Result<(), FlowError> {
-    let mut session = session::connect(&spec.source.endpoint).await?;
+    let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
     let examined = source(&mut session, spec).await;
     session.close().await;
     examined
@@ -96,7 +97,7 @@ pub async fn examine_source(spec: &JobSpec) -> Result<(), FlowError> {
 /// The tables of a job as its source has them, from a peer that may run it. Changes nothing.
 pub async fn plan_tables(spec: &JobSpec) -> TablesPlan {
     let looking = async {
-        let mut session = session::connect(&spec.source.endpoint).await?;
+        let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
         let found = match tables::mapped(&mut session, spec).await? {
             Ok(tables) => {
                 let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();

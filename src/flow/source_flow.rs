@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::ids::{ClusterId, JobId};
 use crate::core::job::spec::{DatabaseSpec, JobSpec};
 use crate::core::job::status::{Durable, SentTotals, SourceStatus, TablesRead};
+use crate::core::placement::reach::address;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::position::Position;
 use crate::core::stream::progress::Progress;
@@ -38,6 +39,7 @@ use crate::flow::source_start::{self, Start, schema_id};
 use crate::mysql::source::binlog::heartbeat::{self, SourceHeartbeat};
 use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope, Wanted, replica_uuid, server_id};
 use crate::mysql::source::chunks::chunk_reader::check_server;
+use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::schema::tables;
 use crate::mysql::source::session;
 use crate::store::spill::SpillFolder;
@@ -140,7 +142,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         minimal: minimal.subscribe(),
         next_scope: next_scope.subscribe(),
     };
-    let running = stages.run(args.progress, watches.view.clone());
+    let running = stages.run(args.progress, &watches);
     tokio::select! {
         // First: a sender that was stopped too has ended well, not too early.
         biased;
@@ -194,6 +196,7 @@ struct Watches {
     prepared: watch::Sender<GtidSet>,
     copy_held: watch::Sender<bool>,
     tables_read: watch::Sender<Option<TablesRead>>,
+    server: watch::Sender<Option<String>>,
 }
 
 async fn publish(watches: &Watches, status: &watch::Sender<SourceStatus>) -> Infallible {
@@ -209,6 +212,7 @@ async fn publish(watches: &Watches, status: &watch::Sender<SourceStatus>) -> Inf
             durable: watches.durable.borrow().clone(),
             sent: *watches.sent.borrow(),
             tables_read: *watches.tables_read.borrow(),
+            server: watches.server.borrow().clone(),
         });
     }
 }
@@ -231,7 +235,19 @@ struct SourceStages {
 }
 
 impl SourceStages {
-    async fn run(self, progress: Progress, view: watch::Sender<MergeView>) -> Result<Infallible, FlowError> {
+    /// Reads the source's primary until that is another server.
+    async fn run(mut self, progress: Progress, watches: &Watches) -> Result<Infallible, FlowError> {
+        let mut servers = ReplicaSet::of(&self.spec.source);
+        let server = servers.choose().await?;
+        self.spec.source.endpoint = server.clone();
+        watches.server.send_replace(Some(address(&server)));
+        tokio::select! {
+            failed = self.read(progress, watches.view.clone()) => failed,
+            reason = servers.superseded(&server) => Err(reason.into()),
+        }
+    }
+
+    async fn read(self, progress: Progress, view: watch::Sender<MergeView>) -> Result<Infallible, FlowError> {
         tables::compile_patterns(&self.spec.selection).await?;
         let endpoint = &self.spec.source.endpoint;
         let mut session = session::connect(endpoint).await?;
@@ -310,8 +326,7 @@ impl SourceStages {
         let scope = Scope::of(tables.collect(), &start.copy, Some(wanted));
         let endpoint = &self.spec.source.endpoint;
         let reader = BinlogReader::open(endpoint, options, scope).await?;
-        let address = format!("{}:{}", endpoint.host, endpoint.port);
-        check_server(&address, reader.server_uuid(), &start.source_uuid)?;
+        check_server(&address(endpoint), reader.server_uuid(), &start.source_uuid)?;
         let reader = reader.skipping(start.skips.clone()).copied_until(start.copy_from.clone());
         Ok(reader.with_origins(start.takes_origins))
     }

@@ -109,7 +109,7 @@ async fn check_circular(session: &mut Session, spec: &JobSpec, tables: &[TableSc
 }
 
 async fn go_on(session: &mut Session, spec: &JobSpec, progress: Progress) -> Result<Start, Error> {
-    check_history(session, &progress).await?;
+    check_history(session, &progress, !spec.source.standbys.is_empty()).await?;
     tables::check_cascades(session, spec, &progress.tables).await?;
     let mut items = table_items(&progress.tables);
     items.extend(resets(&progress.tables, &progress.copy));
@@ -290,12 +290,23 @@ async fn variable(session: &mut Session, name: &str) -> Result<GtidSet, Error> {
 }
 
 /// The server must have executed everything the target has, and must still have the binlog of everything else.
-async fn check_history(session: &mut Session, progress: &Progress) -> Result<(), Error> {
+async fn check_history(session: &mut Session, progress: &Progress, has_standbys: bool) -> Result<(), Error> {
     let began = Instant::now();
     loop {
         let missing = progress.executed.gtids().subtract(&executed(session).await?);
         if missing.is_empty() {
             break;
+        }
+        if has_standbys && began.elapsed() >= CHECK_EVERY {
+            // It may catch up, or another server may come back, however long that takes.
+            return Err(Error::Failover {
+                found: format!(
+                    "{} lacks {} transactions that the job has applied: {missing}",
+                    session.address(),
+                    missing.count()
+                ),
+                fix: "the job goes on when that server has caught up; if the transactions are lost, see docs/failover.md".into(),
+            });
         }
         // Its own transactions a server cannot catch up with: its binlog was reset, or an old state was restored. Only those of the last moment
         // may be in the stream, and on the target, before the server counts them.

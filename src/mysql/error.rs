@@ -251,6 +251,14 @@ pub enum Error {
         /// What a person can do.
         fix: String,
     },
+    /// The job cannot go on with the server of `hosts` that it has read, or would read. It chooses again until it can.
+    #[error("{found}")]
+    Failover {
+        /// What the servers answered.
+        found: String,
+        /// What an operator can do.
+        fix: String,
+    },
     /// The binlog stream is damaged or lacks events. Nothing of the transaction was committed; read it again.
     #[error("binlog stream of `{address}` at transaction {gtid}: {reason}")]
     BrokenStream {
@@ -328,6 +336,7 @@ impl Error {
             | Self::TimedOut { .. }
             | Self::WrongPredecessor { .. }
             | Self::BrokenStream { .. }
+            | Self::Failover { .. }
             | Self::Waiting { .. } => Disposition::Retry,
             // Both may end by themselves: somebody else's login reminds the server of the account, and TLS comes back.
             Self::UnprovenServer { .. } | Self::TlsWithdrawn { .. } => Disposition::Retry,
@@ -438,6 +447,7 @@ impl Error {
             Self::DdlWaits { .. } => "PEER1322",
             Self::NotSkippable { .. } => "PEER1371",
             Self::Waiting { .. } => WAITING,
+            Self::Failover { .. } => "PEER2064",
         }
     }
 
@@ -461,6 +471,7 @@ impl Error {
             Self::FenceLost { .. } | Self::FencedOut { .. } | Self::WrongPredecessor { .. } | Self::ForeignProgress { .. } => {
                 "target".into()
             }
+            Self::Failover { .. } => "source.hosts".into(),
             Self::RowMismatch { row, .. } => format!("table {}", row.table),
             Self::BadRow { table, .. } => format!("table {table}"),
             Self::Unsuitable { object, .. } | Self::Waiting { object, .. } => object.clone(),

@@ -51,7 +51,7 @@ impl Error {
                 "{}; `peer skip JOB {gtid} --reason TEXT` and `peer restart JOB` pass the transaction over",
                 error.fix()
             ),
-            Self::Unsuitable { fix, .. } | Self::Waiting { fix, .. } | Self::NotReplicable { fix, .. } => fix.clone(),
+            Self::Unsuitable { fix, .. } | Self::Waiting { fix, .. } | Self::Failover { fix, .. } | Self::NotReplicable { fix, .. } => fix.clone(),
             Self::DdlFailed { .. } => {
                 "do by hand on the target what the statement asks, in any way that gives its tables the definition they have on the source, or take away what is in its way; then `peer restart`".into()
             }

@@ -6,6 +6,7 @@ mod access;
 mod announced_restart;
 mod bad_input;
 mod conflicts;
+mod failover;
 mod kills;
 mod late_indexes;
 mod listeners;

@@ -51,10 +51,9 @@ pub fn at_server(text: &str, one: Server, other: Server) -> String {
 /// Gives a job's accounts their rights, where they are those of the tests.
 pub fn granted(spec: &JobSpec) {
     let grants = JobGrants::of(spec);
-    for (endpoint, account) in [
-        (&spec.source.endpoint, &grants.source),
-        (&spec.sink.mysql().endpoint, &grants.target),
-    ] {
+    let sources = spec.source.servers();
+    let sources = sources.iter().map(|server| (server, &grants.source));
+    for (endpoint, account) in sources.chain([(&spec.sink.mysql().endpoint, &grants.target)]) {
         if endpoint.user == SOURCE || endpoint.user == TARGET {
             run(endpoint, account);
         }

@@ -158,6 +158,18 @@ impl Server {
         asked.join().expect("is answered")
     }
 
+    /// Ends a server that the test has started, with SIGKILL.
+    pub fn kill(self) {
+        let pid = std::fs::read_to_string(format!("{}/mysqld.pid", self.data_folder())).expect("it runs");
+        assert!(
+            Command::new("kill")
+                .args(["-KILL", pid.trim()])
+                .status()
+                .expect("kill runs")
+                .success()
+        );
+    }
+
     /// One number.
     pub async fn number(&self, query: &str) -> u64 {
         let mut conn = self.conn().await;

@@ -65,12 +65,14 @@ pub async fn answer(me: &PeerContext, question: CheckQuestion) -> CheckReport {
 }
 
 async fn reach(spec: &JobSpec) -> CheckReport {
-    let (source_lost, target_lost) = tokio::join!(
-        preflight::reach(&spec.source.endpoint),
+    let sources = spec.source.servers();
+    let (sources_lost, target_lost) = tokio::join!(
+        join_all(sources.iter().map(preflight::reach)),
         preflight::reach(&spec.sink.mysql().endpoint)
     );
     CheckReport {
-        source_lost,
+        // One server of `hosts` is enough.
+        source_lost: sources_lost.into_iter().reduce(|first, next| next.and(first)).flatten(),
         target_lost,
         ..CheckReport::default()
     }

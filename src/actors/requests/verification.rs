@@ -16,8 +16,9 @@ use crate::actors::requests::row_settlement::settle_rows;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName};
 use crate::core::job::record::JobRecord;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{DatabaseSpec, JobSpec};
 use crate::core::job::status::SinkStatus;
+use crate::core::placement::reach::address;
 use crate::core::placement::summary::Placed;
 use crate::core::stream::change::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -210,10 +211,14 @@ impl Verifications {
 
     /// The way to the source: through this peer if it may run the source task, else through the best one that may.
     pub(super) fn ask_source(&self, peer: &PeerHandle, spec: &JobSpec) -> AskSource {
-        let (me, spec, digesters) = (peer.me.clone(), spec.clone(), self.digesters.clone());
+        let (peer, spec, digesters) = (peer.clone(), spec.clone(), self.digesters.clone());
         Arc::new(move |table, rows| {
-            let (me, spec, digesters) = (me.clone(), spec.clone(), digesters.clone());
+            let (peer, mut spec, digesters) = (peer.clone(), spec.clone(), digesters.clone());
             Box::pin(async move {
+                spec.source.endpoint = streamed_server(&peer, &spec).await.ok_or(FlowError::Ended {
+                    while_: "both sides were compared: the job is changing to another server of its source",
+                })?;
+                let me = &peer.me;
                 let roster = me.roster().borrow().clone();
                 let placed = Placed::of(&spec, &roster, None, None);
                 let nobody = || FlowError::Ended {
@@ -250,6 +255,16 @@ impl Verifications {
         // A panic while it was held leaves whole entries.
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the server of `hosts` that the job's stream reads, since another one may be behind the target; `None` if it reads none at the moment.
+async fn streamed_server(peer: &PeerHandle, spec: &JobSpec) -> Option<DatabaseSpec> {
+    if spec.source.standbys.is_empty() {
+        return Some(spec.source.endpoint.clone());
+    }
+    let sink = sink_status(peer, &spec.name).await.filter(|sink| sink.reason.is_none())?;
+    let read = peer.reports.ask(&spec.name, &sink.source?).await?.source?.server?;
+    spec.source.servers().into_iter().find(|server| address(server) == read)
 }
 
 /// The job's tables in their order, and the report with which a comparison begins or goes on.

@@ -107,8 +107,11 @@ impl JobSpec {
 /// The source database and its task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceSpec {
-    /// Where the database is.
+    /// Where the database is: `host`, or the first of `hosts`.
     pub endpoint: DatabaseSpec,
+    /// Host and port of the others of `hosts`, which take the same login.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub standbys: Vec<(String, u16)>,
     /// Where the job begins.
     pub start: StartPoint,
     /// Bind the source task only.
@@ -119,6 +122,22 @@ pub struct SourceSpec {
     /// How tables are copied.
     #[serde(default, skip_serializing_if = "SnapshotSpec::is_default")]
     pub snapshot: SnapshotSpec,
+}
+
+impl SourceSpec {
+    /// Returns all servers that the job may read, in the order of `hosts`.
+    #[must_use]
+    pub fn servers(&self) -> Vec<DatabaseSpec> {
+        let standby = |(host, port): &(String, u16)| DatabaseSpec {
+            host: host.clone(),
+            port: *port,
+            ..self.endpoint.clone()
+        };
+        [self.endpoint.clone()]
+            .into_iter()
+            .chain(self.standbys.iter().map(standby))
+            .collect()
+    }
 }
 
 /// `[source.snapshot]` of a job file.

@@ -86,8 +86,11 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<FieldDifference
 /// The key of job.toml that stands for a field of the stored form: `link.rate` for `link.rate_bytes`, `sink.host` for `sink.endpoint.host`.
 #[must_use]
 pub fn key_in_file(path: &str) -> String {
-    if path == RATE {
-        return "link.rate".to_owned();
+    match path {
+        RATE => return "link.rate".to_owned(),
+        "source.standbys" => return "source.hosts after the first".to_owned(),
+        "sink.loop_guard" => return "sink.loop = \"guard\"".to_owned(),
+        _ => {}
     }
     let path = path.strip_suffix("_ms").unwrap_or(path);
     path.replace(".endpoint.tls_", ".").replace(".endpoint.", ".")

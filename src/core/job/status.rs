@@ -233,6 +233,9 @@ pub struct SourceStatus {
     /// How many of the job's tables were read; `None` unless that is what the source does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables_read: Option<TablesRead>,
+    /// `host:port` of the server that it reads; `None` until it has chosen one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
 }
 
 /// How far the source is in reading the definitions of a job's tables, before the first row can be sent.

@@ -3,8 +3,10 @@
 //! Pure; asked by `peer plan` before anything is changed, by `submit --update` and `revert` whether the change is taken, and by
 //! placement whether a running sink must start anew. Describes what this version does, not what would be possible.
 
+use serde::Deserialize;
 use serde_json::Value;
 
+use crate::core::job::spec::SourceSpec;
 use crate::core::job::spec_diff::{FieldDifference, field_differences};
 
 /// What the progress in the target was made with, each with everything below it.
@@ -33,13 +35,14 @@ const LIVE: [&str; 13] = [
 ];
 
 /// What decides whether the two databases can carry the job, each with everything below it.
-const OF_DATABASES: [&str; 8] = [
+const OF_DATABASES: [&str; 9] = [
     "selection",
     "sink.drop_triggers",
     "sink.endpoint",
     "sink.loop_guard",
     "sink.meta_schema",
     "source.endpoint",
+    "source.standbys",
     "source.start",
     "tables",
 ];
@@ -125,7 +128,9 @@ const TEXT_CHARS_MAX: usize = 400;
 #[must_use]
 pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Difference> {
     let classed = |field: FieldDifference| {
-        let (impact, note) = impact(&field.path, standing);
+        // The first of `hosts` may change like the others, as long as one server stays.
+        let is_of_hosts = field.path.starts_with("source.endpoint.") && have_common_server(old, new);
+        let (impact, note) = impact(if is_of_hosts { "source.standbys" } else { &field.path }, standing);
         let text = match field.path.as_str() {
             "tables" => tables_text(&old["tables"], &new["tables"]),
             _ => field.text,
@@ -140,6 +145,18 @@ pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Differ
     let mut all: Vec<Difference> = field_differences(old, new).into_iter().map(classed).collect();
     all.sort_by(|a, b| b.impact.cmp(&a.impact).then_with(|| a.path.cmp(&b.path)));
     all
+}
+
+fn have_common_server(old: &Value, new: &Value) -> bool {
+    let servers = |spec: &Value| {
+        SourceSpec::deserialize(&spec["source"])
+            .map(|source| source.servers())
+            .unwrap_or_default()
+    };
+    let new = servers(new);
+    servers(old)
+        .iter()
+        .any(|old| new.iter().any(|new| (&old.host, old.port) == (&new.host, new.port)))
 }
 
 /// The part of a spec by which one task is told from another: two specs with the same one differ live only.

@@ -34,6 +34,7 @@ pub(crate) fn spec(name: &str) -> JobSpec {
         datacenters: vec![],
         constraints: vec![],
         source: SourceSpec {
+            standbys: Vec::new(),
             endpoint: database(),
             start: StartPoint::Now,
             constraints: vec![constraint("${node.datacenter}", "shanghai")],

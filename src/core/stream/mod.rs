@@ -1,6 +1,7 @@
 //! What the source sends in one order, and how far it is: changes, GTID sets, progress, lag.
 
 pub mod change;
+pub mod failover;
 pub mod gtid_set;
 pub mod lag;
 pub mod origin;

@@ -13,6 +13,7 @@ mod source_server;
 mod source_sizes;
 mod source_tables;
 mod source_values;
+mod standbys;
 mod target_server;
 mod target_sessions;
 mod target_tables;
@@ -34,6 +35,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::cascade_check;
 use crate::mysql::sink::meta::TARGET_NAME;
 use crate::mysql::source::binlog::prepared_search::is_xa_used;
+use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::session;
 use source_tables::ReadableTables;
 
@@ -56,7 +58,13 @@ const CLOCK_READINGS: usize = 3;
 pub async fn check_source(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     let spec = &question.spec;
     let mut report = CheckReport::default();
-    let endpoint = &spec.source.endpoint;
+    let endpoint = &match ReplicaSet::of(&spec.source).choose().await {
+        Ok(endpoint) => endpoint,
+        Err(error) => {
+            report.findings.push(Finding::of_fault(error.fault()));
+            return Ok(report);
+        }
+    };
     report.findings.push(access::check_secret(endpoint, "source"));
     let Some(mut session) = access::enter(endpoint, "source", &mut report.findings).await else {
         return Ok(report);
@@ -84,6 +92,9 @@ pub async fn check_source(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
         let replicas = source_replicas::check(&mut session, own, question.is_known).await;
         report.findings.extend(access::settle(source_replicas::REPLICAS, replicas)?);
     }
+    report
+        .findings
+        .extend(standbys::check(&mut session, &spec.source, endpoint).await);
     let server = pair::facts(&mut session).await?;
     session.close().await;
     report.source = Some(bounded(SourceFacts {
