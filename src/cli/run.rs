@@ -25,7 +25,7 @@ use crate::telemetry::terminal;
 
 /// The commands that need no peer, in the groups of `help`.
 const LOCAL_GROUPS: &[(&str, &[&str])] = &[
-    ("Cluster", &["keygen", "start", "join", "secret"]),
+    ("Peers", &["keygen", "start", "join", "secret"]),
     ("More", &["watch", "shell", "completions", "help"]),
 ];
 
@@ -38,8 +38,7 @@ peer moves MySQL changes between sites. One binary, no coordinator.
 
 /// What `help` prints below them.
 const HELP_MORE: &str = "\
-Everywhere
-  --json                One JSON object on stdout
+  --json                Any command prints one JSON object on stdout
   --address ADDRESS     HOST:PORT or data folder of the peer (or PEER_ADDRESS)
   --reason TEXT         Why, for those who read `peer audit`
 Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 no peer answered.
@@ -106,7 +105,7 @@ fn run(cli: &Cli) -> Result<u8, CommandError> {
 }
 
 fn overview() -> String {
-    let groups = [&LOCAL_GROUPS[..1], GROUPS, &LOCAL_GROUPS[1..]].concat();
+    let groups = [GROUPS, LOCAL_GROUPS].concat();
     format!("{HELP_FIRST}{}{HELP_MORE}", help::overview(&Cli::command(), &groups, "FILE"))
 }
 

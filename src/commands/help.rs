@@ -21,9 +21,9 @@ pub const NOT_YET: &[&str] = &["snapshot"];
 #[must_use]
 pub fn overview(root: &Command, groups: &[(&str, &[&str])], file: &str) -> String {
     let mut text = String::new();
-    for (group, names) in groups {
-        let _ = writeln!(text, "{group}");
-        for name in *names {
+    for group in groups.chunk_by(|one, next| one.0 == next.0) {
+        let _ = writeln!(text, "{}", group[0].0);
+        for name in group.iter().flat_map(|(_, names)| *names) {
             let command = root.find_subcommand(name.to_lowercase()).expect("the groups name commands");
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
             let _ = writeln!(text, "  {:<FORM_WIDTH$}  {about}", form(command, file));

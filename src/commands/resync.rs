@@ -23,7 +23,7 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
 use crate::core::table::job_scope::{JobScope, ScopeEffect};
-use crate::core::table::overlap::{Certainty, Own};
+use crate::core::table::overlap::{Certainty, OverlappingTable, Own};
 use crate::core::table::schema::TableName;
 use crate::core::table::selection::choose_one;
 
@@ -111,7 +111,8 @@ impl PeerCommand for Resync {
             .iter()
             .filter_map(|table| choose_one(&spec.tables, &spec.selection, table));
         let asked: Vec<Own> = asked.map(|chosen| Own::of(&chosen, None)).collect();
-        faults.extend(shared_tables(peer, &spec, &own, &asked).await);
+        let writers = writers_of_cluster(&peer.jobs, &spec, &asked).await;
+        faults.extend(shared_tables(&spec, &asked, &own, &writers));
         if !faults.is_empty() {
             return Err(CommandError::invalid(Faults(faults)));
         }
@@ -121,16 +122,20 @@ impl PeerCommand for Resync {
 
 /// The tables that an update from `before` to `next` would copy again although others write into them too. `tables` are those of `next`.
 pub(super) async fn shared_copied_again(peer: &PeerHandle, before: &JobScope, next: &JobSpec, tables: &[Own]) -> Vec<Fault> {
+    let again = copied_again(before, next, tables);
+    shared_tables(next, &again, tables, &writers_of_cluster(&peer.jobs, next, &again).await)
+}
+
+fn copied_again(before: &JobScope, next: &JobSpec, tables: &[Own]) -> Vec<Own> {
     // No job file has the orders to copy a table again, and none of them ends with another text.
     let after = JobScope::new(next.tables.clone(), next.selection.clone(), before.resyncs().clone());
     let is_again = |own: &&Own| before.effect(&after, &own.source) == Some(ScopeEffect::CopiedAgain);
-    let again: Vec<Own> = tables.iter().filter(is_again).cloned().collect();
-    shared_tables(peer, next, tables, &again).await
+    tables.iter().filter(is_again).cloned().collect()
 }
 
-/// Returns a fault for each table in `copied` that shares its table on the target with another writer. `all` are the tables of the job.
-async fn shared_tables(peer: &PeerHandle, spec: &JobSpec, all: &[Own], copied: &[Own]) -> Vec<Fault> {
-    let writers = writers_of_cluster(&peer.jobs, spec, copied).await;
+/// Returns a fault for each table in `copied` that shares its table on the target with another writer. `all` are the tables of the job, `writers`
+/// those of other jobs.
+fn shared_tables(spec: &JobSpec, copied: &[Own], all: &[Own], writers: &[OverlappingTable]) -> Vec<Fault> {
     let fault = |table: &Own| {
         let sibling = all
             .iter()
@@ -220,7 +225,7 @@ mod tests {
         };
         let faults = |before: &str, next: &str, is_merged| {
             let next = spec("orders").with_scope(&scope(next));
-            merged_again(&scope(before), &next, &[own(is_merged)]).len()
+            shared_tables(&next, &copied_again(&scope(before), &next, &[own(is_merged)]), &[], &[]).len()
         };
         assert_eq!(faults("id < 10", "id < 20", true), 1);
         assert_eq!(faults("id < 10", "id < 20", false), 0);

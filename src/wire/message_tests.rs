@@ -211,7 +211,11 @@ proptest! {
     }
 
     #[test]
-    fn table_sync_messages_come_back(hash: String, pairs: Vec<(String, String)>, records: Vec<Vec<u8>>) {
+    fn table_sync_messages_come_back(
+        hash: String,
+        pairs in prop::collection::vec(any::<(String, String)>(), 0..8),
+        records in prop::collection::vec(any::<Vec<u8>>(), 0..8),
+    ) {
         let names = pairs.iter().map(|(name, _)| JobName(name.clone())).collect();
         let pairs = pairs.into_iter().map(|(name, hash)| (JobName(name), hash)).collect();
         let steps = [TableSync::Root { hash }, TableSync::Hashes { records: pairs }, TableSync::Want { names }];

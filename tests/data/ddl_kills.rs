@@ -4,7 +4,6 @@
 
 use crate::support;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde_json::Value;
@@ -15,12 +14,6 @@ use support::wait::{has_all, until};
 
 /// For what takes seconds on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(180);
-
-/// One cluster at a time: three with three peers each would wait for each other.
-fn alone() -> MutexGuard<'static, ()> {
-    static ONE: Mutex<()> = Mutex::new(());
-    ONE.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Waits until the job's status is as wanted; it never fails meanwhile.
 fn await_job(bed: &JobBed, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
@@ -84,7 +77,6 @@ fn await_waiting(bed: &JobBed) {
 
 #[test]
 fn p3_an_alter_that_is_under_way_when_the_sink_dies_is_carried_out_once() {
-    let _alone = alone();
     let mut bed = bed("ddlwhile");
     bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     bed.await_equal(LIMIT);
@@ -118,7 +110,6 @@ fn await_texts(bed: &JobBed, on_source: &str, on_target: &str) {
 
 #[test]
 fn p3_a_table_that_is_neither_as_before_nor_as_after_stops_the_job_with_both() {
-    let _alone = alone();
     let mut bed = JobBed::streaming("ddlneither", &["t"]);
     let lock = bed.lock_on_target("t");
     bed.on_source(&[
@@ -147,7 +138,6 @@ fn p3_a_table_that_is_neither_as_before_nor_as_after_stops_the_job_with_both() {
 
 #[test]
 fn p3_a_table_that_two_become_changes_once_when_the_sink_dies() {
-    let _alone = alone();
     let make = |table: &str| format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT)");
     let rules = "[[tables]]\nschema = \"{}\"\ntable = '/live|old/'\nto = { table = \"every\" }\nmerge = true\n";
     let rows = [
@@ -180,7 +170,6 @@ fn p3_a_table_that_two_become_changes_once_when_the_sink_dies() {
 
 #[test]
 fn p3_skipped_changes_stay_away_when_the_sink_dies_between_them() {
-    let _alone = alone();
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\n[filter]\nskip = [\"ddl.alter-table\", \"ddl.create-index\"]\n";
     let mut bed = bed_of("ddlskipped", &["CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"], rules);
     for round in 1..4 {
@@ -201,7 +190,6 @@ fn p3_skipped_changes_stay_away_when_the_sink_dies_between_them() {
 
 #[test]
 fn p3_a_copy_that_must_begin_anew_leaves_the_rows_of_others_in_a_table_of_several() {
-    let _alone = alone();
     let mut bed = JobBed::new("merging", &[]);
     bed.on_source(&[
         "CREATE TABLE {}.live (id INT, v TEXT)",
@@ -249,7 +237,6 @@ fn p3_a_copy_that_must_begin_anew_leaves_the_rows_of_others_in_a_table_of_severa
 
 #[test]
 fn p3_a_mapped_table_that_changes_when_the_sink_dies_changes_once() {
-    let _alone = alone();
     let mut bed = bed_of(
         "ddlmapped",
         &[
@@ -281,7 +268,6 @@ fn p3_a_mapped_table_that_changes_when_the_sink_dies_changes_once() {
 
 #[test]
 fn p3_names_that_are_exchanged_when_the_sink_dies_are_exchanged_once() {
-    let _alone = alone();
     let mut bed = bed("ddlswap");
     bed.on_source(&["INSERT INTO {}.t VALUES (1, 'of t')", "INSERT INTO {}.u VALUES (2, 'of u')"]);
     bed.await_equal(LIMIT);
@@ -298,7 +284,6 @@ fn p3_names_that_are_exchanged_when_the_sink_dies_are_exchanged_once() {
 
 #[test]
 fn p3_kills_at_random_moments_between_many_changes_lose_and_double_nothing() {
-    let _alone = alone();
     let mut bed = bed("ddlrandom");
     for round in 0..4u64 {
         bed.on_source(&[

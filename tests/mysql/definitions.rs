@@ -9,15 +9,17 @@ use peer::mysql::source::schema::definitions;
 use support::accounts;
 use support::job::JobFile;
 use support::schema::TestSchema;
-use support::servers::servers;
+use support::servers::{Role, start_as};
 
 /// SHOW BINLOG EVENTS refuses an event larger than max_allowed_packet, which is 64 MiB unless told otherwise.
 #[tokio::test(flavor = "multi_thread")]
 async fn events_too_large_to_be_shown_do_not_stop_the_reading() {
-    let (source, schema) = (servers().source, TestSchema::new("large").await);
+    // Every job on the shared source would have to read these events.
+    let (source, schema) = (start_as(Role::Source, "large", &[]), TestSchema::new("large").await);
     let table = format!("{}.t", schema.base);
     source
         .run(&[
+            &format!("CREATE DATABASE {}", schema.base),
             &format!("CREATE TABLE {table} (id INT PRIMARY KEY, v LONGBLOB)"),
             &format!("INSERT INTO {table} VALUES (1, REPEAT('a', 40 << 20))"),
         ])

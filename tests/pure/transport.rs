@@ -602,6 +602,7 @@ async fn a_peer_that_claims_another_id_than_its_certificate_is_refused() {
     let raw = quic::bind(&config(&key, "a"), Windows::of(64 << 20)).expect("bound");
     let connecting = raw.endpoint.connect_with(raw.client, b.local_addr(), "any").expect("valid");
     let local = Local {
+        revocations: Default::default(),
         node_id: NodeId("c".into()),
         cluster_name: "prod".into(),
         wire_version: WIRE_VERSION,

@@ -257,12 +257,12 @@ impl TestPeer {
             .to_owned()
     }
 
-    /// Runs a command against this peer.
+    /// Runs a command against this peer, through its socket. Over TCP the peer reads the machine's list of connections each time, which is long here.
     pub fn cli(&self, args: &[&str]) -> Output {
         accounts::granted_for_file(args);
         peer_command()
             .arg("--address")
-            .arg(self.run_field("http"))
+            .arg(self.folder.join("data"))
             .args(args)
             .output()
             .expect("the command runs")

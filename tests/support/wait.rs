@@ -8,7 +8,12 @@ use serde_json::Value;
 /// By so much longer everything may take than on a machine that does nothing else: several tests run at a time.
 const BUSY_MACHINE: u32 = 3;
 
-/// Polls `condition` each 50 ms until it gives a value.
+/// The pause between two looks. Most of them start a process or open a session, so a long wait looks less often.
+pub fn pause(start: Instant) -> Duration {
+    (start.elapsed() / 10).clamp(Duration::from_millis(50), Duration::from_millis(250))
+}
+
+/// Polls `condition` until it gives a value.
 pub fn until<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Option<T>) -> T {
     let (start, limit) = (Instant::now(), limit * BUSY_MACHINE);
     loop {
@@ -16,7 +21,7 @@ pub fn until<T>(what: &str, limit: Duration, mut condition: impl FnMut() -> Opti
             return value;
         }
         assert!(start.elapsed() < limit, "waited {limit:?} for: {what}");
-        std::thread::sleep(Duration::from_millis(50));
+        std::thread::sleep(pause(start));
     }
 }
 
@@ -31,7 +36,7 @@ where
             return value;
         }
         assert!(start.elapsed() < limit, "waited {limit:?} for: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(pause(start)).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Three real peers, one at the source's side and two that may run the sink, and one job per way over the schemas of all cases.
+//! Three real peers, one at the source's side and two that may run the sink, and one job at a time over the schemas of many cases.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -16,6 +16,7 @@ use crate::support::job::JobFile;
 use crate::support::peers::TestCluster;
 use crate::support::schema::TestSchema;
 use crate::support::servers::{Server, servers};
+use crate::support::wait;
 
 /// All cases of a way, on a busy machine: each of some hundred changes of definitions begins the stream anew.
 const LIMIT: Duration = Duration::from_secs(400);
@@ -138,7 +139,7 @@ impl Bed {
             if start.elapsed() > LIMIT {
                 return Err(format!("waited {LIMIT:?} for: {what}; last status: {status:#}"));
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            tokio::time::sleep(wait::pause(start)).await;
         }
     }
 

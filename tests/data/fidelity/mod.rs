@@ -2,7 +2,7 @@
 //!
 //! A case (`case.rs`) is a name, statements that make its tables and statements that write its rows. It runs three ways:
 //! `copy` (everything is written before the job), `stream` (written while the job streams) and `kill` (the same, and the
-//! peer of the sink gets SIGKILL in the middle of it). All cases of a way share one job, each has a schema of its own; the
+//! peer of the sink gets SIGKILL in the middle of it). Many cases share one job, each has a schema of its own; the
 //! verdict is per case: same tables, same definitions, same rows (`support::compare` says what the same means).
 //!
 //! To add cases: a file `cases/<topic>.rs` with `pub fn cases() -> Vec<Case>` and its line in `cases/mod.rs`. What a case
@@ -24,6 +24,9 @@ use std::collections::BTreeMap;
 use bed::Bed;
 use case::{Case, Verdict, Way};
 use support::servers::{Server, servers, start};
+
+/// Each schema change starts the stream anew, at a cost that grows with the tables of its job.
+const CASES_PER_JOB: usize = 25;
 
 /// The cases that `FIDELITY` names, or all.
 fn chosen() -> Vec<Case> {
@@ -106,8 +109,13 @@ async fn check(source: Server, cases: &[Case], ways: &[Way]) {
     let mut verdicts = BTreeMap::new();
     let mut bed = Bed::new(source).await;
     for &way in ways {
-        for (name, verdict) in bed.run(way, cases).await {
-            verdicts.insert((name, way), verdict);
+        for some in cases.chunks(CASES_PER_JOB) {
+            verdicts.extend(
+                bed.run(way, some)
+                    .await
+                    .into_iter()
+                    .map(|(name, verdict)| ((name, way), verdict)),
+            );
         }
     }
     // Peers print their logs when a test fails while they run; what differs is the report here.

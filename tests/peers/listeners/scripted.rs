@@ -223,7 +223,6 @@ fn planned(text: &str) -> PlanView {
     };
     PlanView {
         name: "orders".to_owned(),
-        revoked: Default::default(),
         as_seen_by: "sh-1".to_owned(),
         result,
         version: Some(2),
@@ -383,6 +382,7 @@ fn members() -> MembersView {
         is_self,
     };
     MembersView {
+        revoked: Default::default(),
         cluster: "default".to_owned(),
         as_seen_by: "sh-1".to_owned(),
         members: vec![member("sh-1", "shanghai", true), member("bj-1", "beijing", false)],

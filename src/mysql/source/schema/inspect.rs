@@ -260,8 +260,10 @@ fn of_any(names: &[TableName]) -> String {
             tables.join(", ")
         )
     };
+    // With the OR alone the server reads the tables of all its schemas.
+    let schemas: Vec<String> = by_schema.keys().map(|schema| quote::text(schema)).collect();
     let conditions: Vec<String> = by_schema.into_iter().map(of_schema).collect();
-    format!("({})", conditions.join(" OR "))
+    format!("(TABLE_SCHEMA IN ({}) AND ({}))", schemas.join(", "), conditions.join(" OR "))
 }
 
 const COLUMN_FIELDS: &str = "COLUMN_NAME, DATA_TYPE, COLUMN_TYPE, IS_NULLABLE, EXTRA, CHARACTER_SET_NAME, COLLATION_NAME, \
