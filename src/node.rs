@@ -33,6 +33,7 @@ use crate::store::run_file::RunFile;
 use crate::telemetry::log::{self, LogFormat};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::terminal;
+use crate::transport::error::own_revocation;
 
 /// How a peer is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,7 +159,7 @@ enum End {
     Restart,
 }
 
-/// Waits for SIGTERM, SIGINT or `leave`, or for the root actor to die.
+/// Waits for SIGTERM, SIGINT or `leave`, for its revocation, or for the root actor to die.
 async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
     let failed = |error: std::io::Error| CommandError::local("signals", &error.to_string(), "signal handlers", "report this");
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
@@ -170,6 +171,8 @@ async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
             Leaving::ForGood => End::HandOver(LEAVE_HAND_OVER_MAX),
             Leaving::Restart => End::Restart,
         },
+        // Else it would go on alone with the jobs whose two databases it reaches.
+        () = parts.me.endpoint.revocations().shut_out() => return Err(CommandError::failed(own_revocation())),
         () = parts.root_ended() => {
             return Err(CommandError::local("peer", "a core part ended, see the log", "a peer that runs", "start it again; its state is on disk"));
         }

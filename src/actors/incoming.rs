@@ -18,6 +18,7 @@ use crate::actors::requests::{check, table_plan, target_state};
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, NodeId};
+use crate::core::job::circular::guarded_jobs;
 use crate::core::job::status::SourceStatus;
 use crate::core::member::find;
 use crate::flow::prerequisites;
@@ -114,6 +115,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         progress,
         window_bytes: request.window_bytes,
         cluster_id: own.me.cluster_id.clone(),
+        guarded_jobs: guarded_jobs(own.jobs.view().records().map(AsRef::as_ref)),
         stream,
         budget_bytes: usize::try_from(own.me.window_bytes()).unwrap_or(usize::MAX),
         spill: own.me.spill.clone(),

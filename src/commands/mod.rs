@@ -65,7 +65,7 @@ use crate::core::fault::Faults;
 /// Longest wait for an answer. A peer needs at most 5 s, so this cuts off only one that is stuck.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// The same for commands that let databases be checked.
-pub const CHECKED_ANSWER_TIME_MAX: Duration = Duration::from_secs(CHECK_TIME_MAX.as_secs() + 5);
+pub const CHECKED_ANSWER_TIME_MAX: Duration = Duration::from_secs(CHECK_TIME_MAX.as_secs() + ANSWER_TIME_MAX.as_secs());
 
 /// One command that a peer runs. Its fields are the arguments, and their comments are what `help` prints.
 pub trait PeerCommand: Args + Send {

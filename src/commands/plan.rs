@@ -306,7 +306,7 @@ fn digest(view: &ClusterView, root: &str) -> TableDigestView {
     }
 }
 
-/// Lets the databases be looked at again for an update in what they decide, and refuses one that they cannot carry. Returns what an operator
+/// Runs the checks of the databases again if an update affects them, and refuses it if one fails. Returns what an operator
 /// should know. An update that is refused for another reason needs no look.
 pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
     let (json, view) = (serde_json::to_value(spec).expect("a spec has only text keys"), peer.view());
@@ -318,7 +318,7 @@ pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobS
         return Ok(Vec::new());
     }
     let checks = check_job(peer, spec, true).await;
-    taken(match recheck {
+    warnings_or_refusal(match recheck {
         Recheck::None | Recheck::Everything => checks,
         Recheck::Databases => checks.of_going_on(),
         Recheck::Tables => checks.of_other_tables(),
@@ -326,7 +326,7 @@ pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobS
 }
 
 /// Returns the warnings of a check, or refuses with its failures.
-pub(super) fn taken(checks: Checks) -> Result<Vec<CheckLine>, CommandError> {
+pub(super) fn warnings_or_refusal(checks: Checks) -> Result<Vec<CheckLine>, CommandError> {
     let refusals = checks.refusals();
     if refusals.is_empty() {
         Ok(checks.remarks())

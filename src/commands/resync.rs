@@ -166,10 +166,17 @@ fn not_again(spec: &JobSpec, table: &Own, other: &str) -> Fault {
             table.target
         ),
         "a table that only this job writes",
-        format!(
-            "take the table out of job {}, delete its rows on the target by hand, and add it again",
-            spec.name
-        ),
+        match spec.has_loop_guard() {
+            // Rows that are deleted on the target by hand would be deleted on the source too.
+            true => format!(
+                "keep its rule as it is, and mend differences with `peer verify {} --repair apply` (docs/two-way.md)",
+                spec.name
+            ),
+            false => format!(
+                "take the table out of job {}, delete its rows on the target by hand, and add it again",
+                spec.name
+            ),
+        },
     )
 }
 

@@ -1,12 +1,9 @@
 //! `revoke`: shuts one peer out of the cluster, while the others keep their keys (docs/security.md).
 
 use std::fmt::Write;
-use std::time::Duration;
 
 use clap::Args;
-use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
 use crate::commands::access::{Access, AccessScope};
@@ -17,9 +14,6 @@ use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::fault::Fault;
 use crate::core::member::Member;
-
-/// How long the revocation waits for the peer to take the order to end: a round trip of a slow link. A hostile one gains this much time.
-const LEAVE_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Shut a peer out; the others keep their keys
 ///
@@ -72,17 +66,12 @@ impl PeerCommand for RevokePeer {
         if self.undo {
             list.undo(&self.peer);
         } else {
-            // A peer that is only cut off would go on with the jobs whose two databases it reaches.
-            let orders = named
-                .iter()
-                .filter(|member| member.is_live())
-                .map(|member| peer.drain.leave_at(&member.id, false));
-            drop(timeout(LEAVE_TIME_MAX, join_all(orders)).await);
-            list.revoke(
-                peer.new_id(),
-                &self.peer,
-                named.iter().map(|member| member.id.clone()).collect(),
-            );
+            let nodes = named.iter().map(|member| member.id.clone()).collect();
+            let mut names = peer.me.endpoint.revocations().key_names(&nodes);
+            names.insert(self.peer.clone());
+            for name in names {
+                list.revoke(peer.new_id(), &name, nodes.clone());
+            }
         }
         let stored = peer.access.revocations.merge(list).await;
         let mut reached = peer.access.exchange_with_all().await;

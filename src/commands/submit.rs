@@ -20,7 +20,7 @@ use crate::commands::arguments::JobText;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::job_change::{living_job, table_error};
-use crate::commands::plan::{check_update, spec_with_progress, taken, update_faults};
+use crate::commands::plan::{check_update, spec_with_progress, update_faults, warnings_or_refusal};
 use crate::commands::resync::shared_copied_again;
 use crate::commands::target::not_done;
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand, check};
@@ -185,7 +185,7 @@ impl Submit {
         }
         match living_job(peer, &spec.name) {
             // Adopted progress comes with its rows.
-            Err(_) => taken(check_job(peer, spec, self.adopt).await),
+            Err(_) => warnings_or_refusal(check_job(peer, spec, self.adopt).await),
             Ok(old) if self.update => check_update(peer, &old, spec).await,
             Ok(_) => Ok(Vec::new()),
         }

@@ -15,11 +15,14 @@ use crate::commands::conflicts::value_text;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::job_change::living_job;
+use crate::commands::job_summary::{JobPhase, JobSummary};
 use crate::commands::text::{count, put_wrapped, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
-use crate::core::fault::Faults;
+use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
+use crate::core::job::record::JobRecord;
+use crate::core::placement::reach::address;
 use crate::core::table::schema::TableName;
 use crate::core::verify::report::{
     ColumnDifference, NAMED, NAMED_MAX, NamedDifference, REPAIR_SESSION, Repair, TableResult, VerifyOrder, VerifyReport,
@@ -152,12 +155,49 @@ impl PeerCommand for Verify {
     async fn run(self, peer: &PeerHandle) -> Result<VerifyView, CommandError> {
         let record = living_job(peer, &self.job)?;
         let order = (!self.show).then(|| self.order());
+        if order
+            .as_ref()
+            .is_some_and(|order| order.repair == Repair::Apply && !order.stop)
+        {
+            require_way_back(peer, &record)?;
+        }
         let asked = peer.verifications.ask(peer, &record, order).await;
         Ok(VerifyView {
             name: self.job.0,
             report: asked.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))?,
         })
     }
+}
+
+/// Refuses to repair a target whose own changes have not reached the source: they would be taken for damage, and undone on the target alone.
+fn require_way_back(peer: &PeerHandle, record: &JobRecord) -> Result<(), CommandError> {
+    /// Below this lag a change arrives while its row is still looked at.
+    const LAG_MS_MAX: u64 = 1_000;
+    let (table, view) = (peer.jobs.view(), peer.view());
+    let Some(spec) = JobSummary::new(record, &view).spec().filter(|spec| spec.has_loop_guard()) else {
+        return Ok(());
+    };
+    let target = address(&spec.sink.mysql().endpoint);
+    let is_late = |other: &JobSummary<'_>| {
+        let reads_target = other
+            .spec()
+            .is_some_and(|other| other.has_loop_guard() && address(&other.source.endpoint) == target);
+        let lag_ms = other.lag_ms(peer.me.clock.wall_ms());
+        reads_target && (other.phase() != JobPhase::Streaming || lag_ms.is_none_or(|ms| ms > LAG_MS_MAX))
+    };
+    let Some(late) = table.records().map(|other| JobSummary::new(other, &view)).find(is_late) else {
+        return Ok(());
+    };
+    Err(CommandError::invalid(Fault::new(
+        "PEER1745",
+        format!("repair of job {}", record.name),
+        format!(
+            "job {}, which carries the changes of its target away, is not up to date",
+            late.record.name
+        ),
+        "no change of the target that is still on its way",
+        "stop the writes on the target, let that job catch up, and repair again",
+    )))
 }
 
 /// Answer of `verify`.

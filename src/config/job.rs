@@ -103,7 +103,9 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     let (tables, selection) = job_tables::choice(root, meta_schema, skip, faults);
     let link = link(root, faults);
     let has_loop_guard = sink.as_ref().is_some_and(|sink| sink.mysql().has_loop_guard);
-    constraints.extend(has_loop_guard.then(knows_loop_guard));
+    constraints.extend(has_loop_guard.then(|| needs_feature("loop_guard")));
+    let has_standbys = source.as_ref().is_some_and(|source| !source.standbys.is_empty());
+    constraints.extend(has_standbys.then(|| needs_feature("failover")));
     // Where both sides are written, a key alone does not show that somebody else changed the row.
     let apply = apply(root, if has_loop_guard { RowCheck::Image } else { RowCheck::Key }, faults);
     let restart = job_policy::restart(root, faults);
@@ -112,7 +114,7 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     if let (Some(source), Some(sink)) = (&source, &sink) {
         not_into_itself(root, source, sink.mysql(), faults);
         // After a failover the job back would write to another server than the one that the origins name.
-        if has_loop_guard && !source.standbys.is_empty() {
+        if has_loop_guard && has_standbys {
             faults.later(
                 "sink.loop",
                 root.key_at("sink").unwrap_or_default(),
@@ -142,26 +144,29 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     Some(spec)
 }
 
-/// A peer of an earlier version would ignore `loop` and send changes round. It does obey a constraint.
-fn knows_loop_guard() -> Constraint {
+/// A peer of an earlier version would ignore a setting that it does not know. It does obey a constraint.
+fn needs_feature(name: &str) -> Constraint {
     Constraint {
-        attribute: "${attr.peer.loop_guard}".into(),
-        operator: "=".into(),
-        value: "true".into(),
+        attribute: "${attr.peer.features}".into(),
+        operator: "set_contains".into(),
+        value: name.into(),
     }
 }
 
 /// A peer tries only databases that the job uses, so another one would keep it waiting for ever.
 fn reaches_its_own(root: &Section<'_, '_>, spec: &JobSpec, faults: &mut FaultList) {
     if let Some(foreign) = reach::foreign(spec) {
-        let own = [&spec.source.endpoint, &spec.sink.mysql().endpoint].map(reach::address);
+        let own = reach::own(spec);
         let place = Found {
             value: (),
             key: "attr.reach".into(),
             at: root.key_at("sink").unwrap_or_default(),
         };
-        let expected = format!("the address of a database of this job: {} or {}", own[0], own[1]);
-        let fix = format!("attribute = \"${{attr.reach.{}}}\"", own[1]);
+        let expected = format!("the address of a database of this job: {}", own.join(" or "));
+        let fix = format!(
+            "attribute = \"${{attr.reach.{}}}\"",
+            reach::address(&spec.sink.mysql().endpoint)
+        );
         faults.value(&place, &format!("`${{attr.reach.{foreign}}}`"), &expected, &fix);
     }
 }

@@ -215,7 +215,7 @@ impl Merger {
                     return Err(out_of_order("a schema change that is not alone in its transaction"));
                 }
                 if self.guarded_target.is_some() {
-                    ddl.origin = ddl.origin.numbered_by(&ddl.gtid);
+                    ddl.origin = ddl.origin.with_gtid_server(&ddl.gtid);
                 }
                 self.position.clone_from(&ddl.position);
                 out.push(Item::Ddl(ddl));
@@ -235,7 +235,7 @@ impl Merger {
             .ok_or_else(|| out_of_order("the origin of no transaction"))?;
         txn.origin = origin;
         if let Some(target) = &self.guarded_target {
-            txn.origin = txn.origin.numbered_by(&txn.gtid);
+            txn.origin = txn.origin.with_gtid_server(&txn.gtid);
             txn.is_returning = txn.origin.contains(target);
         }
         Ok(())
@@ -248,7 +248,7 @@ impl Merger {
             .ok_or_else(|| out_of_order("the end of a transaction that did not begin"))?;
         if txn.is_returning {
             if txn.is_begun {
-                return Err(came_late(&txn.gtid).into());
+                return Err(unmarked_large_transaction(&txn.gtid).into());
             }
             txn.pending.clear();
         }
@@ -354,7 +354,7 @@ fn part(txn: &mut OpenTxn, position: &BinlogPosition, is_last: bool) -> Item {
 }
 
 /// The first parts are on their way to the target, which has them already.
-fn came_late(gtid: &Gtid) -> Error {
+fn unmarked_large_transaction(gtid: &Gtid) -> Error {
     Error::NotReplicable {
         gtid: gtid.to_string(),
         found: "a large transaction that a job without a loop guard brought here from the target".into(),

@@ -74,6 +74,8 @@ pub struct SourceArgs {
     pub window_bytes: u64,
     /// Part of the reader's identity on the source.
     pub cluster_id: ClusterId,
+    /// Names of the cluster's jobs that have a loop guard.
+    pub guarded_jobs: Vec<String>,
     /// To and from the sink; `Subscribe` was already read from it.
     pub stream: Stream,
     /// The job's own rate, then those shared with other jobs.
@@ -132,6 +134,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         job: args.job,
         spec: args.spec,
         cluster_id: args.cluster_id,
+        guarded_jobs: args.guarded_jobs,
         budget_bytes: args.budget_bytes / 2,
         spill: args.spill,
         out: out.clone(),
@@ -223,6 +226,7 @@ struct SourceStages {
     job: JobId,
     spec: JobSpec,
     cluster_id: ClusterId,
+    guarded_jobs: Vec<String>,
     budget_bytes: usize,
     spill: SpillFolder,
     out: ByteSender<Outgoing>,
@@ -255,6 +259,7 @@ impl SourceStages {
             prerequisites::source(&mut session, &self.spec).await?;
         }
         let mut start = source_start::prepare(&mut session, &self.spec, progress, &self.tables_read).await?;
+        source_start::check_circular(&mut session, &self.spec, &start, &self.guarded_jobs).await?;
         self.tables_read.send_replace(None);
         session.close().await;
         for item in std::mem::take(&mut start.items) {

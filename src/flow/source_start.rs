@@ -78,21 +78,22 @@ pub async fn prepare(
     } else {
         go_on(session, spec, progress).await?
     };
-    // With a loop guard it is for the other job to refuse, if that has none.
-    if !spec.has_loop_guard() {
-        check_circular(session, spec, &start.tables, &target_uuid).await?;
-    }
     (start.takes_origins, start.target_uuid) = (takes_origins, target_uuid);
     Ok(start)
 }
 
 /// Refuses rows that another job, of another cluster perhaps, would bring back here. A job that is being stopped is given the time for that.
-async fn check_circular(session: &mut Session, spec: &JobSpec, tables: &[TableSchema], target_uuid: &str) -> Result<(), Error> {
+/// `guarded` names the jobs of this cluster that have a loop guard.
+///
+/// # Errors
+/// There is such a job, or the server cannot be asked.
+pub async fn check_circular(session: &mut Session, spec: &JobSpec, start: &Start, guarded: &[String]) -> Result<(), Error> {
+    let Start { tables, target_uuid, .. } = start;
     let deadline = Instant::now() + STOP_PATIENCE;
     let (names, own): (Vec<TableName>, Vec<Own>) = tables.iter().map(|table| (table.name.clone(), Own::of_table(table))).unzip();
     loop {
         let upstream = preflight::upstream(session, &names, Some(target_uuid)).await?;
-        let finding = circular::finding(spec, &circular::rings_with(spec, &own, &upstream, target_uuid, &[]));
+        let finding = circular::finding(spec, &circular::rings_with(spec, &own, &upstream, target_uuid, guarded));
         if finding.severity < Severity::Fail {
             return Ok(());
         }

@@ -149,6 +149,7 @@ impl AcceptContext {
                 let _ = context.stop.run_until_cancelled(welcome).await;
             });
         }
+        self.local.revocations.note_end(&connection);
         // A client that does not trust us, or whom we do not trust, is only known by how the connection ended.
         let ended = connection
             .close_reason()

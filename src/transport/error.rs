@@ -231,6 +231,12 @@ impl TransportError {
 const BIND_FIX: &str = "set listen.peer to an address of this host and a free port, or stop what uses it";
 const KEY_FIX: &str = "copy cluster.key from a member to this peer and start it again";
 
+/// Why a peer ends that has learnt of its own revocation.
+#[must_use]
+pub fn own_revocation() -> Fault {
+    refusal("this peer".into(), REVOKED, "the cluster has revoked it")
+}
+
 fn refusal(object: String, code: &str, text: &str) -> Fault {
     let (code, expected, fix) = match code {
         KEY_MISMATCH => (KEY_MISMATCH, "the same cluster.key on both peers", KEY_FIX),

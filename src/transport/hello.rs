@@ -45,6 +45,7 @@ pub struct HelloRefusal {
 pub async fn greet(connection: &Connection, local: &Local, kind: StreamKind) -> Result<Stream, TransportError> {
     let addr = connection.remote_address();
     let opened = greet_on(connection, local, kind, addr).await;
+    local.revocations.note_end(connection);
     // A server that does not trust us says so only after the client side of TLS 1.3 is done.
     match (opened, connection.close_reason()) {
         (Err(error), Some(reason)) if error.is_loss() => Err(TransportError::from_connection(addr, &reason)),

@@ -608,7 +608,12 @@ async fn row_events_of_a_large_transaction_have_a_time_and_leave_the_session_its
         .follow_large(["INSERT INTO S.t VALUES (1), (2)", "INSERT INTO S.t VALUES (3)"])
         .await;
     assert!(seen >= 2, "{seen} BINLOG statements");
-    let times = event_times(&std::fs::read(file).expect("this machine's file")[from..]);
+    let mut times = event_times(&std::fs::read(&file).expect("this machine's file")[from..]);
+    let (newest, _) = binlog_end().await;
+    if newest != file {
+        // The events follow a magic number of four bytes.
+        times.extend(event_times(&std::fs::read(newest).expect("this machine's file")[4..]));
+    }
     assert!(times.len() > 8, "{times:?}");
     assert!(times.iter().all(|time| *time + 60 >= begun), "{times:?} begun {begun}");
     let sql = format!(

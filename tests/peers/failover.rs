@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::job_bed::JobBed;
 use crate::support::servers::{self, Server, servers};
 
-const READ_ONLY: &str = "SET GLOBAL super_read_only = ON";
+const READ_ONLY: &str = "SET GLOBAL read_only = ON";
 const WRITABLE: &str = "SET GLOBAL read_only = OFF";
 
 fn replicate(bed: &JobBed, replica: Server, primary: Server) {
@@ -61,13 +61,16 @@ fn p3_a_job_follows_a_switchover_waits_for_a_lagging_primary_and_a_split_brain_a
     let mut bed = JobBed::with_own_source("failover", &["t"]);
     let (first, second) = (bed.source, servers::start("standby", &[]));
     replicate(&bed, second, first);
+    bed.run(&second, &[READ_ONLY, "STOP REPLICA", "CREATE DATABASE errant"]);
     let file = bed.file();
     let one = format!("host = \"127.0.0.1\"\nport = {}\n", first.port);
     let both = format!("hosts = [\"127.0.0.1:{}\", \"127.0.0.1:{}\"]\n", first.port, second.port);
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(&one, &both)).unwrap();
     let submitted = bed.cluster.add("one", "dc1", &[]).json(&["submit", &file]).unwrap();
-    assert!(!submitted.to_string().contains("PEER2065"), "{submitted}");
-    bed.run(&second, &[READ_ONLY, "STOP REPLICA"]);
+    assert!(
+        submitted["warnings"].to_string().contains("errant transactions"),
+        "{submitted}"
+    );
     assert_arrives(&bed, &insert(&bed, first, 1), "1");
 
     // The replica is promoted before it has the first row.
@@ -81,7 +84,7 @@ fn p3_a_job_follows_a_switchover_waits_for_a_lagging_primary_and_a_split_brain_a
             .contains("PEER1744")
     );
     bed.run(&first, &[WRITABLE]);
-    await_reason(&bed, "errant transactions");
+    await_reason(&bed, "take writes; only");
     bed.run(&first, &[READ_ONLY]);
     replicate(&bed, second, first);
     assert_arrives(&bed, &promoted, "1,2");

@@ -447,5 +447,6 @@ fn plan_and_submit_refuse_a_table_that_would_stop_the_running_job() {
     for command in [&["plan", &file][..], &["submit", &file, "--update"]] {
         let refusal = bed.cluster.any().json(command).err().unwrap_or_default();
         assert_eq!(refusal.contains("PEER2049"), is_too_deep, "{command:?}: {refusal}");
+        assert!(is_too_deep || refusal.is_empty(), "{command:?}: {refusal}");
     }
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::support::compare::schema_difference;
 use crate::support::job_bed::JobBed;
 use crate::support::servers::{self, Server, servers};
+use crate::support::wait::until;
 use crate::support::{accounts, guard};
 
 const MANY_ROWS: &str = "INSERT INTO {}.bag SELECT n, REPEAT('x', 6000) FROM JSON_TABLE(CONCAT('[0', REPEAT(',0', 499), ']'), '$[*]' COLUMNS (n FOR ORDINALITY)) j";
@@ -110,13 +111,18 @@ impl Sites {
 }
 
 #[test]
-fn p1_a_row_without_a_key_is_on_each_site_once_whatever_its_transaction_and_after_a_kill() {
+fn p1_a_row_without_a_key_is_on_each_site_once_whatever_its_transaction_and_across_a_kill() {
     let mut sites = Sites::pair("pair");
     sites.write(0, &["INSERT INTO {}.bag VALUES (0, 'one')"]);
     assert_eq!(sites.rows("bag"), 1);
-    sites.write(0, &[MANY_ROWS]);
     sites.write(1, &[MANY_ROWS]);
+    let lock = sites.bed.lock_on_target("bag");
+    sites.write(0, &[MANY_ROWS]);
+    until("the transaction waits on the target", Duration::from_secs(20), || {
+        sites.ask(&["status", "0-1"])["sink"].get("now").map(drop)
+    });
     sites.bed.cluster.restart_all();
+    drop(lock);
     sites.insert_everywhere();
     assert_eq!(sites.rows("bag"), 1003);
     let plan = sites.ask(&["plan", &sites.file(1, 0, "now", "")]).to_string();
@@ -180,12 +186,18 @@ fn a_row_that_both_sites_change_pauses_both_jobs_and_a_repair_does_not_come_back
         sites.ask(&["resume", job]);
         assert_eq!(sites.bed.await_other(job, "paused")["reason"], "conflict");
     }
+    let repair = || sites.bed.cluster.any().json(&["verify", "0-1", "--repair", "apply"]);
+    assert!(repair().unwrap_err().contains("PEER1745"));
     for (job, policy) in jobs.into_iter().zip(["source-wins", "target-wins"]) {
         sites.ask(&["set", job, &format!("sink.on_conflict={policy}")]);
         sites.ask(&["resume", job]);
         sites.bed.await_other(job, "streaming");
     }
-    sites.ask(&["verify", "0-1", "--repair", "apply"]);
+    until(
+        "the way back is up to date, and the repair done",
+        Duration::from_secs(20),
+        || repair().ok(),
+    );
     assert_eq!(sites.rows("bag"), 1);
     sites.bed.await_rows(sites.servers[1], "1first");
 }
@@ -216,7 +228,7 @@ fn p1_in_a_ring_and_in_a_star_of_three_each_change_reaches_each_site_once() {
         .cluster
         .any()
         .json(&["submit", &sites.file(1, 0, "now", "merge = true")]);
-    assert!(shortcut.unwrap_err().contains("in two ways"));
+    assert!(shortcut.unwrap_err().contains("by two paths"));
 
     sites.ask(&["purge", "1-2", "--yes", "--target"]);
     sites.connect(1, 0, "now", "merge = true");

@@ -207,7 +207,11 @@ impl SharedAccess {
 
     /// Hash of what this peer has.
     fn root(&self) -> String {
-        let all = (self.tokens.table().root(), self.audit.seen(), self.revocations.list());
-        hex256(&serde_json::to_vec(&all).expect("maps with text keys serialize"))[..16].to_owned()
+        let seen = serde_json::to_string(&self.audit.seen()).expect("a map with text keys serializes");
+        // Without revocations it is the hash that earlier versions publish.
+        let revoked = Some(self.revocations.list()).filter(|list| !list.is_empty());
+        let revoked = revoked.map(|list| serde_json::to_string(&list).expect("a map with text keys serializes"));
+        let all = format!("{}{seen}{}", self.tokens.table().root(), revoked.unwrap_or_default());
+        hex256(all.as_bytes())[..16].to_owned()
     }
 }

@@ -208,7 +208,7 @@ impl Round<'_> {
         let part = if side == Side::Source { Part::Source } else { Part::Target };
         let own = source.as_ref().map(|source| source.own(self.spec)).unwrap_or_default();
         let topology = topology(&self.peer.jobs, self.spec, &own).await;
-        self.checks.add(side, &self.peer.me.name, topology.two_ways);
+        self.checks.add(side, &self.peer.me.name, topology.duplicate_path);
         let question = CheckQuestion {
             source,
             is_known: self.is_known,

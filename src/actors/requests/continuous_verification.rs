@@ -235,7 +235,7 @@ impl Continuous {
                 }
                 for row in named.into_iter().take(DIFFERING_MAX.saturating_sub(known.differing.len())) {
                     warn!(job = %self.job, table = %table.name, row = %row.key, "a changed row differs between source and target");
-self.differed_at.send_replace(Some(Instant::now()));
+                    self.differed_at.send_replace(Some(Instant::now()));
                     known.differing.insert((table.name.clone(), row.key));
                 }
             });

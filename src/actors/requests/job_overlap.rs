@@ -33,11 +33,13 @@ pub async fn job_clashes(peer: &PeerHandle, spec: &JobSpec, own: &[Own]) -> Vec<
         }
     };
     findings.retain(|finding| finding.severity > Severity::Ok);
-    let Topology { rings, two_ways, .. } = topology(&peer.jobs, spec, own).await;
+    let Topology {
+        rings, duplicate_path, ..
+    } = topology(&peer.jobs, spec, own).await;
     // A ring is shown also when nothing is wrong with it.
     let circular =
         Some(circular::finding(spec, &rings)).filter(|finding| finding.severity > Severity::Ok || spec.has_loop_guard());
-    findings.extend(circular.into_iter().chain(two_ways));
+    findings.extend(circular.into_iter().chain(duplicate_path));
     findings
 }
 
@@ -59,20 +61,19 @@ pub(super) struct Topology {
     pub rings: Vec<Ring>,
     /// The names of the jobs with a loop guard.
     pub guarded: Vec<String>,
-    /// See [`circular::two_ways`].
-    pub two_ways: Option<Finding>,
+    /// See [`circular::duplicate_path`].
+    pub duplicate_path: Option<Finding>,
 }
 
-/// Works that out on a thread of its own, since the patterns of all jobs are compiled.
+/// Computes the topology on a blocking thread, since the patterns of all jobs are compiled.
 pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[Own]) -> Topology {
     let (table, spec, own) = (jobs.view(), spec.clone(), own.to_vec());
     let found = tokio::task::spawn_blocking(move || {
         let others: Vec<OtherJob> = table.records().filter_map(|record| OtherJob::of(record)).collect();
-        let guarded = others.iter().filter(|other| other.spec.has_loop_guard());
         Topology {
             rings: circular::rings(&spec, &own, &others),
-            guarded: guarded.map(|other| other.spec.name.0.clone()).collect(),
-            two_ways: circular::two_ways(&spec, &own, &others),
+            guarded: circular::guarded_jobs(table.records().map(AsRef::as_ref)),
+            duplicate_path: circular::duplicate_path(&spec, &own, &others),
         }
     });
     found.await.expect("comparing names does not panic, and nobody cancels it")

@@ -111,11 +111,13 @@ pub fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Ring> {
     let mut by_source: HashMap<Address, Vec<&OtherJob>> = HashMap::new();
     for other in others {
         if other.spec.name != spec.name && follows(&other.spec) {
-            by_source.entry(address(&other.spec.source.endpoint)).or_default().push(other);
+            for source in sources(&other.spec) {
+                by_source.entry(source).or_default().push(other);
+            }
         }
     }
     let search = Search {
-        home: address(&spec.source.endpoint),
+        home: sources(spec),
         start: address(&spec.sink.mysql().endpoint),
         by_source,
     };
@@ -123,6 +125,17 @@ pub fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Ring> {
         return Vec::new();
     }
     own.iter().filter_map(|table| search.worst_ring(table)).collect()
+}
+
+/// Returns the names of the jobs that have a loop guard.
+pub fn guarded_jobs<'a>(table: impl Iterator<Item = &'a JobRecord>) -> Vec<String> {
+    let has_guard = |record: &&JobRecord| {
+        record.is_alive()
+            && record
+                .newest_spec()
+                .is_some_and(|(_, entry)| entry.spec["sink"]["loop_guard"] == true)
+    };
+    table.filter(has_guard).map(|record| record.name.0.clone()).collect()
 }
 
 /// A copy that ends carries nothing back.
@@ -137,9 +150,13 @@ fn address(endpoint: &DatabaseSpec) -> Address {
     (endpoint.host.to_lowercase(), endpoint.port)
 }
 
+fn sources(spec: &JobSpec) -> Vec<Address> {
+    spec.source.servers().iter().map(address).collect()
+}
+
 /// Looks for ways through other jobs from the target of a job back to its source.
 struct Search<'a> {
-    home: Address,
+    home: Vec<Address>,
     start: Address,
     by_source: HashMap<Address, Vec<&'a OtherJob>>,
 }
@@ -164,7 +181,7 @@ impl<'a> Search<'a> {
         while let Some(place) = next.pop() {
             for other in self.from(&place) {
                 let to = address(&other.spec.sink.mysql().endpoint);
-                if to == self.home {
+                if self.home.contains(&to) {
                     return true;
                 }
                 if seen.insert(to.clone()) {
@@ -208,7 +225,7 @@ impl<'a> Search<'a> {
                 let rows = Rows::of_chosen(&chosen);
                 let travels = arrived.rows.travel_on(&rows);
                 let place = address(&other.spec.sink.mysql().endpoint);
-                let is_home = place == self.home && (folded(&chosen.to) == folded(&table.source)) == is_same_table;
+                let is_home = self.home.contains(&place) && (folded(&chosen.to) == folded(&table.source)) == is_same_table;
                 let returns = if is_home && is_same_table {
                     rows.travel_on(&table.rows)
                 } else {
@@ -331,10 +348,10 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
     )
 }
 
-/// Refuses a job with a loop guard if a change could then reach a server in two ways, as in a full mesh: it would be applied twice. Jobs count
-/// that carry a table of the same name. `None` if there is one way at most.
+/// Refuses a job with a loop guard if a change could then reach a server by two paths, as in a full mesh: it would be applied twice. Jobs count
+/// that carry a table of the same name. `None` if there is one path at most.
 #[must_use]
-pub fn two_ways(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Option<Finding> {
+pub fn duplicate_path(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Option<Finding> {
     let others = others
         .iter()
         .map(|other| &other.spec)
@@ -351,7 +368,7 @@ pub fn two_ways(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Option<Find
             .iter()
             .find_map(|(from, _)| Some((from, reached_twice(&hops, &[from], &mut HashSet::new())?)))?;
         let found = format!(
-            "changes of {} would go from {}:{} to {}:{} in two ways",
+            "changes of {} would go from {}:{} to {}:{} by two paths",
             table.source, from.0, from.1, to.0, to.1
         );
         let fix = "connect the servers as a ring in one direction, or as a star";
@@ -360,7 +377,7 @@ pub fn two_ways(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Option<Find
             CIRCULAR,
             OBJECT,
             found,
-            "one way: each change would be applied twice",
+            "one path: each change would be applied twice",
             fix,
         ))
     })
@@ -418,10 +435,12 @@ impl Rivals {
             .filter(goes_first)
             .filter_map(|other| Some(&other.newest_spec()?.1.spec))
             .collect();
-        let (host, port) = address(&spec.source.endpoint);
+        let home = sources(spec);
         let writes_home = |spec: &&Value| {
             let sink = &spec["sink"]["endpoint"];
-            sink["port"] == port && sink["host"].as_str().is_some_and(|name| name.to_lowercase() == host)
+            home.iter().any(|(host, port)| {
+                sink["port"] == *port && sink["host"].as_str().is_some_and(|name| name.to_lowercase() == *host)
+            })
         };
         let is_alone = !specs.iter().any(writes_home);
         Self {
@@ -610,6 +629,14 @@ mod tests {
         assert_eq!(told(&back, &[there]), None);
     }
 
+    #[test]
+    fn a_way_back_to_a_standby_closes_a_ring_too() {
+        let mut there = job("there", "a", "b", &[("shop.orders", "", "")]);
+        there.source.standbys.push(("a2".into(), 3306));
+        let back = job("back", "b", "a2", &[("shop.orders", "", "")]);
+        assert!(told(&back, std::slice::from_ref(&there)).is_some() && told(&there, &[back]).is_some());
+    }
+
     fn guarded(name: &str, from: &str, to: &str, target: &str) -> JobSpec {
         let mut job = job(name, from, to, &[("shop.orders", target, "")]);
         job.sink.mysql_mut().has_loop_guard = true;
@@ -634,18 +661,18 @@ mod tests {
 
     #[test]
     fn rings_and_stars_have_one_way_between_two_servers_and_a_mesh_has_two() {
-        let has_two_ways = |hops: &[&str]| {
+        let has_two_paths = |hops: &[&str]| {
             let job = |hop: &&str| OtherJob {
                 spec: guarded(hop, &hop[..1], &hop[1..], ""),
                 is_wanted: true,
             };
             let jobs: Vec<OtherJob> = hops.iter().map(job).collect();
-            two_ways(&jobs[0].spec, &Own::named(&jobs[0].spec), &jobs).is_some()
+            duplicate_path(&jobs[0].spec, &Own::named(&jobs[0].spec), &jobs).is_some()
         };
-        assert!(!has_two_ways(&["ab", "bc", "ca"]));
-        assert!(!has_two_ways(&["ha", "ah", "hb", "bh"]));
-        assert!(has_two_ways(&["ac", "ab", "bc"]));
-        assert!(has_two_ways(&["bc", "ab", "ac"]));
-        assert!(has_two_ways(&["ba", "ab", "bc", "ca"]));
+        assert!(!has_two_paths(&["ab", "bc", "ca"]));
+        assert!(!has_two_paths(&["ha", "ah", "hb", "bh"]));
+        assert!(has_two_paths(&["ac", "ab", "bc"]));
+        assert!(has_two_paths(&["bc", "ab", "ac"]));
+        assert!(has_two_paths(&["ba", "ab", "bc", "ca"]));
     }
 }

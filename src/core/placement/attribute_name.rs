@@ -17,7 +17,7 @@ const KNOWN: [&str; 15] = [
     "attr.memory.totalbytes",
     "attr.os.name",
     "attr.os.version",
-    "attr.peer.loop_guard",
+    "attr.peer.features",
     "attr.peer.version",
     "attr.unique.hostname",
 ];
@@ -44,7 +44,7 @@ const FOREIGN: [(&str, &str); 4] = [
 /// What a name may be; the `expected` of a fault.
 pub const EXPECTED: &str = "node.unique.id, node.unique.name, node.datacenter, node.class, attr.cpu.arch, attr.cpu.numcores, \
      attr.kernel.arch, attr.kernel.name, attr.kernel.version, attr.memory.totalbytes, attr.os.name, attr.os.version, \
-     attr.peer.loop_guard, attr.peer.version, attr.unique.hostname, attr.reach.HOST:PORT or meta.KEY";
+     attr.peer.features, attr.peer.version, attr.unique.hostname, attr.reach.HOST:PORT or meta.KEY";
 
 /// Returns the one name that a name stands for; a name nobody knows stands for itself.
 #[must_use]

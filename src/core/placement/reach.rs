@@ -69,10 +69,17 @@ pub fn databases(spec: &JobSpec) -> Vec<(String, DatabaseSpec)> {
         .collect()
 }
 
+/// The addresses that a job may ask about. A source with standbys is not among them: the job must outlive each of its servers.
+#[must_use]
+pub fn own(spec: &JobSpec) -> Vec<String> {
+    let source = spec.source.standbys.is_empty().then_some(&spec.source.endpoint);
+    source.into_iter().chain([&spec.sink.mysql().endpoint]).map(address).collect()
+}
+
 /// An address that a job asks about although it does not use it: nobody would ever try it.
 #[must_use]
 pub fn foreign(spec: &JobSpec) -> Option<&str> {
-    let own = [&spec.source.endpoint, &spec.sink.mysql().endpoint].map(address);
+    let own = own(spec);
     named(spec).into_iter().find(|named| !own.iter().any(|own| own == named))
 }
 

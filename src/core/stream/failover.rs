@@ -18,11 +18,11 @@ pub struct ServerState {
     pub executed: GtidSet,
 }
 
-/// Two servers take writes, and each has transactions that the other lacks. Reading either would leave some out.
+/// Two servers take writes. Even the one that is further may be the wrong one: an old primary comes back with transactions that nobody else has.
 #[derive(Debug, PartialEq, Eq)]
 pub struct SplitBrain<'a>(pub &'a ServerState, pub &'a ServerState);
 
-/// Returns the server to read: a writable one before read-only ones, then the one that is furthest, then the first. `None` if there is none.
+/// Returns the server to read: the writable one, else the first of those that are furthest. `None` if there is none.
 ///
 /// # Errors
 /// See [`SplitBrain`].
@@ -35,7 +35,7 @@ pub fn choose(servers: &[ServerState]) -> Result<Option<&ServerState>, SplitBrai
     };
     let rival = servers
         .iter()
-        .find(|server| server.is_writable && !server.executed.is_subset_of(&best.executed));
+        .find(|server| server.is_writable && server.address != best.address);
     rival.map_or(Ok(Some(best)), |rival| Err(SplitBrain(best, rival)))
 }
 
@@ -71,8 +71,7 @@ mod tests {
         for (servers, expected) in [
             ([server("a", false, "1-9"), server("b", true, "1-5")], "b"),
             ([server("a", false, "1-5"), server("b", false, "1-9")], "b"),
-            ([server("a", true, "1-5"), server("b", true, "1-9")], "b"),
-            ([server("a", true, "1-5"), server("b", true, "1-5")], "a"),
+            ([server("a", false, "1-5"), server("b", false, "1-5")], "a"),
         ] {
             assert_eq!(
                 choose(&servers).expect("no split brain").expect("one").address,
@@ -80,14 +79,14 @@ mod tests {
                 "{servers:?}"
             );
         }
-        assert!(choose(&[server("a", true, "1-5:7"), server("b", true, "1-6")]).is_err());
+        assert!(choose(&[server("a", true, "1-5"), server("b", true, "1-6")]).is_err());
     }
 
     #[test]
     fn a_job_leaves_a_server_that_turned_read_only_or_fell_behind_and_no_other() {
         let primary = server("b", true, "1-5");
         assert!(server("a", false, "1-9").is_superseded_by(&primary));
-        assert!(server("a", true, "1-4").is_superseded_by(&primary));
+        assert!(server("a", false, "1-4").is_superseded_by(&server("b", false, "1-5")));
         assert!(!server("a", true, "1-5").is_superseded_by(&primary));
         assert!(!server("b", false, "1-5").is_superseded_by(&primary));
         assert!(!primary.is_superseded_by(&server("a", false, "1-9")));

@@ -81,7 +81,7 @@ impl Origin {
 
     /// Adds the server that gave a transaction its GTID. That is not the one where it is read if MySQL's own replication brought it there.
     #[must_use]
-    pub fn numbered_by(&self, gtid: &Gtid) -> Self {
+    pub fn with_gtid_server(&self, gtid: &Gtid) -> Self {
         let server = SourceId {
             tag: String::new(),
             ..gtid.source.clone()

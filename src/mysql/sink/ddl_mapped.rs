@@ -102,7 +102,7 @@ pub(super) async fn altered(
 }
 
 /// Returns the table that the CREATE TABLE in `made` defines.
-pub(super) async fn made(
+pub(super) async fn schema_from_create(
     session: &mut Session,
     meta: &Meta,
     ddl: &Ddl,
@@ -116,8 +116,8 @@ pub(super) async fn made(
     Ok(table)
 }
 
-/// Returns the table behind a statement that the target had before the source.
-pub(super) async fn followed(
+/// Returns the source's definition after DDL that came from the target.
+pub(super) async fn schema_after(
     session: &mut Session,
     meta: &Meta,
     ddl: &Ddl,

@@ -73,9 +73,9 @@ impl DdlRun {
         if has_loop_guard {
             session.set_origin(ddl.origin.through(&progress.source_uuid));
         }
-        let is_returning = writer.has_had(&ddl.origin);
+        let is_returning = writer.is_returning(&ddl.origin);
         if !is_returning {
-            refuse_shared(&mut session, &meta, &job, &progress.tables, ddl).await?;
+            refuse_shared(&mut session, &meta, &job, &progress.tables, ddl, has_loop_guard).await?;
         }
         let pending = ddl_journal::pending(&mut session, &meta, &job).await?;
         let (seq, attempt) = match pending {
@@ -222,7 +222,7 @@ impl DdlRun {
             // It is one of the other job's own tables.
             return Ok(DdlOutcome::default());
         }
-        let mut table = ddl_mapped::made(&mut self.session, &self.meta, &self.ddl, made, &self.wanted).await?;
+        let mut table = ddl_mapped::schema_from_create(&mut self.session, &self.meta, &self.ddl, made, &self.wanted).await?;
         table.schema_collation.clone_from(&made.schema_collation);
         let by = Replacement {
             table,
@@ -250,7 +250,7 @@ impl DdlRun {
         match ddl.steps.first() {
             Some(DdlStep::Execute { table }) => {
                 let before = known(table).ok_or_else(|| unknown_table(ddl, table))?;
-                tables.push(ddl_mapped::followed(&mut self.session, meta, ddl, before, wanted).await?);
+                tables.push(ddl_mapped::schema_after(&mut self.session, meta, ddl, before, wanted).await?);
             }
             Some(DdlStep::Rename { moved, .. }) => {
                 for (from, to) in moved {
@@ -558,7 +558,14 @@ async fn write_intent(ddl: &Ddl, attempt: &Attempt, writer: &mut TransactionWrit
 }
 
 /// Nothing is done to a whole table of the target that has rows of others.
-async fn refuse_shared(session: &mut Session, meta: &Meta, job: &JobId, tables: &[TableSchema], ddl: &Ddl) -> Result<(), Error> {
+async fn refuse_shared(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    tables: &[TableSchema],
+    ddl: &Ddl,
+    has_loop_guard: bool,
+) -> Result<(), Error> {
     for step in &ddl.steps {
         let names: Vec<&TableName> = match step {
             DdlStep::Execute { .. } => continue,
@@ -566,7 +573,12 @@ async fn refuse_shared(session: &mut Session, meta: &Meta, job: &JobId, tables: 
             DdlStep::Rename { moved, .. } => moved.iter().map(|(from, _)| from).collect(),
         };
         for known in tables.iter().filter(|table| names.contains(&&table.name)) {
-            if let Some(other) = shared::other_owner(session, meta, job, tables, known).await? {
+            let other = shared::other_owner(session, meta, job, tables, known).await?;
+            // Rows outside of the filter are those of the target's own site.
+            if has_loop_guard && (other.is_some() || known.map.as_ref().is_some_and(|map| map.filter.is_some())) {
+                return Err(shared::whole_table_of_two_sites(ddl, known));
+            }
+            if let Some(other) = other {
                 return Err(shared::whole_table(ddl, known, &other));
             }
         }

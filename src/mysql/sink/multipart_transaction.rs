@@ -113,11 +113,11 @@ impl MultipartTransaction {
         let next = writer.committed().after(&last);
         let conflicts = std::mem::take(&mut self.conflicts);
         let gtid = gtid_of(&last);
-        let origin = SourceTransaction {
+        let transaction = SourceTransaction {
             gtid: &gtid,
             position: &last.position,
         };
-        let committed = writer.commit_decided(conflicts, origin, next, last.commit_us).await;
+        let committed = writer.commit_decided(conflicts, transaction, next, last.commit_us).await;
         self.end(queue);
         match committed {
             Ok(seq) => Ok(seq),
@@ -176,11 +176,11 @@ impl MultipartTransaction {
             }
             other => other,
         };
-        let origin = SourceTransaction {
+        let transaction = SourceTransaction {
             gtid: &gtid,
             position: &part.position,
         };
-        match writer.decide(conflicts, origin, outcome).await {
+        match writer.decide(conflicts, transaction, outcome).await {
             Ok(decided) => {
                 self.conflicts = decided;
                 Ok(())

@@ -159,6 +159,9 @@ async fn copied_again(
     writer: &mut TransactionWriter,
 ) -> Result<CopyRow, Error> {
     let (meta, job) = (writer.owner().meta().clone(), writer.owner().job().clone());
+    if writer.owner().has_loop_guard() {
+        return Err(shared::no_copy_over_own_site(known));
+    }
     // The job may have said until now, or say only now, that others write there.
     let asked = if shared::is_merged(known) { known } else { &by.table };
     if let Some(other) = shared::other_owner(writer.owner().control(), &meta, &job, tables, asked).await? {

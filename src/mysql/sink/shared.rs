@@ -125,6 +125,26 @@ pub(super) fn whole_table(ddl: &Ddl, table: &TableSchema, other: &str) -> Error 
     }
 }
 
+/// The same in a job with a loop guard, where whatever is done on the target by hand travels back to the source.
+pub(super) fn whole_table_of_two_sites(ddl: &Ddl, table: &TableSchema) -> Error {
+    Error::NotReplicable {
+        gtid: ddl.gtid.to_string(),
+        found: format!("`{}`, while {} has rows that the source does not send", ddl.excerpt(), table.on_target().name),
+        expected: "a table without `where` and `merge` for what is dropped, emptied, renamed or replaced as a whole".into(),
+        fix: "leave a DROP or TRUNCATE out with `peer skip`; else purge all jobs of the ring, and set it up again (docs/two-way.md)".into(),
+    }
+}
+
+/// A job with a loop guard copies no table again.
+pub(super) fn no_copy_over_own_site(table: &TableSchema) -> Error {
+    Error::Unsuitable {
+        object: format!("table {} of the target", table.on_target().name),
+        found: "a loop guard: a new copy would delete rows that the target's own site wrote".into(),
+        expected: "the table's rule as it was".into(),
+        fix: "go back to the version before with `peer revert`".into(),
+    }
+}
+
 /// The copy of a table cannot begin anew while others have rows in it. `other` is what `other_owner` returned.
 pub(super) fn no_reset(table: &TableSchema, other: &str) -> Error {
     let target = table.on_target().name.clone();

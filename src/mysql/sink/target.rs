@@ -316,7 +316,7 @@ impl Target {
 
     /// The schema change was on this target before it came to the source.
     pub(super) fn is_returning(&self, ddl: &Ddl) -> bool {
-        self.writer.has_had(&ddl.origin)
+        self.writer.is_returning(&ddl.origin)
     }
 
     /// Begins a schema change; `asks` as for `DdlRun::begin`.

@@ -151,7 +151,7 @@ impl TransactionWriter {
     }
 
     /// Whether the job has a loop guard, and a change of this origin has been on the target.
-    pub fn has_had(&self, origin: &Origin) -> bool {
+    pub fn is_returning(&self, origin: &Origin) -> bool {
         self.owner.has_loop_guard() && origin.contains(self.server_uuid())
     }
 

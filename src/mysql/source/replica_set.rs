@@ -117,12 +117,15 @@ impl ReplicaSet {
 }
 
 fn split_brain(SplitBrain(one, other): SplitBrain<'_>) -> Error {
-    let only = |here: &ServerState, there: &ServerState| {
-        format!("only {} has {}", here.address, here.executed.subtract(&there.executed))
+    let only = |here: &ServerState, there: &ServerState| match here.executed.subtract(&there.executed) {
+        own if own.is_empty() => String::new(),
+        own => format!("; only {} has {own}", here.address),
     };
     Error::Failover {
         found: format!(
-            "two servers take writes and have errant transactions: {}, and {}",
+            "both {} and {} take writes{}{}",
+            one.address,
+            other.address,
             only(one, other),
             only(other, one)
         ),

@@ -104,13 +104,13 @@ impl TransactionWriter {
                 .unexpected("a group that fails without a transaction", "one with rows"));
         };
         let gtid = last.gtid.to_string();
-        let origin = SourceTransaction {
+        let transaction = SourceTransaction {
             gtid: &gtid,
             position: &last.position,
         };
         let changes = || one.parts.iter().flat_map(|part| &part.changes);
         let next = self.progress.after(one);
-        let seq = self.apply_row_by_row(changes, origin, next, one.commit_us).await;
+        let seq = self.apply_row_by_row(changes, transaction, next, one.commit_us).await;
         seq.map(drop).map_err(|error| error.in_transaction(&gtid))
     }
 
@@ -118,7 +118,7 @@ impl TransactionWriter {
     pub(super) async fn apply_row_by_row<'a, I: Iterator<Item = &'a Change>>(
         &mut self,
         changes: impl Fn() -> I,
-        origin: SourceTransaction<'_>,
+        transaction: SourceTransaction<'_>,
         next: NextProgress,
         commit_us: u64,
     ) -> Result<Seq, Error> {
@@ -131,8 +131,11 @@ impl TransactionWriter {
                 Err(error) => Err(error),
             };
             if outcome.is_ok() || !conflicts.is_empty() {
-                outcome = match self.decide(conflicts, origin, outcome).await {
-                    Ok(decided) => self.commit_decided(decided, origin, next.clone(), commit_us).await.map(drop),
+                outcome = match self.decide(conflicts, transaction, outcome).await {
+                    Ok(decided) => self
+                        .commit_decided(decided, transaction, next.clone(), commit_us)
+                        .await
+                        .map(drop),
                     Err(error) => Err(error),
                 };
             }
@@ -176,12 +179,12 @@ impl TransactionWriter {
     pub(in crate::mysql::sink) async fn decide(
         &mut self,
         conflicts: RowConflicts,
-        origin: SourceTransaction<'_>,
+        transaction: SourceTransaction<'_>,
         outcome: Result<(), Error>,
     ) -> Result<RowConflicts, Error> {
         let is_pause = conflicts.is_stuck || self.tables.policy().on_conflict == OnConflict::Pause;
         let first = conflicts.kept.front().filter(|_| is_pause);
-        let reported = first.map(|first| first.error(origin.gtid, conflicts.count - 1));
+        let reported = first.map(|first| first.error(transaction.gtid, conflicts.count - 1));
         let Some(reported) = reported else {
             return outcome.map(|()| conflicts);
         };
@@ -193,7 +196,7 @@ impl TransactionWriter {
         }
         self.session.rollback().await?;
         let next = self.progress.next();
-        self.commit_decided(conflicts, origin, next, 0).await?;
+        self.commit_decided(conflicts, transaction, next, 0).await?;
         Err(reported)
     }
 
@@ -201,13 +204,13 @@ impl TransactionWriter {
     pub(in crate::mysql::sink) async fn commit_decided(
         &mut self,
         conflicts: RowConflicts,
-        origin: SourceTransaction<'_>,
+        transaction: SourceTransaction<'_>,
         next: NextProgress,
         commit_us: u64,
     ) -> Result<Seq, Error> {
         let mut recorded = self.progress.conflicts().clone();
         if !conflicts.is_empty() {
-            self.write_records(&mut recorded, conflicts, origin, next.seq).await?;
+            self.write_records(&mut recorded, conflicts, transaction, next.seq).await?;
         }
         let (inside, recorded) = self.progress.statements(&self.owner, recorded, &next);
         let progress = self.owner.progress_statement(&self.progress.row(&next, commit_us));
@@ -221,7 +224,7 @@ impl TransactionWriter {
         &mut self,
         recorded: &mut RecordedConflicts,
         conflicts: RowConflicts,
-        origin: SourceTransaction<'_>,
+        transaction: SourceTransaction<'_>,
         seq: Seq,
     ) -> Result<(), Error> {
         let (meta, job) = (self.owner.meta(), self.owner.job());
@@ -230,19 +233,21 @@ impl TransactionWriter {
             true => conflict_store::PAUSED,
             false => self.tables.policy().on_conflict.decision(),
         };
-        if let Some(at) = recorded.paused.iter().position(|(gtid, _)| gtid == origin.gtid) {
-            let sql = conflict_store::forget_paused_statement(meta, job, origin.gtid);
+        if let Some(at) = recorded.paused.iter().position(|(gtid, _)| gtid == transaction.gtid) {
+            let sql = conflict_store::forget_paused_statement(meta, job, transaction.gtid);
             session.execute(sql).await?;
             // They are the last ones: nothing was committed since.
             recorded.last -= recorded.last.min(recorded.paused.remove(at).1);
         }
         if decision == conflict_store::PAUSED {
-            recorded.paused.push((origin.gtid.to_owned(), conflicts.kept.len() as u64));
+            recorded
+                .paused
+                .push((transaction.gtid.to_owned(), conflicts.kept.len() as u64));
         }
         recorded.last += conflicts.count - conflicts.kept.len() as u64;
         for conflict in conflicts.kept {
             recorded.last += 1;
-            let record = record(conflict, recorded.last, origin, decision);
+            let record = record(conflict, recorded.last, transaction, decision);
             let sql = conflict_store::record_statement(meta, job, seq, &record);
             session.execute(sql).await?;
         }
@@ -251,7 +256,7 @@ impl TransactionWriter {
     }
 }
 
-fn record(conflict: RowConflict, number: u64, origin: SourceTransaction<'_>, decision: &str) -> Conflict {
+fn record(conflict: RowConflict, number: u64, transaction: SourceTransaction<'_>, decision: &str) -> Conflict {
     Conflict {
         number,
         at: String::new(),
@@ -259,9 +264,9 @@ fn record(conflict: RowConflict, number: u64, origin: SourceTransaction<'_>, dec
         table: conflict.table.table,
         kind: conflict.kind.as_str().into(),
         key: conflict.key,
-        gtid: origin.gtid.to_owned(),
-        binlog_file: origin.position.file.clone(),
-        binlog_pos: origin.position.offset,
+        gtid: transaction.gtid.to_owned(),
+        binlog_file: transaction.position.file.clone(),
+        binlog_pos: transaction.position.offset,
         incoming: conflict.incoming,
         found: conflict.found,
         decision: decision.into(),
