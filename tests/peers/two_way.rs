@@ -133,6 +133,20 @@ fn p1_a_row_without_a_key_is_on_each_site_once_whatever_its_transaction_and_acro
 }
 
 #[test]
+fn the_check_warns_of_sites_that_generate_the_same_keys() {
+    let sites = Sites::new("pair_keys", None);
+    let warns = || {
+        sites
+            .ask(&["check", &sites.file(0, 1, "snapshot", "")])
+            .to_string()
+            .contains("PEER2067")
+    };
+    assert!(!warns());
+    sites.write(0, &["CREATE TABLE {}.counted (id INT AUTO_INCREMENT PRIMARY KEY)"]);
+    assert!(warns());
+}
+
+#[test]
 fn p1_schema_changes_of_either_site_are_made_once_although_they_come_back_late() {
     let sites = Sites::pair("pair_ddl");
     sites.ask(&["pause", "1-0"]);

@@ -154,6 +154,34 @@ const KINDS: &[(&str, &str, &str, &str)] = &[
 ];
 
 #[test]
+fn a_label_that_the_server_cannot_show_is_warned_of_and_found_and_arrives_in_a_table_made_by_hand() {
+    let mut bed = JobBed::new("labels", &[]);
+    let create = |name: &str| {
+        format!(
+            "CREATE TABLE {{}}.{name} (id INT PRIMARY KEY, e ENUM('a','😀'), s SET('a','👍')) CHARSET utf8mb4 COLLATE utf8mb4_bin"
+        )
+    };
+    for name in ["by_job", "by_hand"] {
+        bed.on_source(&[
+            &create(name),
+            &format!("INSERT INTO {{}}.{name} VALUES (1, 1, 1), (2, 2, 1), (3, 1, 3)"),
+        ]);
+    }
+    bed.on_target(&["CREATE DATABASE IF NOT EXISTS {}", &create("by_hand")]);
+    bed.cluster.add("one", "dc1", &[]);
+    let file = bed.file_of(&["by_job", "by_hand"]);
+    let findings = bed.cluster.any().json(&["check", &file]).unwrap().to_string();
+    assert!(findings.contains("PEER2066"), "{findings}");
+    bed.cluster.any().json(&["submit", &file]).unwrap();
+    bed.await_state("streaming");
+    let (code, report) = verify(&bed, &["--repair", "apply"]);
+    let mut found = named(&report);
+    found.sort();
+    assert_eq!(found, ["by_job: id=2 different 1", "by_job: id=3 different 1"]);
+    assert_ne!(code, 0, "no repair changes a label: {report:#}");
+}
+
+#[test]
 fn one_value_of_any_kind_is_found_and_repaired_and_so_are_keys_that_are_equal_to_the_server() {
     let mut bed = JobBed::new("kinds", &[]);
     let columns: Vec<String> = KINDS.iter().map(|(name, kind, ..)| format!("{name} {kind}")).collect();

@@ -228,6 +228,9 @@ pub struct ServerFacts {
     /// The offset of `time_zone`; `None` if it changes in the course of the years, or if a peer tells that does not know.
     #[serde(default)]
     pub steady_offset: Option<String>,
+    /// `auto_increment_increment` and `auto_increment_offset`; `None` if they come from a peer that does not read them.
+    #[serde(default)]
+    pub auto_increment: Option<(u64, u64)>,
 }
 
 /// One table of the job.

@@ -130,6 +130,7 @@ async fn source_essentials(
     findings.push(access::check_position(session, &grants).await);
     let tables = source_tables::check(session, spec, &grants, findings).await?;
     findings.push(source_tables::check_locks(&tables, &grants));
+    findings.extend(source_tables::check_labels(&tables));
     Ok((grants, tables))
 }
 
@@ -185,7 +186,7 @@ pub async fn check_target(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
         .findings
         .push(target_sessions::check(&mut session, spec, &grants).await?);
     if let Some(source) = source {
-        report.findings.extend(pair::check(&mut session, source).await?);
+        report.findings.extend(pair::check(&mut session, spec, source).await?);
         let begun = if question.is_known {
             tables_begun(&mut session, spec).await
         } else {

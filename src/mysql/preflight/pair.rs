@@ -31,11 +31,14 @@ pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
         time_zone: global(session, "time_zone").await?.unwrap_or_default(),
         utc_offset_minutes: offset.unwrap_or(0),
         steady_offset,
+        auto_increment: session
+            .first("SELECT @@global.auto_increment_increment, @@global.auto_increment_offset")
+            .await?,
     })
 }
 
 /// Every comparison of the two.
-pub(super) async fn check(session: &mut Session, source: &SourceFacts) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check(session: &mut Session, spec: &JobSpec, source: &SourceFacts) -> Result<Vec<Finding>, Error> {
     let target = facts(session).await?;
     let mut findings = vec![
         check_pair(&source.server.uuid, &target.uuid),
@@ -44,6 +47,9 @@ pub(super) async fn check(session: &mut Session, source: &SourceFacts) -> Result
         check_packets(&source.server, &target),
         check_names(source, &target),
     ];
+    if spec.has_loop_guard() {
+        findings.extend(check_generated_keys(source, &target));
+    }
     findings.push(check_collations(session, source).await?);
     findings.push(check_schemas(session, source).await?);
     findings.push(check_zone(session, &source.server, &target).await?);
@@ -99,6 +105,25 @@ fn check_ids(source: &ServerFacts, target: &ServerFacts) -> Finding {
         "two numbers: should one ever replicate from the other, it passes over what has its own number",
         format!("SET PERSIST server_id = {}; -- on the target", target.id % 4_294_967_295 + 1),
     )
+}
+
+/// Warns if two sites that are both written to may give the same key to different rows.
+fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Finding> {
+    let ((source_step, source_offset), (target_step, target_offset)) = (source.server.auto_increment?, target.auto_increment?);
+    // The server ignores an offset that is larger than the increment.
+    let are_apart =
+        source_step == target_step && source_offset != target_offset && source_offset.max(target_offset) <= source_step;
+    let mut definitions = source.tables.iter().filter_map(|table| table.definition.as_ref());
+    (!are_apart && definitions.any(|sql| sql.contains(" AUTO_INCREMENT"))).then(|| {
+        Finding::bad(
+            Severity::Warn,
+            "PEER2067",
+            "auto_increment of both",
+            format!("increment {source_step} and offset {source_offset} on the source, {target_step} and {target_offset} on the target"),
+            "one increment and different offsets: otherwise both sites may generate the same key, and the jobs pause",
+            "SET PERSIST auto_increment_increment = 2, auto_increment_offset = 1; -- on one of two sites, and offset 2 on the other",
+        )
+    })
 }
 
 fn check_age(source: &ServerFacts, target: &ServerFacts) -> Finding {

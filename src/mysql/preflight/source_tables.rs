@@ -13,7 +13,7 @@ use crate::core::job::spec::JobSpec;
 use crate::core::nearest_name::nearest;
 use crate::core::table::cascade::beyond_the_server;
 use crate::core::table::mapping::TableMap;
-use crate::core::table::schema::{Column, TableName, TableSchema};
+use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::core::table::selection::Chosen;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
@@ -208,6 +208,29 @@ pub(super) fn check_locks(tables: &ReadableTables, grants: &Grants) -> Finding {
         "the right to lock a table without a key, should it change while it is copied",
         grant("LOCK TABLES", &grants.scope(&first.schema), grants),
     )
+}
+
+/// Warns of ENUM and SET labels that may not be what they seem: in every definition, the server shows a character outside utf8mb3 as `?`.
+pub(super) fn check_labels(tables: &ReadableTables) -> Option<Finding> {
+    let is_doubtful = |column: &&Column| match &column.kind {
+        ColumnKind::Enum { members } | ColumnKind::Set { members } => members.iter().any(|label| label.contains('?')),
+        _ => false,
+    };
+    let mut names = Vec::new();
+    for table in &tables.usable {
+        let columns = table.columns.iter().filter(is_doubtful);
+        names.extend(columns.map(|column| format!("{}.{}", table.target, column.name)));
+    }
+    (!names.is_empty()).then(|| {
+        Finding::bad(
+            Severity::Warn,
+            "PEER2066",
+            "labels of ENUM and SET columns",
+            format!("a `?` in those of {}", list(&names)),
+            "labels that the server can show: it shows an emoji as `?`, and the target would get that",
+            "unless it is a real question mark, create the table on the target with its real labels before you submit the job",
+        )
+    })
 }
 
 /// Schemas of the job's tables, as a list for `IN (…)`; None: the job has none.

@@ -368,7 +368,8 @@ fn value_text(column: &Column) -> String {
         // As a text it would have six digits.
         ColumnKind::Float => format!("{name} + 0e0"),
         ColumnKind::Bit { .. } => format!("{name} + 0"),
-        ColumnKind::Enum { .. } | ColumnKind::Set { .. } => select_expression(column),
+        // The number is what travels, and the label is what applications read.
+        ColumnKind::Enum { .. } | ColumnKind::Set { .. } => format!("{}, CRC32({name})", select_expression(column)),
         // A text with several of them would be longer than the server allows, and NULL.
         ColumnKind::Geometry | ColumnKind::Json | ColumnKind::Vector => format!("SHA2({name}, 256)"),
         ColumnKind::Text { length_bytes } if length_bytes > 2 => format!("SHA2({name}, 256)"),
