@@ -71,7 +71,9 @@ impl Keygen {
                 "copy it to {name} as its key file; a running peer takes it up within seconds"
             ));
         } else {
-            terminal::talk_line("copy it to every peer of the cluster; whoever has it can join and read everything");
+            terminal::talk_line(
+                "copy it to every peer, or make each its own with `peer keygen --peer NAME`; whoever has it can join and read everything",
+            );
         }
         Ok(())
     }

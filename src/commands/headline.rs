@@ -10,6 +10,7 @@ use crate::commands::text::{count, duration_ms};
 use crate::core::job::failure::{CONFLICT, SCHEMA_CHANGE};
 use crate::core::job::record::HoldKind;
 use crate::core::job::status::{Activity, LockWait};
+use crate::core::verify::continuous::ContinuousReport;
 
 /// Lag below which a job that follows its source is as good as up to date.
 const LAG_WORTH_A_REASON_MS: u64 = 5_000;
@@ -38,9 +39,13 @@ pub fn headline(view: &StatusView, now: &str) -> String {
     };
     let name = &view.name;
     let state = with_sides(view, state);
+    let differences = match view.verification.as_ref().map_or(0, ContinuousReport::differences) {
+        0 => String::new(),
+        _ => format!(" Source and target differ: see `peer verify {name}`."),
+    };
     match advice.as_str() {
-        "" => format!("{name} {state}."),
-        advice => format!("{name} {state}. {advice}"),
+        "" => format!("{name} {state}.{differences}"),
+        advice => format!("{name} {state}. {advice}{differences}"),
     }
 }
 

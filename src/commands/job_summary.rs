@@ -55,6 +55,13 @@ impl<'a> JobSummary<'a> {
         }
     }
 
+    /// Whether the peer that answers owns the job.
+    #[must_use]
+    pub fn is_owned_here(&self) -> bool {
+        let me = self.view.roster.iter().find(|member| member.is_self);
+        self.claim.zip(me).is_some_and(|(claim, me)| claim.owner == me.id)
+    }
+
     /// The peers to ask about it: the owner; without one every live peer, since each may have tried.
     #[must_use]
     pub fn report_from(&self) -> Vec<NodeId> {

@@ -144,6 +144,8 @@ impl AnswerText for JobsView {
         for job in &self.jobs {
             if let Some(error) = &job.error {
                 let _ = writeln!(text, "{}: {error}", job.name);
+            } else if job.state == JobPhase::Starting && job.sink.peer.is_none() {
+                let _ = writeln!(text, "{0}: no peer runs it yet; `peer status {0}` says why", job.name);
             }
             if let Some(rows) = job.verify.as_ref().map(|verify| verify.differences).filter(|rows| *rows > 0) {
                 let _ = writeln!(

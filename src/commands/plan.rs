@@ -422,7 +422,7 @@ fn tables(text: &mut String, view: &PlanView, width: u16) {
             fix,
             ..
         } = finding;
-        put_wrapped(text, "others", &format!("{} {id}: {found}", severity.as_str()), width);
+        put_wrapped(text, "jobs", &format!("{} {id}: {found}", severity.as_str()), width);
         if *severity > Severity::Ok {
             put_wrapped(text, "", &format!("expected {expected}; {fix}"), width);
         }
@@ -770,7 +770,7 @@ mod tests {
             "copied shop.orders (new), about 1.2M rows",
             "job table 0123456789ab; 2 of 3 live peers have the same",
             "tables shop.orders -> dr.orders (id, total as amount) where id < 10",
-            "others FAIL PEER1826: job old writes s.t expected one job; purge it",
+            "jobs FAIL PEER1826: job old writes s.t expected one job; purge it",
             "bj-1*",
             "2 eligible, 1 dead; *bj-1 (score 0.500): the best of the 2 that may",
         ] {

@@ -149,7 +149,7 @@ impl AnswerText for RevocationView {
         if !self.silent.is_empty() {
             let _ = writeln!(
                 text,
-                "These did not answer, and learn of it when they reach the others: {}.",
+                "Warning: not confirmed by {}. A peer that is down learns of it when it is back; one of a version without `revoke` ignores it.",
                 self.silent.join(", ")
             );
         }

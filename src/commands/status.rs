@@ -204,6 +204,8 @@ impl StatusView {
         view.totals.restarts = Some(report.restarts);
         view.totals.conflicts = report.sink.as_ref().map(|sink| sink.totals.conflicts);
         view.totals.owner_changes = record.claim.as_ref().map(|claim| claim.moves);
+        // Why this peer could not start the job does not matter once another one runs it.
+        let reason = reason.filter(|_| !matches!(view.state, JobPhase::Copying | JobPhase::Streaming) || seen.is_owned_here());
         let reason = reason.or_else(|| report.retries.first().map(RetryReport::text));
         view.reason = match awaits {
             Some(name) => Some(format!("waiting for {name} to come back (restart announced)")),

@@ -177,7 +177,7 @@ impl KeyError {
                 Fault::new("PEER2123", "key file", format!("the peer key of `{name}`"), expected, fix)
             }
             Self::Exists { path } => {
-                let fix = "use it, or move it away first; peers with the old key are then refused";
+                let fix = "use it, or write the new key to another file with `--out`; a new cluster key is refused by the peers that have the old one";
                 Fault::new("PEER1215", object(path), "a file", "no file", fix)
             }
             Self::Make { what, reason } => Fault::new("PEER1216", *what, reason, "a valid one", "see the reason"),

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::core::job::merge::FIRST_SCOPE;
 use crate::core::size::{show_rate, show_size, show_time};
@@ -57,9 +57,14 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<FieldDifference
     if path.ends_with("password") {
         return tell(format!("{} differs", key_in_file(path)));
     }
+    let keys: BTreeSet<&String> = [old, new]
+        .into_iter()
+        .filter_map(Value::as_object)
+        .flat_map(Map::keys)
+        .collect();
     match (old, new) {
-        (Value::Object(old), Value::Object(new)) => {
-            let keys: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+        // A section with nothing but defaults is not stored.
+        (Value::Object(_) | Value::Null, Value::Object(_) | Value::Null) if !keys.is_empty() => {
             for key in keys {
                 let path = if path.is_empty() {
                     key.clone()
@@ -102,6 +107,7 @@ fn value_in_file(path: &str, value: &Value) -> String {
         Some(rate) if path == RATE => show_rate(rate),
         Some(ms) if path.ends_with("_ms") => show_time(Duration::from_millis(ms)),
         Some(bytes) if path.ends_with("_bytes") => show_size(bytes),
+        None if value.is_null() => "not set".to_owned(),
         _ => value.to_string(),
     }
 }

@@ -3,6 +3,8 @@
 //! Pure; asked by `peer plan` before anything is changed, by `submit --update` and `revert` whether the change is taken, and by
 //! placement whether a running sink must start anew. Describes what this version does, not what would be possible.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -15,6 +17,9 @@ const NEW_COPY: [&str; 2] = ["sink.meta_schema", "source.start"];
 /// What the job replicates, each with everything below it. A running sink takes it up by itself: it ends the stream between two transactions, and
 /// the next one brings the tables that are copied for it.
 const SCOPE: [&str; 4] = ["first_scope", "resyncs", "selection", "tables"];
+
+/// The two fields in which `[[tables]]` is stored: the first while all are plain names, else the second.
+const TABLE_RULES: [&str; 2] = ["tables", "selection.rules"];
 
 /// What a running job takes up without ending its tasks, each with everything below it. Placement reads the wishes and
 /// policies at every look, the sink passes the rate on, the applier asks for its limits before each group.
@@ -131,9 +136,10 @@ pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Differ
         // The first of `hosts` may change like the others, as long as one server stays.
         let is_of_hosts = field.path.starts_with("source.endpoint.") && have_common_server(old, new);
         let (impact, note) = impact(if is_of_hosts { "source.standbys" } else { &field.path }, standing);
-        let text = match field.path.as_str() {
-            "tables" => tables_text(&old["tables"], &new["tables"]),
-            _ => field.text,
+        let text = if TABLE_RULES.contains(&field.path.as_str()) {
+            tables_text(old, new)
+        } else {
+            field.text
         };
         Difference {
             text: cut(&text),
@@ -143,6 +149,8 @@ pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Differ
         }
     };
     let mut all: Vec<Difference> = field_differences(old, new).into_iter().map(classed).collect();
+    let mut told = BTreeSet::new();
+    all.retain(|difference| told.insert(difference.text.clone()));
     all.sort_by(|a, b| b.impact.cmp(&a.impact).then_with(|| a.path.cmp(&b.path)));
     all
 }
@@ -264,6 +272,7 @@ fn impact(path: &str, standing: UpdateBase) -> (Impact, &'static str) {
         ),
         _ if standing == UpdateBase::Idle => (Impact::Live, "nobody runs the job: in force when it starts"),
         "link.rate_bytes" => (Impact::Live, "in force at once"),
+        _ if is_below(path, "verify") => (Impact::Live, "in force at once"),
         "sink.on_conflict" => (Impact::Live, "in force with the next group"),
         _ if path.starts_with("apply") && is_live(path) => (Impact::Live, "in force with the next group"),
         _ if is_live(path) => (
@@ -274,31 +283,35 @@ fn impact(path: &str, standing: UpdateBase) -> (Impact, &'static str) {
     }
 }
 
-/// Which tables come and go; the order alone is told as such.
+/// Says which `[[tables]]` of two specs come, change and go.
 fn tables_text(old: &Value, new: &Value) -> String {
-    let missing_in = |these: &Value, others: &Value| {
-        let others = others.as_array().map(Vec::as_slice).unwrap_or_default();
-        let these = these.as_array().map(Vec::as_slice).unwrap_or_default();
-        let names: Vec<String> = these.iter().filter(|table| !others.contains(table)).map(table_name).collect();
-        names
+    let missing_in = |these: &Value, others: &Value| -> BTreeSet<String> {
+        let missing = table_rules(these).iter().filter(|rule| !table_rules(others).contains(rule));
+        missing.map(table_name).collect()
     };
-    let (added, removed) = (missing_in(new, old), missing_in(old, new));
-    let part = |word: &str, names: &[String]| (!names.is_empty()).then(|| format!("{word} {}", names.join(", ")));
-    let parts: Vec<String> = [part("added", &added), part("removed", &removed)]
-        .into_iter()
-        .flatten()
-        .collect();
+    let (came, went) = (missing_in(new, old), missing_in(old, new));
+    let parts: Vec<String> = [
+        ("added", &came - &went),
+        ("changed", &came & &went),
+        ("removed", &went - &came),
+    ]
+    .into_iter()
+    .filter(|(_, names)| !names.is_empty())
+    .map(|(word, names)| format!("{word} {}", Vec::from_iter(names).join(", ")))
+    .collect();
     if parts.is_empty() {
         return "tables: another order".to_owned();
     }
     format!("tables: {}", parts.join("; "))
 }
 
-fn table_name(table: &Value) -> String {
-    match (table["schema"].as_str(), table["table"].as_str()) {
-        (Some(schema), Some(name)) => format!("{schema}.{name}"),
-        _ => table.to_string(),
-    }
+fn table_rules(spec: &Value) -> &[Value] {
+    let rules = spec["selection"]["rules"].as_array().or(spec["tables"].as_array());
+    rules.map_or(&[], Vec::as_slice)
+}
+
+fn table_name(rule: &Value) -> String {
+    ["schema", "table"].map(|part| rule[part].as_str().unwrap_or("*")).join(".")
 }
 
 fn cut(text: &str) -> String {
@@ -448,7 +461,19 @@ mod tests {
         let many: Vec<Value> = (0..900).map(|n| json!({"schema": "s", "table": format!("t{n}")})).collect();
         assert_eq!(text(json!(many)).chars().count(), TEXT_CHARS_MAX);
         let (two, turned) = (json!([{"table": 1}, {"table": 2}]), json!([{"table": 2}, {"table": 1}]));
-        assert_eq!(tables_text(&two, &turned), "tables: another order");
+        assert_eq!(
+            tables_text(&with("/tables", two), &with("/tables", turned)),
+            "tables: another order"
+        );
+    }
+
+    #[test]
+    fn a_table_that_gets_a_filter_is_changed_and_not_removed() {
+        let mut new = with("/tables", json!([]));
+        new["selection"] = json!({"rules": [{"schema": "s", "table": "t", "where": "id > 1"}, {"schema": "logs"}]});
+        let found = differences(&job(), &new, UpdateBase::Running);
+        let texts: Vec<&str> = found.iter().map(|difference| difference.text.as_str()).collect();
+        assert_eq!(texts, ["tables: added logs.*; changed s.t"]);
     }
 
     #[test]
