@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 
-/// Most bytes of all tags together. A gossip value over 8 KiB blocks a peer's whole key space (facts/cluster 6.2).
+/// Most bytes of all tags together. A gossip value over 8 KiB blocks a peer's whole key space.
 pub(crate) const META_BYTES_MAX: usize = 4 << 10;
 /// Port of a seed that names none.
 const SEED_PORT: u16 = 7420;

@@ -168,7 +168,11 @@ fn p7_memory_stays_bounded_with_a_transaction_of_300_mb_and_a_stalled_target() {
     for peer in &bed.cluster.peers {
         let peak = peer.peak_mib();
         eprintln!("{}: at most {peak} MiB", peer.name);
-        assert!(peak < 150, "{} took {peak} MiB, expected less than 150", peer.name);
+        assert!(
+            peak <= PEAK_MIB_MAX,
+            "{} took {peak} MiB, expected at most {PEAK_MIB_MAX}",
+            peer.name
+        );
     }
     let sum = "SELECT CAST(SUM(CRC32(v)) AS UNSIGNED) FROM {}.t";
     let of_source = bed.runtime.block_on(bed.source.number(&bed.filled(sum)));

@@ -1,4 +1,4 @@
-//! How long the sinks of an owner wait that said that it restarts (facts/cluster 3.6).
+//! How long the sinks of an owner wait that said that it restarts.
 //!
 //! Kept by `core::ownership::nomination` for one job: told by gossip again and again, counted from the first time, over when the owner is
 //! back or another has the sink.

@@ -21,7 +21,7 @@ pub use crate::core::ownership::nomination_pause::HOLD;
 
 /// Time without any sign of life of a vanished owner before its sink is taken over (docs/algorithms/ownership.md).
 pub const PROTECTION: Duration = Duration::from_secs(3);
-/// Wait per place in the ranking, so that the best candidate usually tries alone (facts/cluster 3.6).
+/// Wait per place in the ranking, so that the best candidate usually tries alone.
 pub const STAGGER: Duration = Duration::from_secs(1);
 /// Upper bound of the random part of a wait. Below `STAGGER`, so that ranks do not overtake each other.
 pub const JITTER: Duration = Duration::from_millis(300);

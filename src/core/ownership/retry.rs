@@ -13,7 +13,7 @@ use crate::core::job::policy::{Policy, RestartPolicy};
 
 /// First time a peer avoids a task. Long enough that another rank (1 s each) has acquired; a guess.
 pub const AVOID_MIN: Duration = Duration::from_secs(30);
-/// Longest time a peer avoids a task (facts/cluster 1.7: capped at 5 min).
+/// Longest time a peer avoids a task.
 pub const AVOID_MAX: Duration = Duration::from_secs(300);
 
 /// First time a peer leaves to others what it cannot do. Longer than two more ranks (1 s each) need to try; when they fail

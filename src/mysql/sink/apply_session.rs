@@ -16,7 +16,7 @@ use crate::mysql::sink::row_events::{format_description, is_row_event};
 use crate::mysql::sink::spill::spill;
 use crate::mysql::sink::statement::{ANY_COUNT, CheckedStatement, STATEMENT_ROWS_MAX, StatementLimits};
 
-/// Bytes of one packet: beyond it a round trip costs nothing compared to the work (facts/apply c: 0.3–1.5 MB is the plateau).
+/// Bytes of one packet: beyond it a round trip costs nothing compared to the work (measured: 0.3–1.5 MB is the plateau).
 const PACKET_BYTES: usize = 1 << 20;
 /// Statements of one packet: each of a table without a key reads the whole table, and the packet's answers are waited for
 /// together (guess: up to 2 s each with the COMMIT, 7 s each before it).
