@@ -32,9 +32,11 @@ check_all() {
     [[ $(target_sql "SELECT COUNT(*) > 0 FROM audit.$schema WHERE what = 'progress'") == 1 ]] || fail "the audit saw no commit"
 }
 
+# A takeover is one transaction, which updates the fence row and then the progress row. Between the two the old owner may still commit, and does so
+# before the takeover. So the numbers of the audit are the order of commits only among the entries for one of these rows.
 check_epochs() {
     none "a commit of an older epoch" "SELECT n, what, epoch, top FROM (SELECT n, what, epoch, MAX(epoch) OVER
-        (ORDER BY n ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS top FROM audit.$schema) x WHERE epoch < top LIMIT 5"
+        (PARTITION BY what ORDER BY n ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS top FROM audit.$schema) x WHERE epoch < top LIMIT 5"
     none "two owners in one epoch" "SELECT epoch, GROUP_CONCAT(DISTINCT owner) FROM audit.$schema
         WHERE what = 'fence' AND owner <> '' GROUP BY epoch HAVING COUNT(DISTINCT owner) > 1"
     none "two source owners in one source epoch" "SELECT epoch, src_epoch, GROUP_CONCAT(DISTINCT src_owner) FROM audit.$schema
