@@ -14,6 +14,7 @@ use crate::actors::drain::Drain;
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::ports::Ports;
+use crate::actors::requests::elections::Elections;
 use crate::actors::requests::job_report::JobReports;
 use crate::actors::requests::verification::Verifications;
 use crate::actors::tasks::message::TasksMsg;
@@ -40,6 +41,8 @@ pub struct PeerHandle {
     pub verifications: Verifications,
     /// Whether it gives its tasks away.
     pub drain: Drain,
+    /// Elections for the programs of users.
+    pub elections: Elections,
     /// Tokens and audit.
     pub access: SharedAccess,
     /// For whom it works: the peer itself, unless `for_caller` says otherwise.

@@ -14,7 +14,7 @@ use tracing::{debug, warn};
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement::better_placed::can_serve;
-use crate::actors::requests::{check, table_plan, target_state};
+use crate::actors::requests::{check, remote_server, table_plan, target_state};
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, NodeId};
@@ -105,11 +105,13 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
     };
     let (status_in, status) = watch::channel(SourceStatus::default());
     let clock = own.me.clock.clone();
+    let job = JobId {
+        name: request.job,
+        incarnation: request.incarnation,
+    };
     let flow = SourceArgs {
-        job: JobId {
-            name: request.job,
-            incarnation: request.incarnation,
-        },
+        relay: spec.source.relay_bytes.map(|_| own.me.relays.of(&job)),
+        job,
         rates: rates(spec.link.rate_bytes, shared_rate(&mut stream, &request.sink, &own.me)),
         spec,
         progress,
@@ -194,6 +196,8 @@ async fn answer(request: Request, own: &PeerHandle) -> Response {
         Request::Verify { job, order } => own.verifications.answer(own, &job, order.into_inner()).await,
         Request::ShareAccess { tokens, seen } => own.access.answer(tokens.into_inner(), &seen).await,
         Request::ShareRevocations { list } => own.access.answer_revocations(list.into_inner()).await,
+        Request::OrderServer { servers, order } => remote_server::answer(servers.into_inner(), &order).await,
+        Request::Vote { election, proposal } => own.elections.answer(election, proposal.into_inner()).await,
         Request::Drain { is_draining } => own.drain.answer(is_draining).await,
         Request::Leave { is_restart } => Response::Leaves {
             is_changed: own.drain.leave(Leaving::of(is_restart)),

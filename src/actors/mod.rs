@@ -1,7 +1,9 @@
 //! Layer 4: lifecycles: supervision, membership, job table, placement, tasks.
 
 pub mod access;
+pub mod binlog_watch;
 pub mod cluster_view;
+pub mod cutover;
 pub mod drain;
 pub mod handle;
 pub mod incoming;

@@ -16,6 +16,7 @@ use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement::placement_actor::{Placement, PlacementArgs, PlacementMsg};
 use crate::actors::ports::Ports;
+use crate::actors::requests::elections::Elections;
 use crate::actors::requests::job_report::JobReports;
 use crate::actors::requests::verification::Verifications;
 use crate::actors::tasks::message::TasksMsg;
@@ -81,6 +82,7 @@ impl Actor for Peer {
             jobs,
             access,
         } = args;
+        let elections = Elections::new(me.clone(), ports.clone(), store.clone());
         let drain = Drain::new(me.clone(), store);
         // Before placement looks at the roster for the first time.
         drain.restore().await?;
@@ -110,6 +112,7 @@ impl Actor for Peer {
             me,
             jobs,
             drain,
+            elections,
             access,
             caller: Caller::this_peer(),
             ports,

@@ -4,8 +4,10 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tracing::warn;
 
 use crate::actors::ports::Clock;
@@ -18,8 +20,10 @@ use crate::flow::verify_feed::VerifyFeeds;
 use crate::flow::window_budget::WindowBudget;
 use crate::gossip::keys::Fact;
 use crate::gossip::membership::Membership;
+use crate::store::relay_log::RelayFolder;
 use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
+use crate::wire::message::{Request, Response};
 
 /// Share of `limits.memory` that one job's link may hold in flight: the sink's window, and as much again in the source's
 /// channels. Trades the throughput of one job on a long link against how many jobs fit.
@@ -54,6 +58,8 @@ pub struct PeerContext {
     pub first_sync: watch::Receiver<FirstSync>,
     /// For rows that wait longer than memory should.
     pub spill: SpillFolder,
+    /// The relay logs of jobs.
+    pub relays: RelayFolder,
     /// What the sinks that run here tell the comparisons beside them.
     pub verify_feeds: VerifyFeeds,
     /// Time.
@@ -72,6 +78,14 @@ impl PeerContext {
     pub fn address_of(&self, peer: &NodeId) -> Option<SocketAddr> {
         let facts = self.membership.facts().borrow().clone();
         facts.iter().find(|known| known.id == *peer).map(|known| known.address)
+    }
+
+    /// Asks another peer; `None` if it does not answer within `limit`.
+    pub async fn ask(&self, peer: &NodeId, request: &Request, limit: Duration) -> Option<Response> {
+        timeout(limit, self.endpoint.ask(self.address_of(peer)?, request))
+            .await
+            .ok()?
+            .ok()
     }
 
     /// What windows may grow by under this `limits.memory`.

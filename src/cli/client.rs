@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use crate::cli::address::PeerAddress;
 use crate::cli::connection::{Duplex, Trust, connect, no_peer};
 use crate::cli::runtime::command_runtime;
+use crate::commands::PeerCommand;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::{HttpMethod, HttpRequest};
 use crate::commands::listeners::http::{REASON_HEADER, SHELL_PATH, SHELL_PROTOCOL};
@@ -104,6 +105,15 @@ impl Client {
             return Ok(text);
         }
         Err(self.refusal(status, &text))
+    }
+
+    /// Lets the peer run a command, and reads its answer.
+    ///
+    /// # Errors
+    /// As [`Client::ask`].
+    pub fn run<C: PeerCommand>(&self, command: &C) -> Result<C::Answer, CommandError> {
+        let json = self.ask(&command.to_request(), C::TIME_MAX)?;
+        serde_json::from_str(&json).map_err(|error| self.not_a_peer(&error.to_string()))
     }
 
     /// Connects with a port that the flags did not name. `must_be_trusted`: a password or a token may go there, or it is believed that something was

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::cli::args::{Cli, CliCommand};
 use crate::cli::client::Client;
-use crate::cli::{secret, watch, watch_job, watch_verification};
+use crate::cli::{elect, secret, watch, watch_job, watch_switch, watch_verification};
 use crate::commands::arguments::{JOB_TEXT_BYTES_MAX, JobText};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::explain::ExplainView;
@@ -25,22 +25,19 @@ use crate::telemetry::terminal;
 
 /// The commands that need no peer, in the groups of `help`.
 const LOCAL_GROUPS: &[(&str, &[&str])] = &[
-    ("Peers", &["keygen", "start", "join", "secret"]),
-    ("More", &["watch", "shell", "completions", "help"]),
+    ("Peers", &["keygen", "start", "join", "secret", "shell"]),
+    ("Look", &["watch", "completions", "help"]),
 ];
 
 /// What `help` prints above the commands.
 const HELP_FIRST: &str = "\
 peer moves MySQL changes between sites. One binary, no coordinator.
-  peer start --name sh-1 --datacenter shanghai     the first peer
-  peer submit orders.toml --wait                   the first job
+To begin: `peer start --name sh-1`, then `peer submit orders.toml --wait`.
 ";
 
 /// What `help` prints below them.
 const HELP_MORE: &str = "\
-  --json                Any command prints one JSON object on stdout
-  --address ADDRESS     HOST:PORT or data folder of the peer (or PEER_ADDRESS)
-  --reason TEXT         Why, for those who read `peer audit`
+Any command: --json, --address HOST:PORT|FOLDER, --reason TEXT (for the audit).
 Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 no peer answered.
 ";
 
@@ -77,6 +74,7 @@ fn run(cli: &Cli) -> Result<u8, CommandError> {
         CliCommand::Peer(Command::Version(_)) => print_here(&VersionView::of_this_program(), cli.json),
         CliCommand::Peer(Command::Explain(explain)) => print_here(&ExplainView::of(&explain.code)?, cli.json),
         CliCommand::Watch { job } => return watch_job::follow(&Client::new(&cli.peer)?, job, cli.json),
+        CliCommand::Peer(Command::Elect(election)) => return elect::run(&Client::new(&cli.peer)?, election, cli.json),
         CliCommand::Peer(command) => return ask(&Client::new(&cli.peer)?, command.clone(), cli.json),
         CliCommand::Shell(shell) => shell.run(&Client::new(&cli.peer)?)?,
         CliCommand::Secret { command } => secret::run(command, cli.json)?,
@@ -105,7 +103,8 @@ fn run(cli: &Cli) -> Result<u8, CommandError> {
 }
 
 fn overview() -> String {
-    let groups = [GROUPS, LOCAL_GROUPS].concat();
+    let mut groups = [GROUPS, LOCAL_GROUPS].concat();
+    groups.sort_by_key(|(title, _)| *title);
     format!("{HELP_FIRST}{}{HELP_MORE}", help::overview(&Cli::command(), &groups, "FILE"))
 }
 
@@ -139,6 +138,15 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
         watch_verification::follow(client, verify)?;
         return ask(client, Command::Verify(verify.shown()), is_json);
     }
+    if let (Command::Switch(switch), CommandAnswer::Switch(begun)) = (&command, &answer)
+        && switch.is_followed()
+    {
+        let ended = watch_switch::follow(client, switch, begun.clone(), is_json)?;
+        if is_json {
+            print_here(&ended, is_json);
+        }
+        return Ok(exit_code(&ended));
+    }
     if is_json {
         terminal::line(json.trim_end());
     } else if let CommandAnswer::Token(TokensView { token: Some(token), .. }) = &answer {
@@ -155,11 +163,16 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
     } else {
         terminal::put(&answer.text(WIDTH_DEFAULT));
     }
-    let Some(refusal) = answer.refusal() else { return Ok(0) };
+    Ok(exit_code(&answer))
+}
+
+/// Prints what an answer says against the job, if anything.
+fn exit_code(answer: &impl AnswerText) -> u8 {
+    let Some(refusal) = answer.refusal() else { return 0 };
     if !refusal.is_empty() {
         terminal::talk_line(&refusal.to_string());
     }
-    Ok(CommandErrorKind::Failed.exit_code())
+    CommandErrorKind::Failed.exit_code()
 }
 
 /// Returns the answer as JSON and as it was read. `wait` is asked again until its time is up.

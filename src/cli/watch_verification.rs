@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::cli::client::Client;
 use crate::cli::runtime::command_runtime;
-use crate::commands::PeerCommand;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::verify::{Verify, VerifyView};
 use crate::core::fault::Fault;
@@ -63,10 +62,7 @@ async fn until_ended(client: &Client, verify: &Verify) -> Result<(), CommandErro
 
 async fn ask(client: &Client, verify: Verify) -> Result<VerifyView, CommandError> {
     let client = client.clone();
-    let asked = tokio::task::spawn_blocking(move || {
-        let json = client.ask(&verify.to_request(), Verify::TIME_MAX)?;
-        serde_json::from_str(&json).map_err(|error| client.not_a_peer(&error.to_string()))
-    });
+    let asked = tokio::task::spawn_blocking(move || client.run(&verify));
     asked.await.expect("asking does not panic")
 }
 

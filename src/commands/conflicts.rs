@@ -116,7 +116,8 @@ fn put_conflict(text: &mut String, conflict: &Conflict, width: u16) {
     };
     put_wrapped(text, &format!("#{}", conflict.number), &what, width);
     let by = match conflict.author.as_str() {
-        "" => String::new(),
+        "" if conflict.reason.is_empty() => String::new(),
+        "" => format!(": {}", conflict.reason),
         author => format!(" by {author}: {}", conflict.reason),
     };
     put_wrapped(

@@ -34,6 +34,17 @@ pub struct PrintGrants {
     /// Name of a job, or its job.toml; - reads standard input. In the shell <<EOF, then the text and a line EOF
     #[arg(value_name = "JOB|FILE", value_parser = JobOrText::from_argument)]
     pub job: JobOrText,
+    /// Print what `peer switch` needs on top of that instead
+    #[arg(long)]
+    pub switch: bool,
+}
+
+/// The query of the request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GrantsQuery {
+    #[serde(default)]
+    switch: bool,
 }
 
 /// A job of the job table, or a text that need not be there.
@@ -69,10 +80,11 @@ impl PeerCommand for PrintGrants {
     }
 
     fn to_request(&self) -> HttpRequest {
-        match &self.job {
+        let request = match &self.job {
             JobOrText::Name(name) => HttpRequest::new(Self::ROUTES[0], &name.0),
             JobOrText::Text(text) => HttpRequest::new(Self::ROUTES[1], "").with_body(&text.text),
-        }
+        };
+        request.with_flag("switch", self.switch)
     }
 
     fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
@@ -81,7 +93,8 @@ impl PeerCommand for PrintGrants {
         } else {
             JobOrText::Text(request.job_text()?)
         };
-        Ok(Self { job })
+        let GrantsQuery { switch } = request.query("?switch=true")?;
+        Ok(Self { job, switch })
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {
@@ -96,6 +109,12 @@ impl PeerCommand for PrintGrants {
             JobOrText::Text(text) => text.parse().await?,
             JobOrText::Name(name) => readable_spec(&*living_job(peer, &name)?)?,
         };
+        if self.switch {
+            return Ok(GrantsView {
+                grants: JobGrants::of_switch(&spec),
+                name: spec.name.0,
+            });
+        }
         Ok(GrantsView::of(&spec))
     }
 }

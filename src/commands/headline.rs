@@ -7,6 +7,7 @@ use crate::commands::job_summary::JobPhase;
 use crate::commands::moment::{clock_time, since, span};
 use crate::commands::status::{FailureView, HoldView, StatusView};
 use crate::commands::text::{count, duration_ms};
+use crate::core::cutover::state::CutoverPhase;
 use crate::core::job::failure::{CONFLICT, SCHEMA_CHANGE};
 use crate::core::job::record::HoldKind;
 use crate::core::job::status::{Activity, LockWait};
@@ -26,6 +27,10 @@ pub fn headline(view: &StatusView, now: &str) -> String {
         JobPhase::Starting => starting(view, now),
         JobPhase::Copying => copying(view),
         JobPhase::Streaming => streaming(view),
+        JobPhase::Stopped if view.switch >= Some(CutoverPhase::Committed) && reason(view).starts_with("switched") => (
+            format!("was {}", reason(view)),
+            format!("Do not resume it; `peer switch {} --show` names the way back.", view.name),
+        ),
         JobPhase::Paused | JobPhase::Stopped => held(view, now),
         JobPhase::Held => (
             format!("does not run: {}", reason(view)),
@@ -39,13 +44,29 @@ pub fn headline(view: &StatusView, now: &str) -> String {
     };
     let name = &view.name;
     let state = with_sides(view, state);
-    let differences = match view.verification.as_ref().map_or(0, ContinuousReport::differences) {
-        0 => String::new(),
-        _ => format!(" Source and target differ: see `peer verify {name}`."),
-    };
-    match advice.as_str() {
-        "" => format!("{name} {state}.{differences}"),
-        advice => format!("{name} {state}. {advice}{differences}"),
+    let differs = view.verification.as_ref().map_or(0, ContinuousReport::differences) > 0;
+    let sentences = [
+        Some(format!("{name} {state}.")),
+        Some(advice).filter(|advice| !advice.is_empty()),
+        differs.then(|| format!("Source and target differ: see `peer verify {name}`.")),
+        view.switch
+            .filter(|phase| phase.is_running())
+            .map(|_| format!("It is being switched: see `peer switch {name} --show`.")),
+        view.binlog
+            .as_ref()
+            .and_then(|binlog| binlog.warning_ms(view.lag_ms.unwrap_or(u64::MAX)))
+            .map(purge_warning),
+    ];
+    Vec::from_iter(sentences.into_iter().flatten()).join(" ")
+}
+
+fn purge_warning(time_left_ms: u64) -> String {
+    match time_left_ms {
+        0 => "The source has purged binlog that it needs, so it takes a new copy.".to_owned(),
+        ms => format!(
+            "The source may purge binlog that it needs in {}: let it catch up, keep the binlog longer, or set or raise its `relay`.",
+            span(ms)
+        ),
     }
 }
 

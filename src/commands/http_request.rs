@@ -6,6 +6,7 @@ use std::fmt::{Display, Write};
 
 use axum::extract::Query;
 use axum::http::Uri;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::commands::arguments::{JobText, job_name, peer_name};
@@ -121,6 +122,12 @@ impl HttpRequest {
         }
     }
 
+    /// The same with this value as a JSON body.
+    #[must_use]
+    pub fn with_json(self, body: &impl Serialize) -> Self {
+        self.with_body(&serde_json::to_string(body).expect("arguments have only text keys"))
+    }
+
     /// The path and the query, as they stand in the request.
     #[must_use]
     pub fn target(&self) -> String {
@@ -205,6 +212,15 @@ impl HttpRequest {
     pub fn job_text(&self) -> Result<JobText, CommandError> {
         let text = String::from_utf8(self.body.clone()).map_err(|error| JobText::unfit("body", error.to_string()))?;
         Ok(JobText::of(text))
+    }
+
+    /// The body as JSON; `example` shows one, for the error.
+    ///
+    /// # Errors
+    /// The body does not fit, or there is a query.
+    pub fn json<T: DeserializeOwned>(&self, example: &str) -> Result<T, CommandError> {
+        self.no_query()?;
+        serde_json::from_slice(&self.body).map_err(|error| self.unfit_body(&error.to_string(), example))
     }
 
     /// An error about the body.

@@ -12,10 +12,12 @@ use crate::commands::AnswerText;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::job_summary::Desired;
 use crate::commands::target::TargetView;
+use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, obstacle};
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::operations::OperationError;
 use crate::core::job::record::JobRecord;
+use crate::core::job::register::Register;
 
 /// Finds a job that is not purged.
 ///
@@ -25,6 +27,27 @@ pub fn living_job(peer: &PeerHandle, name: &JobName) -> Result<Arc<JobRecord>, C
     let table = peer.jobs.view();
     let found = table.get(name).filter(|record| record.is_alive()).cloned();
     found.ok_or_else(|| no_such_job(peer, name))
+}
+
+/// Refuses to change or forget a job whose cut-over is running: its source may be read-only, with nobody left to open it.
+///
+/// # Errors
+/// It is running, and not stuck for want of a server after its decision or an `--abort`.
+pub fn refuse_during_switch(record: &JobRecord) -> Result<(), CommandError> {
+    let is_over = |cutover: &Cutover| {
+        cutover.phase == CutoverPhase::Committed || CutoverAbort::of(record) == Some(CutoverAbort(cutover.number))
+    };
+    let is_stuck = |cutover: &Cutover| is_over(cutover) && cutover.fault.is_some();
+    if Cutover::of(record).is_none_or(|cutover| !cutover.phase.is_running() || is_stuck(&cutover)) {
+        return Ok(());
+    }
+    let fix = format!("wait for its end, or `peer switch {} --abort`", record.name);
+    Err(CommandError::exists(obstacle(
+        &record.name,
+        "it is running",
+        "a job that is not being switched",
+        fix,
+    )))
 }
 
 /// The error about a name that no job has, with the one that was probably meant.
@@ -49,6 +72,16 @@ pub async fn change_job(
     desired: Option<Desired>,
 ) -> Result<ChangeView, CommandError> {
     let old = living_job(peer, name)?;
+    let is_switched = Cutover::of(&old).is_some_and(|cutover| cutover.phase >= CutoverPhase::Committed);
+    if is_switched && matches!(change, JobTableChange::Release) {
+        let found = "the job was switched, and applications write to its target now";
+        return Err(CommandError::exists(obstacle(
+            name,
+            found,
+            "a job that stays stopped",
+            "return with `peer switch` of the way back, or purge this job",
+        )));
+    }
     let changed = peer.jobs.change(name, change).await;
     let (record, changed) = changed.map_err(|error| table_error(name, error))?;
     peer.jobs.broadcast(&record).await;

@@ -9,10 +9,12 @@ pub mod audit;
 pub mod check;
 pub mod conflicts;
 pub mod drain;
+pub mod elect;
 pub mod error;
 pub mod explain;
 pub mod forget;
 pub mod grants;
+pub mod group;
 pub mod headline;
 pub mod help;
 pub mod history;
@@ -25,6 +27,7 @@ pub mod known_databases;
 pub mod listeners;
 pub mod members;
 pub mod moment;
+pub mod move_task;
 pub mod placement;
 pub mod plan;
 pub mod purge;
@@ -36,6 +39,7 @@ pub mod skip;
 pub mod status;
 pub mod status_text;
 pub mod submit;
+pub mod switch;
 pub mod target;
 pub mod text;
 pub mod token;
@@ -424,6 +428,9 @@ commands! {
         Restart(holds::Restart),
         Skip(skip::SkipTransaction),
         Resync(resync::Resync),
+        Move(move_task::MoveTask),
+        Switch(switch::Switch),
+        Group(group::GroupCommand),
         Purge(purge::Purge);
     "Look":
         Jobs(jobs::Jobs),
@@ -442,6 +449,7 @@ commands! {
         Leave(drain::LeaveCluster),
         Forget(forget::ForgetPeer),
         Revoke(revoke::RevokePeer),
+        Elect(elect::Elect),
         Token(token::TokenCommand);
 }
 

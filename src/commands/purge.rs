@@ -5,6 +5,7 @@ use serde::Deserialize;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
+use crate::actors::requests::job_overlap::paired_with;
 use crate::actors::requests::target_commands::purge_target;
 use crate::commands::PeerCommand;
 use crate::commands::access::{Access, AccessScope};
@@ -12,10 +13,12 @@ use crate::commands::arguments::job_name;
 use crate::commands::error::CommandError;
 use crate::commands::holds::hold_until_resume;
 use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job_change::refuse_during_switch;
 use crate::commands::job_change::{ChangeView, change_job, living_job};
 use crate::commands::target::{TargetView, endpoint, not_done, readable_spec};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
+use crate::core::job::pair;
 
 /// Forget a job and its progress; your tables and rows stay
 #[derive(Clone, Debug, PartialEq, Args, Deserialize)]
@@ -71,6 +74,10 @@ impl PeerCommand for Purge {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
+        refuse_during_switch(&*living_job(peer, &self.job)?)?;
+        if let Some(other) = paired_with(&peer.jobs.view(), &self.job).find(|other| other.holds.is_empty()) {
+            return Err(CommandError::exists(pair::still_needed(&self.job, &other.name)));
+        }
         if self.target {
             return purge_with_target(peer, &self.job).await;
         }

@@ -9,7 +9,8 @@ use crate::commands::access::{Access, AccessScope};
 use crate::commands::arguments::job_name;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
-use crate::commands::submit::{SubmitView, next_version};
+use crate::commands::job_change::living_job;
+use crate::commands::submit::{SubmitView, check_references, next_version};
 use crate::config::job_set::parse_settings;
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
@@ -59,6 +60,11 @@ impl PeerCommand for Set {
 
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
         let settings = parse_settings(&self.settings).map_err(CommandError::invalid)?;
+        if let Some((_, newest)) = living_job(peer, &self.job)?.newest_spec() {
+            let mut next = newest.spec.clone();
+            settings.iter().for_each(|setting| setting.put(&mut next));
+            check_references(peer, &next)?;
+        }
         next_version(peer, &self.job, JobTableChange::Set(settings)).await
     }
 }

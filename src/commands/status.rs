@@ -7,6 +7,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
+use crate::actors::binlog_watch;
 use crate::actors::handle::PeerHandle;
 use crate::actors::placement::placement_actor::PlacementReport;
 use crate::commands::PeerCommand;
@@ -23,10 +24,11 @@ use crate::commands::placement::{ExplanationView, PlacementSummaryView, Placemen
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
+use crate::core::cutover::state::{Cutover, CutoverPhase};
 use crate::core::ids::JobName;
 use crate::core::job::merge::Effective;
 use crate::core::job::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::register::Register;
 use crate::core::job::status::{
     Activity, CopyHeld, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkStatus, SourceStatus, TableProgress,
     TaskTotals,
@@ -34,6 +36,8 @@ use crate::core::job::status::{
 use crate::core::job::task_report::{RetryReport, TaskReport};
 use crate::core::member::{Member, name_of, with_names};
 use crate::core::placement::ranking::{Ranking, Task};
+use crate::core::placement::reach::address;
+use crate::core::stream::retention::BinlogReport;
 use crate::core::verify::continuous::ContinuousReport;
 
 /// A job that runs for so long after an error has solved it. One that fails again and again does so more often.
@@ -71,16 +75,16 @@ impl PeerCommand for Status {
         let asked = seen.report_from();
         let reports = join_all(asked.iter().map(|owner| peer.reports.ask(&record.name, owner)));
         let of_source = async {
-            let source = seen.claim.and_then(|claim| claim.source.as_ref());
-            match source.filter(|source| !asked.contains(source)) {
-                Some(source) => peer.reports.ask(&record.name, source).await,
+            match binlog_watch::watcher(&record, &view).filter(|source| !asked.contains(source)) {
+                Some(source) => peer.reports.ask(&record.name, &source).await,
                 None => None,
             }
         };
         let (reports, of_source, placement) = tokio::join!(reports, of_source, peer.reports.placement(&record.name));
         let mut report = TaskReport::merged(reports.into_iter().flatten());
         // Of its own sinks, which may have run long ago, that peer is not asked.
-        report.source = report.source.or(of_source.and_then(|report| report.source));
+        let of_source = of_source.unwrap_or_default();
+        (report.source, report.binlog) = (report.source.or(of_source.source), of_source.binlog.or(report.binlog));
         let clock = &peer.me.clock;
         Ok(StatusView::of(
             &seen,
@@ -137,6 +141,12 @@ pub struct StatusView {
     /// What the comparison of both sides found that runs all the time; absent without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<ContinuousReport>,
+    /// How long the source keeps what the job needs, and its relay log; absent if there is nothing to say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binlog: Option<BinlogReport>,
+    /// How far its last switch is; absent if it had none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switch: Option<CutoverPhase>,
     /// The copy.
     pub copy: CopyView,
     /// Counters.
@@ -183,11 +193,13 @@ impl StatusView {
         let record = seen.record;
         let mut view = Self::unmeasured(&record.name.0, record.incarnation.0, record.version(), seen.desired());
         view.state = seen.phase();
+        view.binlog = report.binlog;
+        view.switch = Cutover::of(record).map(|cutover| cutover.phase);
         if let Some(spec) = seen.spec() {
             let read = report.source.as_ref().and_then(|source| source.server.clone());
-            let all: Vec<String> = spec.source.servers().iter().map(endpoint).collect();
+            let all: Vec<String> = spec.source.servers().iter().map(address).collect();
             view.source.endpoint = Some(read.unwrap_or_else(|| all.join(" or ")));
-            view.sink.endpoint = Some(endpoint(&spec.sink.mysql().endpoint));
+            view.sink.endpoint = Some(address(&spec.sink.mysql().endpoint));
         }
         view.sink.peer = seen.sink_peer();
         view.source.peer = seen.source_peer();
@@ -276,6 +288,8 @@ impl StatusView {
             commits: None,
             row_by_row: Vec::new(),
             verification: None,
+            binlog: None,
+            switch: None,
             copy: CopyView::default(),
             totals: TotalsView::default(),
             retries: Vec::new(),
@@ -629,10 +643,6 @@ fn named(fix: &str, job: &JobName) -> String {
         fix = fix.replace(&format!("`peer {command}`"), &format!("`peer {command} {job}`"));
     }
     fix
-}
-
-fn endpoint(database: &DatabaseSpec) -> String {
-    format!("{}:{}", database.host, database.port)
 }
 
 fn reason_of(seen: &JobSummary<'_>, placement: Option<String>, sink: Option<&SinkStatus>, state: JobPhase) -> Option<String> {

@@ -12,7 +12,9 @@ use crate::commands::text::{
     LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, duration_ms, or_unknown, put, put_wrapped, table, wrapped,
 };
 use crate::core::apply::commit_sizes::Sizes;
+use crate::core::cutover::state::CutoverPhase;
 use crate::core::job::status::{ErrorReport, PreparedStatus, TableProgress};
+use crate::core::stream::retention::BinlogReport;
 use crate::core::verify::continuous::ContinuousReport;
 
 impl AnswerText for StatusView {
@@ -42,6 +44,7 @@ fn screen(view: &StatusView, width: u16) -> String {
     }
     put_large_transaction(line, view, width);
     position(line, &view.position, width);
+    view.binlog.iter().for_each(|binlog| put_binlog(line, binlog, width));
     copy(line, &view.copy, width);
     put_commits(line, view, width);
     if let Some(report) = &view.verification {
@@ -93,6 +96,26 @@ fn put_source(line: &mut String, view: &StatusView, width: u16) {
         let _ = write!(words, ": {now}");
     }
     put_wrapped(line, "source", &words, width);
+}
+
+fn put_binlog(line: &mut String, binlog: &BinlogReport, width: u16) {
+    match binlog.time_left_ms {
+        Some(0) => put(line, "binlog", "purged under the job"),
+        Some(ms) => put(
+            line,
+            "binlog",
+            &format!("lasts about {} more, by its expiry and today's rate", span(ms)),
+        ),
+        None => {}
+    }
+    if let Some((used, limit)) = binlog.relay_bytes {
+        let fault = binlog
+            .relay_fault
+            .as_ref()
+            .map(|fault| format!("; not recording: {fault}"))
+            .unwrap_or_default();
+        put_wrapped(line, "relay", &format!("{} of {}{fault}", bytes(used), bytes(limit)), width);
+    }
 }
 
 fn put_sink(line: &mut String, view: &StatusView, width: u16) {
@@ -227,6 +250,7 @@ fn owner(endpoint: Option<&str>, peer: Option<&str>) -> String {
 fn lag(view: &StatusView) -> String {
     let lag = view.lag_ms.map_or_else(|| "unknown".to_owned(), duration_ms);
     match view.state {
+        JobPhase::Stopped if view.switch >= Some(CutoverPhase::Committed) => "none: the job was switched".to_owned(),
         _ if view.caught_up => format!("{lag}, caught up"),
         JobPhase::Paused | JobPhase::Stopped | JobPhase::Failed | JobPhase::Held if view.lag_ms.is_some() => {
             format!("{lag}, growing while the job stands")

@@ -13,13 +13,14 @@ use serde_json::Value;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::{JobTableChange, JobTableError};
 use crate::actors::requests::check::check_job;
+use crate::actors::requests::job_overlap::reference_fault;
 use crate::actors::requests::table_plan::job_tables;
 use crate::actors::requests::target_commands::adopt_in_target;
 use crate::commands::access::{Access, AccessScope};
 use crate::commands::arguments::JobText;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
-use crate::commands::job_change::{living_job, table_error};
+use crate::commands::job_change::{living_job, refuse_during_switch, table_error};
 use crate::commands::plan::{check_update, spec_with_progress, update_faults, warnings_or_refusal};
 use crate::commands::resync::shared_copied_again;
 use crate::commands::target::not_done;
@@ -139,6 +140,7 @@ impl PeerCommand for Submit {
         // First of all: it takes seconds, in which the table may change.
         let warnings = self.check(peer, &spec).await?;
         let json = json_of(&spec);
+        check_references(peer, &json)?;
         let instance = peer.new_instance();
         let known = peer.jobs.view().get(&spec.name).cloned();
         let old = known.clone().filter(|record| record.is_alive());
@@ -206,8 +208,18 @@ pub(super) fn json_of(spec: &JobSpec) -> Value {
     serde_json::to_value(spec).expect("a spec has only text keys")
 }
 
+/// Refuses a text that does not fit the other jobs or the database groups.
+pub(super) fn check_references(peer: &PeerHandle, new: &Value) -> Result<(), CommandError> {
+    let fault = JobSpec::deserialize(new)
+        .ok()
+        .and_then(|spec| reference_fault(&peer.jobs, &spec));
+    fault.map_or(Ok(()), |fault| Err(CommandError::invalid(fault)))
+}
+
 /// Refuses a text that does not fit what the job has in its target.
 pub(super) async fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Value) -> Result<(), CommandError> {
+    refuse_during_switch(old)?;
+    check_references(peer, new)?;
     let mut faults = update_faults(old, new, &peer.view());
     // One that this version cannot read is refused where it is to run.
     if let (Some(before), Ok(new)) = (spec_with_progress(old, &peer.view()), JobSpec::deserialize(new))

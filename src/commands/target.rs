@@ -96,6 +96,8 @@ mod tests {
     #[test]
     fn an_order_that_did_not_reach_the_target_says_what_is_left_and_whom_to_ask() {
         let sink = SinkSpec::Mysql(MysqlSink {
+            newest_column: None,
+            reverse_job: None,
             has_loop_guard: false,
             endpoint: DatabaseSpec {
                 host: "db".into(),

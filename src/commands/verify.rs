@@ -70,6 +70,7 @@ pub struct Verify {
 impl Verify {
     fn order(&self) -> VerifyOrder {
         VerifyOrder {
+            cutover: None,
             tables: self.tables.clone(),
             one_of: self.sample,
             rows_per_s: self.rate,

@@ -77,7 +77,7 @@ impl PeerCommand for WaitForGtids {
             gtid: self.gtid.to_string(),
             timeout_ms: u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX),
         };
-        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_body(&serde_json::to_string(&body).expect("strings always serialize"))
+        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_json(&body)
     }
 
     fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {

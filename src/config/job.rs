@@ -18,6 +18,7 @@ use crate::config::job_verify;
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::fault::Faults;
 use crate::core::ids::JobName;
+use crate::core::job::pair;
 use crate::core::job::spec::{
     ApplySpec, Compression, Constraint, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec, SnapshotSpec,
     SourceSpec,
@@ -40,6 +41,8 @@ pub(crate) const GROUP_BYTES: (u64, u64) = (64 << 10, 256 << 20);
 const SNAPSHOT_PARALLEL: (u64, u64) = (1, 16);
 /// Bounds of `source.snapshot.chunk_rows`. A chunk that has too many bytes is cut, whatever this says.
 const CHUNK_ROWS: (u64, u64) = (0, 1_000_000);
+/// Bounds of `source.relay`. At the upper one it has some 16,000 files.
+const RELAY_BYTES: (u64, u64) = (1 << 20, 1 << 40);
 
 const ROOT_KEYS: [&str; 15] = [
     "name",
@@ -89,7 +92,7 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
             "datacenters = [\"shanghai\"]",
         );
     }
-    let mut constraints = constraints(root, faults);
+    let constraints = constraints(root, faults);
     let preferences = preferences(root, faults);
     let source = source(root, faults);
     let mut sink = sink(root, faults);
@@ -103,9 +106,6 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     let (tables, selection) = job_tables::choice(root, meta_schema, skip, faults);
     let link = link(root, faults);
     let has_loop_guard = sink.as_ref().is_some_and(|sink| sink.mysql().has_loop_guard);
-    constraints.extend(has_loop_guard.then(|| needs_feature("loop_guard")));
-    let has_standbys = source.as_ref().is_some_and(|source| !source.standbys.is_empty());
-    constraints.extend(has_standbys.then(|| needs_feature("failover")));
     // Where both sides are written, a key alone does not show that somebody else changed the row.
     let apply = apply(root, if has_loop_guard { RowCheck::Image } else { RowCheck::Key }, faults);
     let restart = job_policy::restart(root, faults);
@@ -114,16 +114,16 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     if let (Some(source), Some(sink)) = (&source, &sink) {
         not_into_itself(root, source, sink.mysql(), faults);
         // After a failover the job back would write to another server than the one that the origins name.
-        if has_loop_guard && has_standbys {
+        if has_loop_guard && (source.may_fail_over() || sink.mysql().endpoint.group().is_some()) {
             faults.later(
                 "sink.loop",
                 root.key_at("sink").unwrap_or_default(),
-                "`guard` with several `hosts`",
+                "`guard` with several `hosts` or a group",
                 "`refuse`",
             );
         }
     }
-    let spec = JobSpec {
+    let mut spec = JobSpec {
         name: name?,
         datacenters: datacenters.into_iter().map(|found| found.value).collect(),
         constraints,
@@ -140,17 +140,33 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
         first_scope: None,
         verify,
     };
+    spec.constraints.extend(needed_features(&spec));
     reaches_its_own(root, &spec, faults);
+    if let Some(fault) = pair::own_fault(&spec) {
+        faults.elsewhere(root.key_at("sink").unwrap_or_default(), "sink", fault);
+    }
     Some(spec)
 }
 
 /// A peer of an earlier version would ignore a setting that it does not know. It does obey a constraint.
-fn needs_feature(name: &str) -> Constraint {
-    Constraint {
+fn needed_features(spec: &JobSpec) -> Vec<Constraint> {
+    let features = [
+        ("loop_guard", spec.has_loop_guard()),
+        ("failover", !spec.source.standbys.is_empty()),
+        ("reverse_job", spec.sink.mysql().reverse_job.is_some()),
+        ("groups", spec.groups().next().is_some()),
+        ("relay", spec.source.relay_bytes.is_some()),
+    ];
+    let constraint = |name: &str| Constraint {
         attribute: "${attr.peer.features}".into(),
         operator: "set_contains".into(),
         value: name.into(),
-    }
+    };
+    features
+        .into_iter()
+        .filter(|(_, is_needed)| *is_needed)
+        .map(|(name, _)| constraint(name))
+        .collect()
 }
 
 /// A peer tries only databases that the job uses, so another one would keep it waiting for ever.
@@ -186,7 +202,7 @@ fn name(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobName> {
 
 fn source(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SourceSpec> {
     let mut known: Vec<&str> = ENDPOINT_KEYS.into_iter().filter(|key| *key != "meta_schema").collect();
-    known.extend(["hosts", "start", "snapshot"]);
+    known.extend(["hosts", "start", "snapshot", "relay"]);
     let section = root.section("source", &known, faults);
     let addresses = addresses(&section, faults);
     let endpoint = database(&section, &["mysql"], addresses.first(), faults);
@@ -194,7 +210,9 @@ fn source(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SourceSpec> 
     let snapshot = snapshot(&section, faults);
     let constraints = constraints(&section, faults);
     let preferences = preferences(&section, faults);
+    let relay_bytes = bounded_size(&section, "relay", RELAY_BYTES, "10 GiB", faults);
     Some(SourceSpec {
+        relay_bytes,
         endpoint: endpoint?,
         standbys: addresses.into_iter().skip(1).collect(),
         start,
@@ -217,7 +235,15 @@ fn snapshot(source: &Section<'_, '_>, faults: &mut FaultList) -> SnapshotSpec {
 
 fn sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTaskSpec> {
     let mut known = ENDPOINT_KEYS.to_vec();
-    known.extend(["on_conflict", "existing_table", "on_ddl", "drop_triggers", "loop"]);
+    known.extend([
+        "on_conflict",
+        "existing_table",
+        "on_ddl",
+        "drop_triggers",
+        "loop",
+        "reverse_job",
+        "newest_column",
+    ]);
     let section = root.section("sink", &known, faults);
     let endpoint = database(&section, &["mysql", "kafka"], address(&section, faults).as_ref(), faults);
     let existing_table = match section.word("existing_table", &["empty", "truncate", "drop", "merge"], faults) {
@@ -227,11 +253,15 @@ fn sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTaskSpec> 
         _ => ExistingTable::Empty,
     };
     let on_ddl = job_ddl::on_ddl(&section, faults);
-    let on_conflict = match section.word("on_conflict", &["pause", "source-wins", "target-wins"], faults) {
-        Some(found) if found.value == "source-wins" => OnConflict::SourceWins,
-        Some(found) if found.value == "target-wins" => OnConflict::TargetWins,
-        _ => OnConflict::Pause,
-    };
+    let policy = section.word("on_conflict", &OnConflict::WORDS.map(|(word, _)| word), faults);
+    let policy = policy.and_then(|found| OnConflict::WORDS.into_iter().find(|(word, _)| *word == found.value));
+    let on_conflict = policy.map_or(OnConflict::Pause, |(_, policy)| policy);
+    let reverse_job = section
+        .filled_text("reverse_job", "to-shanghai", faults)
+        .map(|found| JobName(found.value));
+    let newest_column = section
+        .filled_text("newest_column", "updated_at", faults)
+        .map(|found| found.value);
     let meta_schema = match section.text("meta_schema", "peer_meta", faults) {
         None => META_SCHEMA_DEFAULT.to_owned(),
         Some(found) => {
@@ -264,6 +294,8 @@ fn sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTaskSpec> 
             drop_triggers,
             existing_table,
             has_loop_guard,
+            reverse_job,
+            newest_column,
         }),
     })
 }

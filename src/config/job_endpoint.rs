@@ -7,6 +7,7 @@ use toml::de::DeValue;
 use crate::config::document::{Found, Section};
 use crate::config::fault_list::FaultList;
 use crate::config::secrets;
+use crate::core::job::database_group::GROUP_PREFIX;
 use crate::core::job::spec::{DatabaseSpec, Secret, StartPoint, TlsMode};
 use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::GtidSet;
@@ -60,8 +61,7 @@ pub(crate) fn addresses(section: &Section<'_, '_>, faults: &mut FaultList) -> Ve
         faults.value(&place, &format!("{} servers", texts.len()), &format!("1 to {HOSTS_MAX}"), FIX);
     }
     for text in &texts {
-        let split = secrets::parse_endpoint(&text.value).and(text.value.trim().rsplit_once(':'));
-        match split.and_then(|(host, port)| Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))) {
+        match host_and_port(&text.value) {
             Some(address) if !all.contains(&address) => all.push(address),
             _ => faults.value(
                 text,
@@ -72,6 +72,14 @@ pub(crate) fn addresses(section: &Section<'_, '_>, faults: &mut FaultList) -> Ve
         }
     }
     all
+}
+
+/// Reads `HOST:PORT`; `None` if the text is something else.
+pub(crate) fn host_and_port(text: &str) -> Option<(String, u16)> {
+    let (host, port) = secrets::parse_endpoint(text)
+        .and(text.trim().rsplit_once(':'))
+        .filter(|(host, _)| !host.starts_with(GROUP_PREFIX) && host.len() <= 255 && !host.contains(char::is_control))?;
+    Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))
 }
 
 /// Reads `host` and `port`; `None` if the host is missing.
@@ -85,6 +93,17 @@ pub(crate) fn address(section: &Section<'_, '_>, faults: &mut FaultList) -> Opti
             &format!("`{}`", host.value),
             "a host name or address, without port or scheme",
             "host = \"10.0.0.9\"",
+        );
+    }
+    if let Some(host) = host
+        .as_ref()
+        .filter(|host| host.value.starts_with(GROUP_PREFIX) && section.node("port").is_some())
+    {
+        faults.value(
+            host,
+            "a group beside `port`",
+            "no `port`: each member has its own",
+            "leave out `port`",
         );
     }
     let port = section

@@ -71,8 +71,8 @@ fn setting(key: &str, value: &str, faults: &mut FaultList) -> Option<Setting> {
             (one_of(value, &checks).map(Setting::Check), "key or image".to_owned(), "image")
         }
         "sink.on_conflict" => {
-            let expected = "pause, source-wins or target-wins".to_owned();
-            (one_of(value, &ON_CONFLICT).map(Setting::OnConflict), expected, "pause")
+            let expected = "pause, source-wins, target-wins or newest".to_owned();
+            (one_of(value, &OnConflict::WORDS).map(Setting::OnConflict), expected, "pause")
         }
         _ => {
             let expected = format!("one of {}", KEYS.join(", "));
@@ -86,12 +86,6 @@ fn setting(key: &str, value: &str, faults: &mut FaultList) -> Option<Setting> {
     }
     found
 }
-
-const ON_CONFLICT: [(&str, OnConflict); 3] = [
-    ("pause", OnConflict::Pause),
-    ("source-wins", OnConflict::SourceWins),
-    ("target-wins", OnConflict::TargetWins),
-];
 
 fn one_of<T: Copy>(value: &str, words: &[(&str, T)]) -> Option<T> {
     words.iter().find(|(word, _)| *word == value).map(|(_, meaning)| *meaning)

@@ -8,7 +8,7 @@ mod fault_list;
 pub mod flags;
 pub mod job;
 mod job_ddl;
-mod job_endpoint;
+pub(crate) mod job_endpoint;
 mod job_placement;
 mod job_policy;
 pub mod job_set;

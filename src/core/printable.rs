@@ -29,6 +29,16 @@ pub fn one_line(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(written_out).collect())
 }
 
+/// Returns the first names of a list with commas between them, and how many more there are.
+#[must_use]
+pub fn some_of(names: &[String]) -> String {
+    const SHOWN_MAX: usize = 12;
+    match names.split_at_checked(SHOWN_MAX) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

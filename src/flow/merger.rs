@@ -4,6 +4,8 @@
 //! a change. Here transactions are put together, the server is asked for the order of keys, and chunks open and close between two transactions.
 //! Holds one part of a transaction, and the open chunks, whose bytes are bounded.
 
+use std::sync::Arc;
+
 use crate::core::copy::copy_state::CopyState;
 use crate::core::copy::fold::RouteError;
 use crate::core::copy::table_copy::DiscardReason;
@@ -40,6 +42,7 @@ struct OpenTxn {
     origin: Origin,
     /// The job has a loop guard, and the target has had this transaction.
     is_returning: bool,
+    acknowledged: Option<Arc<GtidSet>>,
 }
 
 /// Bytes of changes after which a transaction goes on as a new part: a quarter of what the sender cuts at, so that a large
@@ -60,6 +63,8 @@ pub struct Merger {
     waiting: Vec<Waiting>,
     /// `server_uuid` of the target; `None` if the job has no loop guard.
     guarded_target: Option<String>,
+    /// `TxnPart::acknowledged` of the next transaction.
+    acknowledged: Option<Arc<GtidSet>>,
 }
 
 /// A prepared XA transaction that has not ended.
@@ -82,6 +87,7 @@ impl Merger {
             txn: None,
             waiting: Vec::new(),
             guarded_target: None,
+            acknowledged: None,
         }
     }
 
@@ -90,6 +96,13 @@ impl Merger {
     #[must_use]
     pub fn guarding(mut self, server_uuid: Option<String>) -> Self {
         self.guarded_target = server_uuid;
+        self
+    }
+
+    /// The same merger for a job with a `reverse_job`, which had applied these transactions where the stream begins.
+    #[must_use]
+    pub fn acknowledging(mut self, acknowledged: Option<GtidSet>) -> Self {
+        self.acknowledged = acknowledged.map(Arc::new);
         self
     }
 
@@ -170,10 +183,18 @@ impl Merger {
                     prepared: None,
                     origin: Origin::default(),
                     is_returning: false,
+                    acknowledged: self.acknowledged.clone(),
                 });
                 self.set_origin(Origin::default())
             }
             ReaderEvent::Origin(origin) => self.set_origin(origin),
+            ReaderEvent::Acknowledged(acknowledged) => {
+                self.acknowledged = Some(Arc::new(acknowledged));
+                self.txn
+                    .iter_mut()
+                    .for_each(|txn| txn.acknowledged.clone_from(&self.acknowledged));
+                Ok(())
+            }
             ReaderEvent::Changes { changes, bytes } => {
                 let (kept, kept_bytes) = self.route(changes, bytes).await?;
                 let txn = self
@@ -350,6 +371,7 @@ fn part(txn: &mut OpenTxn, position: &BinlogPosition, is_last: bool) -> Item {
         changes: std::mem::take(&mut txn.pending),
         prepared: txn.prepared.clone(),
         origin: txn.origin.clone(),
+        acknowledged: txn.acknowledged.clone(),
     })
 }
 

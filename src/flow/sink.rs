@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::apply::conflict::TargetLook;
 use crate::core::apply::skip::Skips;
 use crate::core::check::finding::Finding;
-use crate::core::ids::{Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
+use crate::core::ids::{ClusterId, Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
 use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
 use crate::core::stream::progress::Progress;
@@ -23,6 +23,7 @@ use crate::flow::error::FlowError;
 use crate::flow::live_limits::LiveLimits;
 use crate::flow::receiver::Arrived;
 use crate::flow::sink_meter::SinkMeter;
+use crate::store::spill::SpillFolder;
 
 /// What arrives from the source, in its order.
 pub type ItemReceiver = ByteReceiver<Arrived>;
@@ -130,6 +131,10 @@ pub struct ApplyJob {
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
+    /// Part of the identity with which the sink reads the target's binary log.
+    pub cluster_id: ClusterId,
+    /// For rows that wait longer than memory should.
+    pub spill: SpillFolder,
 }
 
 /// Why a sink ended a stream without an error of its target.

@@ -36,6 +36,7 @@ use crate::flow::verify_feed::VerifyFeed;
 use crate::flow::window_budget::WindowBudget;
 use crate::mysql;
 use crate::mysql::source::schema::tables;
+use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
 
 /// How long a stop may take.
@@ -143,6 +144,8 @@ pub struct SinkArgs {
     pub windows: WindowBudget,
     /// Bytes this flow may hold: a quarter each on the link and in the group, half in the channel between.
     pub memory_bytes: u64,
+    /// For rows that wait longer than memory should.
+    pub spill: SpillFolder,
     /// Tells the comparison that runs beside the sink which rows change.
     pub verify_feed: VerifyFeed,
     /// What it wants now; differs from `spec` only in what a running job takes up (`core::job::update_plan`).

@@ -33,15 +33,17 @@ use crate::flow::minimal_cut::{MinimalCut, MinimalTables};
 use crate::flow::prerequisites;
 use crate::flow::projector::Projector;
 use crate::flow::pump::Pump;
+use crate::flow::relay;
 use crate::flow::sender::{self, Outgoing, SenderArgs};
 use crate::flow::source_series::{CopySeries, ReaderSeries};
-use crate::flow::source_start::{self, Start, schema_id};
+use crate::flow::source_start::{self, SourceHistory, Start, schema_id};
 use crate::mysql::source::binlog::heartbeat::{self, SourceHeartbeat};
-use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope, Wanted, replica_uuid, server_id};
+use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope, Wanted};
 use crate::mysql::source::chunks::chunk_reader::check_server;
 use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::schema::tables;
 use crate::mysql::source::session;
+use crate::store::relay_log::RelayLog;
 use crate::store::spill::SpillFolder;
 use crate::transport::rate_limit::RateLimit;
 use crate::transport::stream::Stream;
@@ -84,6 +86,8 @@ pub struct SourceArgs {
     pub budget_bytes: usize,
     /// For rows that wait longer than memory should.
     pub spill: SpillFolder,
+    /// This peer's relay log; `None` if the job has none.
+    pub relay: Option<RelayLog>,
     /// For error reports.
     pub wall: WallText,
     /// For the status of the task.
@@ -108,6 +112,10 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
     frames.send(&SourceToSink::Accepted { source_uuid: None }).await?;
     let (out, items) = channel(args.budget_bytes / 2, QUEUE_ITEMS);
     let watches = Watches::default();
+    watches.durable.send_replace(Durable {
+        executed: args.progress.executed.to_string(),
+        seq: args.progress.seq.0,
+    });
     let (heartbeats_out, heartbeats) = watch::channel(SourceHeartbeat::default());
     let minimal = watch::Sender::new(MinimalTables::default());
     let next_scope = watch::Sender::new(args.progress.next_scope.clone());
@@ -132,6 +140,10 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
     let stages = SourceStages {
         task,
         job: args.job,
+        history: SourceHistory {
+            may_fail_over: args.spec.source.may_fail_over(),
+            relay: args.relay,
+        },
         spec: args.spec,
         cluster_id: args.cluster_id,
         guarded_jobs: args.guarded_jobs,
@@ -225,6 +237,7 @@ struct SourceStages {
     task: String,
     job: JobId,
     spec: JobSpec,
+    history: SourceHistory,
     cluster_id: ClusterId,
     guarded_jobs: Vec<String>,
     budget_bytes: usize,
@@ -258,7 +271,7 @@ impl SourceStages {
         if progress.is_fresh() {
             prerequisites::source(&mut session, &self.spec).await?;
         }
-        let mut start = source_start::prepare(&mut session, &self.spec, progress, &self.tables_read).await?;
+        let mut start = source_start::prepare(&mut session, &self.spec, progress, &self.history, &self.tables_read).await?;
         source_start::check_circular(&mut session, &self.spec, &start, &self.guarded_jobs).await?;
         self.tables_read.send_replace(None);
         session.close().await;
@@ -275,7 +288,8 @@ impl SourceStages {
         readers.spawn(read_changes(reader, pump));
         readers.spawn(read_heartbeats(endpoint.clone(), heartbeats_out));
         let merger = Merger::new(endpoint, &start.tables, &start.copy, start.position)
-            .guarding(self.spec.has_loop_guard().then_some(start.target_uuid));
+            .guarding(self.spec.has_loop_guard().then_some(start.target_uuid))
+            .acknowledging(start.acknowledged);
         let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone()).reading_as(self.spec.source.snapshot);
         let merging = merge_stage::run(MergeArgs {
             merger,
@@ -309,16 +323,12 @@ impl SourceStages {
 
     async fn open_reader(&self, start: &Start) -> Result<BinlogReader, FlowError> {
         let Position::MySql(from) = start.position.clone();
-        let options = ReaderOptions {
-            server_id: server_id(&self.cluster_id, &self.job, 0),
-            replica_uuid: replica_uuid(&self.cluster_id, &self.job, 0),
-            from,
-            heartbeat: if start.copy.iter().all(|row| row.is_done) {
-                READER_HEARTBEAT
-            } else {
-                COPY_HEARTBEAT
-            },
+        let heartbeat = if start.copy.iter().all(|row| row.is_done) {
+            READER_HEARTBEAT
+        } else {
+            COPY_HEARTBEAT
         };
+        let options = ReaderOptions::of_job(&self.cluster_id, &self.job, 0, from, heartbeat);
         let tables = start
             .tables
             .iter()
@@ -330,10 +340,17 @@ impl SourceStages {
         };
         let scope = Scope::of(tables.collect(), &start.copy, Some(wanted));
         let endpoint = &self.spec.source.endpoint;
-        let reader = BinlogReader::open(endpoint, options, scope).await?;
+        let replay = self
+            .history
+            .relay
+            .clone()
+            .map(|log| relay::replay(log, endpoint.clone(), options.clone()));
+        let reader = BinlogReader::open_with(endpoint, options, scope, replay).await?;
         check_server(&address(endpoint), reader.server_uuid(), &start.source_uuid)?;
         let reader = reader.skipping(start.skips.clone()).copied_until(start.copy_from.clone());
-        Ok(reader.with_origins(start.takes_origins))
+        Ok(reader
+            .with_origins(start.takes_origins)
+            .with_reverse_job_of(self.spec.sink.mysql()))
     }
 }
 

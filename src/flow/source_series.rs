@@ -41,6 +41,7 @@ impl ReaderSeries {
                 ReaderEvent::Commit { .. } | ReaderEvent::Resolved { .. } | ReaderEvent::Ddl(_) => transactions += 1,
                 ReaderEvent::Begin { .. }
                 | ReaderEvent::Origin(_)
+                | ReaderEvent::Acknowledged(_)
                 | ReaderEvent::Held { .. }
                 | ReaderEvent::Release { .. }
                 | ReaderEvent::Prepared { .. }

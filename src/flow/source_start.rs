@@ -17,17 +17,19 @@ use crate::core::stream::position::Position;
 use crate::core::stream::progress::Progress;
 use crate::core::table::overlap::Own;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
-use crate::flow::prepared_start;
+use crate::flow::{prepared_start, relay};
 use crate::mysql::error::Error;
 use crate::mysql::preflight;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::heartbeat::parse_set;
+use crate::mysql::source::binlog::origin_mark;
 use crate::mysql::source::binlog::prepared_search::is_xa_used;
 use crate::mysql::source::binlog::start_position;
 use crate::mysql::source::chunks::chunk_reader::binlog_end;
 use crate::mysql::source::schema::definitions::{self, Definitions};
 use crate::mysql::source::schema::inspect;
 use crate::mysql::source::schema::tables;
+use crate::store::relay_log::RelayLog;
 
 /// How long a server may take to catch up with what the target has (docs/algorithms/fenced-commit.md#identity).
 const OWN_PATIENCE: Duration = Duration::from_secs(10);
@@ -59,6 +61,17 @@ pub struct Start {
     pub takes_origins: bool,
     /// The target server; empty if the sink is of an older version.
     pub target_uuid: String,
+    /// `TxnPart::acknowledged` where the stream begins.
+    pub acknowledged: Option<GtidSet>,
+}
+
+/// Where transactions may be found that the server lacks.
+#[derive(Debug)]
+pub struct SourceHistory {
+    /// Another server may take its place.
+    pub may_fail_over: bool,
+    /// This peer's relay log; `None` if the job has none.
+    pub relay: Option<RelayLog>,
 }
 
 /// Finds where to begin: at the target's progress, or for a job without progress at the present. `told` learns how many tables are read.
@@ -69,16 +82,25 @@ pub async fn prepare(
     session: &mut Session,
     spec: &JobSpec,
     mut progress: Progress,
+    source: &SourceHistory,
     told: &watch::Sender<Option<TablesRead>>,
 ) -> Result<Start, Error> {
     let target_uuid = std::mem::take(&mut progress.target_uuid);
     let takes_origins = std::mem::take(&mut progress.takes_origins);
+    let acknowledged = progress.acknowledged.take();
     let mut start = if progress.is_fresh() {
         begin(session, spec, told).await?
     } else {
-        go_on(session, spec, progress).await?
+        go_on(session, spec, progress, source).await?
     };
     (start.takes_origins, start.target_uuid) = (takes_origins, target_uuid);
+    let sink = spec.sink.mysql();
+    start.acknowledged = match (&sink.reverse_job, acknowledged) {
+        (None, _) => None,
+        (Some(_), Some(known)) => Some(known),
+        // This may be more than the first transactions knew of. A conflict that it hides shows as a row that does not fit.
+        (Some(job), None) => origin_mark::read_progress(session, &sink.meta_schema, job).await?,
+    };
     Ok(start)
 }
 
@@ -109,8 +131,9 @@ pub async fn check_circular(session: &mut Session, spec: &JobSpec, start: &Start
     }
 }
 
-async fn go_on(session: &mut Session, spec: &JobSpec, progress: Progress) -> Result<Start, Error> {
-    check_history(session, &progress, !spec.source.standbys.is_empty()).await?;
+async fn go_on(session: &mut Session, spec: &JobSpec, progress: Progress, source: &SourceHistory) -> Result<Start, Error> {
+    check_history(session, &progress, source.may_fail_over).await?;
+    check_kept(session, progress.executed.gtids(), source.relay.as_ref()).await?;
     tables::check_cascades(session, spec, &progress.tables).await?;
     let mut items = table_items(&progress.tables);
     items.extend(resets(&progress.tables, &progress.copy));
@@ -130,6 +153,7 @@ async fn go_on(session: &mut Session, spec: &JobSpec, progress: Progress) -> Res
         copy_from,
         takes_origins: false,
         target_uuid: String::new(),
+        acknowledged: None,
     })
 }
 
@@ -198,6 +222,7 @@ async fn begin(session: &mut Session, spec: &JobSpec, told: &watch::Sender<Optio
         copy_from,
         takes_origins: false,
         target_uuid: String::new(),
+        acknowledged: None,
     })
 }
 
@@ -290,15 +315,15 @@ async fn variable(session: &mut Session, name: &str) -> Result<GtidSet, Error> {
     parse_set(session, &text.unwrap_or_default())
 }
 
-/// The server must have executed everything the target has, and must still have the binlog of everything else.
-async fn check_history(session: &mut Session, progress: &Progress, has_standbys: bool) -> Result<(), Error> {
+/// The server must have executed everything the target has.
+async fn check_history(session: &mut Session, progress: &Progress, may_fail_over: bool) -> Result<(), Error> {
     let began = Instant::now();
     loop {
         let missing = progress.executed.gtids().subtract(&executed(session).await?);
         if missing.is_empty() {
-            break;
+            return Ok(());
         }
-        if has_standbys && began.elapsed() >= CHECK_EVERY {
+        if may_fail_over && began.elapsed() >= CHECK_EVERY {
             // It may catch up, or another server may come back, however long that takes.
             return Err(Error::Failover {
                 found: format!(
@@ -331,7 +356,21 @@ async fn check_history(session: &mut Session, progress: &Progress, has_standbys:
         }
         sleep(CHECK_EVERY).await;
     }
-    check_purged(session, progress.executed.gtids()).await
+}
+
+/// The server, or the relay log before it, must still have everything that the target has not.
+async fn check_kept(session: &mut Session, applied: &GtidSet, log: Option<&RelayLog>) -> Result<(), Error> {
+    let Some(log) = log else {
+        return check_purged(session, applied).await;
+    };
+    let reached = relay::reach(log, session.server_uuid(), applied);
+    check_purged(session, &reached).await.map_err(|error| match error {
+        Error::Unsuitable { found, fix, .. } => Error::Failover {
+            found: format!("{found}, and the relay log on this peer lacks them"),
+            fix: format!("start the peer that ran the source task before; if its relay log was full, {fix}"),
+        },
+        other => other,
+    })
 }
 
 /// The server must still have the binlog of everything that the target has not.

@@ -46,6 +46,7 @@ mod tests {
     fn txn(rows: usize, bytes: usize) -> TxnPart {
         let row = || Row(vec![0; bytes].into());
         TxnPart {
+            acknowledged: None,
             gtid: Gtid {
                 source: SourceId {
                     uuid: [1; 16],

@@ -93,6 +93,8 @@ pub async fn run<S: Sink>(
         limits: LiveLimits::new(args.live.clone(), args.memory_bytes / 4),
         restarts: args.restarts,
         skips: args.skips.clone(),
+        cluster_id: args.cluster_id.clone(),
+        spill: args.spill.clone(),
     };
     match sink.apply(&job, arrived, &report, stop).await? {
         StreamEnd::Stopped => Ok(SubscriptionEnd::Stopped),

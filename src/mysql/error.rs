@@ -300,6 +300,7 @@ impl fmt::Display for MismatchedRow {
             ConflictKind::Missing => "is missing",
             ConflictKind::Duplicate => "is there already",
             ConflictKind::Different => "is another one",
+            ConflictKind::Concurrent => "was changed at the same time",
         };
         let Self {
             table,
@@ -424,7 +425,7 @@ impl Error {
                 code if LOGIN_REFUSED.contains(code) => "PEER1304",
                 code if RIGHTS.contains(code) => "PEER1305",
                 1049 => "PEER1306",
-                1205 | 1213 => "PEER1307",
+                1205 | 1213 => LOCK_CONFLICT,
                 _ => "PEER1308",
             },
             Self::InTransaction { error, .. } => error.code(),
@@ -522,7 +523,15 @@ const LOGIN_REFUSED: [u16; 6] = [1045, 1698, 1820, 1862, 3118, 3955];
 /// Codes of errors and findings that end when somebody mends the account or opens the server, without a change of the job: a login or a
 /// privilege that is refused, a target that is read only, a server that no longer proves who it is.
 const MENDED_AT_THE_SERVER: [&str; 9] = [
-    "PEER1304", "PEER1305", "PEER1310", "PEER1360", "PEER1361", "PEER1363", "PEER1366", "PEER2085", "PEER2086",
+    "PEER1304",
+    "PEER1305",
+    "PEER1310",
+    "PEER1360",
+    "PEER1361",
+    READ_ONLY_TARGET,
+    "PEER1366",
+    "PEER2085",
+    "PEER2086",
 ];
 
 /// Whether an error with this code may end while the job stays as it is: a password is changed in two places, never in one moment.
@@ -533,6 +542,12 @@ pub fn is_mended_at_the_server(code: &str) -> bool {
 
 /// Code of an error that asks the job to wait for somebody else.
 pub const WAITING: &str = "PEER2063";
+/// The code of a statement that waited too long for a lock, or met a deadlock.
+pub const LOCK_CONFLICT: &str = "PEER1307";
+/// The code of the finding that a target takes no writes.
+pub const READ_ONLY_TARGET: &str = "PEER1363";
+/// The codes of a server that cannot be reached, was lost or does not answer.
+pub const CONNECTION_FAILURES: [&str; 3] = ["PEER1301", "PEER1302", "PEER1303"];
 
 /// Server errors after which the server closes the connection.
 /// The network errors 1158 to 1161 are the server's last words on a connection too.

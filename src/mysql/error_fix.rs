@@ -2,6 +2,7 @@
 //!
 //! Read with `mysql::error::Error`: shown behind its text. Decides nothing.
 
+use crate::core::apply::conflict::ConflictKind;
 use crate::core::disposition::Disposition;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::{Error, REGISTER};
@@ -46,6 +47,9 @@ impl Error {
                     .into()
             }
             Self::WrongPredecessor { .. } => "nothing: progress is read again; if it stays, the target was restored while the job ran".into(),
+            Self::RowMismatch { row, .. } if row.kind == ConflictKind::Concurrent => {
+                "`peer conflicts JOB` shows both rows; if `on_conflict` is `pause`, set it for both jobs and resume them. No policy resolves a change that cascades or lacks columns: see docs/two-way.md".into()
+            }
             Self::RowMismatch { gtid, .. } => mismatch_fix(gtid),
             Self::InTransaction { gtid, error } => format!(
                 "{}; `peer skip JOB {gtid} --reason TEXT` and `peer restart JOB` pass the transaction over",

@@ -72,6 +72,12 @@ impl Grants {
         self.grants(privilege, |object| object == "*.*")
     }
 
+    /// This administrative privilege is granted, or SUPER, which includes it.
+    #[must_use]
+    pub fn has_or_super(&self, privilege: &str) -> bool {
+        self.has_global(privilege) || self.has_global("SUPER")
+    }
+
     /// The privilege is granted on all of this schema.
     #[must_use]
     pub fn has(&self, privilege: &str, schema: &str) -> bool {

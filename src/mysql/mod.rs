@@ -1,10 +1,13 @@
 //! Layer 2: everything that talks to a database.
 
 pub mod credentials;
+pub mod cutover;
 mod driver_login;
+pub mod election_table;
 pub mod error;
 mod error_fix;
 pub mod grants;
+pub mod group_primaries;
 pub mod login;
 mod packet_socket;
 pub mod preflight;

@@ -15,6 +15,7 @@ use crate::core::stream::origin::Origin;
 use crate::mysql::credentials::credentials_of;
 use crate::mysql::driver_login::{self, Passage};
 use crate::mysql::error::Error;
+use crate::mysql::group_primaries;
 use crate::mysql::login::Identity;
 use crate::mysql::quote;
 
@@ -78,6 +79,7 @@ impl Session {
     }
 
     async fn connect_with(spec: &DatabaseSpec, packet_bytes_max: usize) -> Result<Self, Error> {
+        let spec = &group_primaries::resolve(spec)?;
         let address = format!("{}:{}", spec.host, spec.port);
         let (conn, passage) = open(spec, &address, packet_bytes_max).await?;
         let mut session = Self {

@@ -21,7 +21,6 @@ use crate::actors::access::exchange::SharedAccess;
 use crate::actors::access::revocations::Revocations;
 use crate::actors::access::tokens::Tokens;
 use crate::actors::handle::PeerHandle;
-use crate::actors::incoming;
 use crate::actors::job_table::broadcast;
 use crate::actors::job_table::table::{JobTable, JobTableArgs};
 use crate::actors::peer::{Peer, PeerArgs, PeerMsg};
@@ -30,6 +29,7 @@ use crate::actors::placement::reach::Reaching;
 use crate::actors::ports::Ports;
 use crate::actors::requests::continuous_verification;
 use crate::actors::tasks::link_rates::LinkRates;
+use crate::actors::{binlog_watch, cutover, incoming};
 use crate::commands::CommandRunner;
 use crate::commands::error::CommandError;
 use crate::commands::listeners::connection::Door;
@@ -47,7 +47,9 @@ use crate::gossip::membership::{GOSSIP_INTERVAL, Membership, MembershipConfig};
 use crate::gossip::table_exchange;
 use crate::node::flags::NodeFlags;
 use crate::node::{Mode, NodeOptions, certificate, key_file, known_peers, own_address, socket};
+use crate::store::access_store::AccessStore;
 use crate::store::database::Store;
+use crate::store::relay_log::RelayFolder;
 use crate::store::run_file::RunFile;
 use crate::store::spill::SpillFolder;
 use crate::telemetry::metrics::Metrics;
@@ -284,7 +286,7 @@ impl Parts {
             capped: config.links.others.is_capped.then_some(config.links.others.rate_bytes),
             link_rate: config.links.rate_bytes_max(),
             memory_bytes: config.memory_bytes,
-            revoked: store.revocations().map_err(|error| refuse(error.fault()))?,
+            revoked: AccessStore::of(&store).revocations().map_err(|error| refuse(error.fault()))?,
             ..EndpointConfig::new(config.listen_peer, node.clone(), key.clone(), config.cluster_name.clone())
         };
         let certificate = certificate::of(config, &key).map_err(|error| refuse(error.fault()))?;
@@ -307,6 +309,7 @@ impl Parts {
             link_rates: LinkRates::new(config.links.clone(), config.datacenter.clone()),
             endpoint,
             spill,
+            relays: RelayFolder::open(&config.data_dir, &store).map_err(|error| refuse(error.fault()))?,
         };
         let parts = Self::start_actors(me, ports.clone(), Arc::new(store), incoming, certificate).await?;
         let Parts {
@@ -355,10 +358,10 @@ impl Parts {
         // Before placement looks at the roster for the first time.
         let reaching = Reaching::begin(me.clone(), jobs.watch()).await;
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let tokens = Tokens::open(store.clone()).map_err(|error| refuse(error.fault()))?;
-        let (audit, writer) = AuditLog::open(store.clone()).map_err(|error| refuse(error.fault()))?;
+        let tokens = Tokens::open(AccessStore::of(&store)).map_err(|error| refuse(error.fault()))?;
+        let (audit, writer) = AuditLog::open(AccessStore::of(&store)).map_err(|error| refuse(error.fault()))?;
         let has_others = store.known_peers().is_ok_and(|known| !known.is_empty());
-        let revocations = Revocations::new(store.clone(), me.endpoint.revocations().clone());
+        let revocations = Revocations::new(AccessStore::of(&store), me.endpoint.revocations().clone());
         let access = SharedAccess::new(me.clone(), tokens, revocations, audit, has_others);
         tasks.spawn(writer.run(stop.clone()));
         tasks.spawn(access.clone().run(stop.clone()));
@@ -381,6 +384,8 @@ impl Parts {
         tasks.spawn(known_peers::remember(store, me.membership.facts(), stop.clone()));
         tasks.spawn(reaching.run(stop.clone()));
         tasks.spawn(continuous_verification::run(handle.clone(), stop.clone()));
+        tasks.spawn(cutover::run(handle.clone(), stop.clone()));
+        tasks.spawn(binlog_watch::run(handle.clone(), stop.clone()));
         let broadcast = tasks.spawn(broadcast::run(me.clone(), jobs.watch(), changed, stop.clone()));
         let root_task = watch_root(joined, &tasks);
         info!(node = %me.node, boot = me.generation.0, "peer started");

@@ -4,14 +4,11 @@
 //! was done, and what was refused or failed. So nobody can push out what was done by asking for what he does not get.
 
 use redb::{ReadableTable, Table, TableDefinition, WriteTransaction};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen};
 use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::ids::NodeId;
-use crate::store::database::TEXTS;
 use crate::store::{Store, StoreError};
 
 /// Peer and number to JSON.
@@ -27,45 +24,44 @@ const REFUSED_KEPT_MAX: u64 = 1_000;
 /// Behind the id of a peer: its list of what was refused or failed. No id has a slash.
 const REFUSED: &str = "/refused";
 
-impl Store {
+/// The part of the store that holds them. Clones share it.
+#[derive(Clone)]
+pub struct AccessStore {
+    store: Store,
+}
+
+impl AccessStore {
+    /// That part of this store.
+    #[must_use]
+    pub fn of(store: &Store) -> Self {
+        Self { store: store.clone() }
+    }
+
     /// Returns the tokens; none before the first was made. A table that is not readable counts as none: the other peers have it.
     pub fn tokens(&self) -> Result<TokenTable, StoreError> {
-        self.document(TOKENS)
+        self.store.document(TOKENS)
     }
 
     /// Stores the tokens; durable when it returns.
     pub fn set_tokens(&self, tokens: &TokenTable) -> Result<(), StoreError> {
-        self.set_document(TOKENS, tokens)
+        self.store.set_document(TOKENS, tokens)
     }
 
     /// Returns the revoked peers. A list that is not readable counts as empty: the other peers have it.
     pub fn revocations(&self) -> Result<RevocationList, StoreError> {
-        self.document(REVOCATIONS)
+        self.store.document(REVOCATIONS)
     }
 
     /// Stores the revoked peers; durable when it returns.
     pub fn set_revocations(&self, list: &RevocationList) -> Result<(), StoreError> {
-        self.set_document(REVOCATIONS, list)
-    }
-
-    fn document<T: DeserializeOwned + Default>(&self, key: &str) -> Result<T, StoreError> {
-        let json = self.read(|txn| Ok(txn.open_table(TEXTS)?.get(key)?.map(|text| text.value().to_owned())))?;
-        Ok(json.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default())
-    }
-
-    fn set_document(&self, key: &str, document: &impl Serialize) -> Result<(), StoreError> {
-        let json = serde_json::to_string(document).expect("a map with text keys serializes");
-        self.write(|txn| {
-            txn.open_table(TEXTS)?.insert(key, json.as_str())?;
-            Ok(())
-        })
+        self.store.set_document(REVOCATIONS, list)
     }
 
     /// Adds entries of this peer behind the newest ones of its two lists, and returns the new numbers of these; durable when it returns.
     pub fn append_audit(&self, entries: &[AuditEntry]) -> Result<AuditSeen, StoreError> {
-        let (done, _) = self.identity();
+        let (done, _) = self.store.identity();
         let refused = NodeId(format!("{}{REFUSED}", done.0));
-        self.write(|txn| {
+        self.store.write(|txn| {
             let mut table = txn.open_table(AUDIT)?;
             let mut newest_of = AuditSeen::new();
             for entry in entries {
@@ -83,7 +79,7 @@ impl Store {
 
     /// Takes over entries of other peers that are newer than those it has; durable when it returns.
     pub fn merge_audit(&self, records: &[AuditRecord]) -> Result<(), StoreError> {
-        self.write(|txn| {
+        self.store.write(|txn| {
             let mut table = txn.open_table(AUDIT)?;
             for record in records {
                 if record.number > newest(&table, &record.node)? {
@@ -98,7 +94,7 @@ impl Store {
 
     /// Returns the number of the newest entry of each peer.
     pub fn audit_seen(&self) -> Result<AuditSeen, StoreError> {
-        self.read(|txn| {
+        self.store.read(|txn| {
             let mut seen = AuditSeen::new();
             for entry in txn.open_table(AUDIT)?.iter()? {
                 let (key, _) = entry?;
@@ -113,7 +109,7 @@ impl Store {
     /// Returns the entries behind the last one that somebody has seen of each peer, the oldest of each first, of at most `bytes_max` together.
     /// `own` is what this store has.
     pub fn audit_after(&self, seen: &AuditSeen, own: &AuditSeen, bytes_max: usize) -> Result<Vec<AuditRecord>, StoreError> {
-        self.read(|txn| {
+        self.store.read(|txn| {
             let table = txn.open_table(AUDIT)?;
             let (mut bytes, mut records) = (0, Vec::new());
             for (node, last) in own {
@@ -142,7 +138,7 @@ impl Store {
         limit: usize,
         is_wanted: impl Fn(&AuditEntry) -> bool,
     ) -> Result<Vec<AuditEntry>, StoreError> {
-        self.read(|txn| {
+        self.store.read(|txn| {
             let table = txn.open_table(AUDIT)?;
             let mut entries: Vec<AuditEntry> = Vec::new();
             for (node, last) in own {
@@ -221,8 +217,8 @@ mod tests {
         }
     }
 
-    fn store(folder: &tempfile::TempDir, id: &str) -> Store {
-        Store::open(&folder.path().join(id), || NodeId(id.into())).expect("a store")
+    fn store(folder: &tempfile::TempDir, id: &str) -> AccessStore {
+        AccessStore::of(&Store::open(&folder.path().join(id), || NodeId(id.into())).expect("a store"))
     }
 
     #[test]
@@ -236,7 +232,7 @@ mod tests {
             let lacking = from.audit_after(&seen, &own, 1 << 20).expect("reads");
             to.merge_audit(&lacking).expect("is written");
         }
-        let times = |store: &Store| -> Vec<String> {
+        let times = |store: &AccessStore| -> Vec<String> {
             let own = store.audit_seen().expect("reads");
             let entries = store.newest_audit(&own, 10, |_| true).expect("reads");
             entries.into_iter().map(|entry| entry.at).collect()
@@ -253,7 +249,7 @@ mod tests {
     fn the_newest_entries_of_a_peer_are_kept() {
         let folder = tempfile::tempdir().expect("a folder");
         let store = store(&folder, "a");
-        let of_store = |store: &Store| store.audit_seen().expect("reads");
+        let of_store = |store: &AccessStore| store.audit_seen().expect("reads");
         let many = vec![entry("1"); usize::try_from(KEPT_MAX).expect("fits") + 7];
         store.append_audit(&many).expect("is written");
         store.append_audit(&[entry("2")]).expect("is written");

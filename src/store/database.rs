@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError, TableDefinition, WriteTransaction};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tracing::{info, warn};
 
 use crate::core::ids::{ClusterId, Generation, NodeId};
@@ -108,6 +110,21 @@ impl Store {
     /// Returns the cluster whose jobs this store holds: the one of the first start, `asking` if this is it.
     pub fn cluster_of(&self, asking: &ClusterId) -> Result<ClusterId, StoreError> {
         self.write(|txn| identity::cluster_of(txn, asking))
+    }
+
+    /// Returns a JSON document among the texts; the default if it is missing or not readable.
+    pub(super) fn document<T: DeserializeOwned + Default>(&self, key: &str) -> Result<T, StoreError> {
+        let json = self.read(|txn| Ok(txn.open_table(TEXTS)?.get(key)?.map(|text| text.value().to_owned())))?;
+        Ok(json.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default())
+    }
+
+    /// Stores such a document; durable when it returns.
+    pub(super) fn set_document(&self, key: &str, document: &impl Serialize) -> Result<(), StoreError> {
+        let json = serde_json::to_string(document).expect("a map with text keys serializes");
+        self.write(|txn| {
+            txn.open_table(TEXTS)?.insert(key, json.as_str())?;
+            Ok(())
+        })
     }
 
     /// Runs `work` in one durable transaction.

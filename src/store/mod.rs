@@ -2,11 +2,14 @@
 
 pub mod access_store;
 pub mod database;
+pub mod election_store;
 pub mod error;
 pub mod identity;
 pub mod job_store;
+pub mod relay_log;
 pub mod run_file;
 pub mod spill;
+pub mod spill_map;
 
 pub use database::Store;
 pub use error::StoreError;

@@ -55,6 +55,8 @@ enum Head {
     /// A transaction that was in other databases before it came to the source: as `Txn` or `XaEnd`, and these databases. Only for a sink that
     /// says that it understands it.
     Relayed(TxnHead, Option<GtidHead>, String),
+    /// As `Relayed`, with the transactions of the target that the source had.
+    Paired(TxnHead, Option<GtidHead>, String, String),
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -206,12 +208,11 @@ fn head_of(item: &Item) -> Head {
         },
         Item::Txn(part) => {
             let head = TxnHead::of(part, part.changes.iter().map(change_head_of).collect());
-            match &part.prepared {
-                prepared if !part.origin.is_local() => {
-                    Head::Relayed(head, prepared.as_ref().map(GtidHead::of), part.origin.to_string())
-                }
-                None => Head::Txn(head),
-                Some(prepared) => Head::XaEnd(head, GtidHead::of(prepared)),
+            match (part.prepared.as_ref().map(GtidHead::of), &part.acknowledged) {
+                (prepared, Some(acknowledged)) => Head::Paired(head, prepared, part.origin.to_string(), acknowledged.to_string()),
+                (prepared, None) if !part.origin.is_local() => Head::Relayed(head, prepared, part.origin.to_string()),
+                (None, None) => Head::Txn(head),
+                (Some(prepared), None) => Head::XaEnd(head, prepared),
             }
         }
         Item::Chunk(chunk) => Head::Chunk(ChunkHead {
@@ -332,10 +333,19 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
         Head::Txn(head) => Item::Txn(txn_of(head, None, body)?),
         Head::XaEnd(head, prepared) => Item::Txn(txn_of(head, Some(prepared), body)?),
         Head::Relayed(head, prepared, origin) => Item::Txn(TxnPart {
-            origin: Origin::parse(&origin).ok_or_else(|| WireError::Malformed {
-                what: "the origin of a transaction",
-                reason: "it is no list of servers".into(),
-            })?,
+            origin: origin_of(&origin)?,
+            ..txn_of(head, prepared, body)?
+        }),
+        Head::Paired(head, prepared, origin, acknowledged) => Item::Txn(TxnPart {
+            origin: origin_of(&origin)?,
+            acknowledged: Some(
+                GtidSet::parse(&acknowledged)
+                    .map_err(|error| WireError::Malformed {
+                        what: "the acknowledged transactions",
+                        reason: error.to_string(),
+                    })?
+                    .into(),
+            ),
             ..txn_of(head, prepared, body)?
         }),
         Head::Chunk(head) => Item::Chunk(Chunk {
@@ -365,6 +375,13 @@ fn plan_of(head: PlanHead) -> CopyPlan {
         table: SchemaId(head.table),
         rows_estimate: head.rows_estimate,
     }
+}
+
+fn origin_of(text: &str) -> Result<Origin, WireError> {
+    Origin::parse(text).ok_or_else(|| WireError::Malformed {
+        what: "the origin of a transaction",
+        reason: "it is no list of servers".into(),
+    })
 }
 
 fn txn_of(mut head: TxnHead, prepared: Option<GtidHead>, body: &mut Body) -> Result<TxnPart, WireError> {
@@ -526,6 +543,11 @@ mod tests {
                         commit_us,
                         position,
                         changes,
+                        acknowledged: prepared
+                            .as_ref()
+                            .filter(|_| is_first)
+                            .and_then(|gtid| GtidSet::parse(&gtid.to_string()).ok())
+                            .map(Into::into),
                         prepared,
                         origin,
                     })
@@ -624,6 +646,7 @@ mod tests {
 
     fn small_txn() -> Item {
         Item::Txn(TxnPart {
+            acknowledged: None,
             gtid: Gtid {
                 source: SourceId {
                     uuid: [7; 16],

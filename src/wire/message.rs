@@ -13,10 +13,12 @@ use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::apply::conflict::TargetLook;
 use crate::core::check::report::{CheckQuestion, CheckReport};
+use crate::core::cutover::server_order::{ServerAnswer, ServerOrder};
 use crate::core::disposition::Disposition;
+use crate::core::election::paxos::{PaxosAcceptor, Proposal};
 use crate::core::fault::Fault;
 use crate::core::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{DatabaseSpec, JobSpec};
 use crate::core::job::status::{ErrorReport, PreparedWait};
 use crate::core::job::task_report::TaskReport;
 use crate::core::stream::progress::Progress;
@@ -294,6 +296,20 @@ pub enum Request {
         /// Those of the asking peer.
         list: Json<RevocationList>,
     },
+    /// Carry out an order on a database server.
+    OrderServer {
+        /// The server, or several of which the primary is meant.
+        servers: Json<Vec<DatabaseSpec>>,
+        /// What to do there.
+        order: Json<ServerOrder>,
+    },
+    /// Vote on the next state of an election.
+    Vote {
+        /// Name of the election.
+        election: String,
+        /// What to vote on.
+        proposal: Json<Proposal>,
+    },
 }
 
 /// The answer to a [`Request`].
@@ -372,6 +388,18 @@ pub enum Response {
     RevocationsShared {
         /// Those of both peers.
         list: Json<RevocationList>,
+    },
+    /// To `OrderServer`.
+    ServerOrdered {
+        /// The server after the order.
+        answer: Json<ServerAnswer>,
+    },
+    /// To `Vote`.
+    Voted {
+        /// Who has voted.
+        voter: NodeId,
+        /// What the voter has on its disk now.
+        acceptor: Json<PaxosAcceptor>,
     },
 }
 

@@ -86,6 +86,7 @@ impl TxnHead {
             changes,
             prepared,
             origin: Origin::default(),
+            acknowledged: None,
         }
     }
 }

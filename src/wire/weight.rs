@@ -35,6 +35,7 @@ pub fn item_bytes(item: &Item) -> usize {
                 let prepared = part.prepared.as_ref().map_or(0, |gtid| gtid.source.tag.len() + GTID_BYTES);
                 part.gtid.source.tag.len()
                     + prepared
+                    + part.acknowledged.as_ref().map_or(0, |set| set.to_string().len())
                     + part.position.file.len()
                     + part.changes.iter().map(change_bytes).sum::<usize>()
             }

@@ -169,6 +169,7 @@ impl Link {
 
 fn txn(number: u64, row: Vec<u8>) -> Item {
     Item::Txn(TxnPart {
+        acknowledged: None,
         gtid: Gtid {
             source: SourceId {
                 uuid: [1; 16],

@@ -1,5 +1,5 @@
 //! What holds a time against a limit, changes a whole server, or writes so much that every job beside it would read it, too: `scripts/test` runs
-//! these by themselves.
+//! these after the others, or on servers of their own.
 
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
@@ -14,4 +14,5 @@ mod status_of_speed;
 mod support;
 mod thousand_jobs;
 mod users_first;
+mod whole_servers;
 mod xa;

@@ -108,6 +108,7 @@ async fn transaction(reader: &mut BinlogReader, seen: &mut GtidSet) -> Result<Tr
             ReaderEvent::Position { .. } => assert!(open.is_none(), "a position inside a transaction"),
             ReaderEvent::Ddl(ddl) => panic!("definitions change: {}", ddl.excerpt()),
             xa @ (ReaderEvent::Origin(_)
+            | ReaderEvent::Acknowledged(_)
             | ReaderEvent::Held { .. }
             | ReaderEvent::Release { .. }
             | ReaderEvent::Prepared { .. }
@@ -543,6 +544,7 @@ async fn gtids_are_complete_and_a_new_reader_goes_on_in_the_middle() {
         match next(&mut reader).await.unwrap() {
             ReaderEvent::Begin { gtid, .. } => assert!(seen.add(&gtid), "{gtid} came twice"),
             ReaderEvent::Origin(_)
+            | ReaderEvent::Acknowledged(_)
             | ReaderEvent::Changes { .. }
             | ReaderEvent::Commit { .. }
             | ReaderEvent::Held { .. }

@@ -99,9 +99,7 @@ impl Copying {
 
 /// LOAD DATA statements of the target so far.
 async fn loads() -> u64 {
-    let mut conn = servers().target.conn().await;
-    let found: Option<(String, u64)> = conn.query_first("SHOW GLOBAL STATUS LIKE 'Com_load'").await.expect("a row");
-    found.expect("a counter").1
+    servers().target.status("Com_load").await
 }
 
 const KINDS: &str = "CREATE TABLE S.t (id BIGINT UNSIGNED NOT NULL PRIMARY KEY, i1 TINYINT, i2 SMALLINT UNSIGNED, i3 MEDIUMINT, i4 INT, \

@@ -58,6 +58,7 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
     let wire = wire().await;
     let (acks, frames) = wire.sink.split();
     let args = SourceArgs {
+        relay: None,
         guarded_jobs: Vec::new(),
         job: JobId {
             name: spec.name.clone(),

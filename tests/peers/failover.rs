@@ -8,26 +8,6 @@ use crate::support::servers::{self, Server, servers};
 const READ_ONLY: &str = "SET GLOBAL read_only = ON";
 const WRITABLE: &str = "SET GLOBAL read_only = OFF";
 
-fn replicate(bed: &JobBed, replica: Server, primary: Server) {
-    let source = format!(
-        "SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {}, SOURCE_USER = 'root', SOURCE_AUTO_POSITION = 1",
-        primary.port
-    );
-    bed.run(
-        &replica,
-        &[
-            "STOP REPLICA",
-            &format!("CHANGE REPLICATION SOURCE TO {source}"),
-            "START REPLICA",
-        ],
-    );
-    let wait = format!(
-        "SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', 60)",
-        bed.runtime.block_on(primary.executed())
-    );
-    assert_eq!(bed.runtime.block_on(replica.number(&wait)), 0, "the replica catches up");
-}
-
 /// Writes a row, and returns the GTIDs of its server with it.
 fn insert(bed: &JobBed, server: Server, id: u32) -> String {
     bed.run(&server, &[&format!("INSERT INTO {{}}.t VALUES ({id}, '')")]);
@@ -60,7 +40,7 @@ fn await_reason(bed: &JobBed, words: &str) {
 fn p3_a_job_follows_a_switchover_waits_for_a_lagging_primary_and_a_split_brain_and_outlives_a_server() {
     let mut bed = JobBed::with_own_source("failover", &["t"]);
     let (first, second) = (bed.source, servers::start("standby", &[]));
-    replicate(&bed, second, first);
+    bed.replicate(second, first);
     bed.run(&second, &[READ_ONLY, "STOP REPLICA", "CREATE DATABASE errant"]);
     let file = bed.file();
     let one = format!("host = \"127.0.0.1\"\nport = {}\n", first.port);
@@ -86,7 +66,7 @@ fn p3_a_job_follows_a_switchover_waits_for_a_lagging_primary_and_a_split_brain_a
     bed.run(&first, &[WRITABLE]);
     await_reason(&bed, "take writes; only");
     bed.run(&first, &[READ_ONLY]);
-    replicate(&bed, second, first);
+    bed.replicate(second, first);
     assert_arrives(&bed, &promoted, "1,2");
     bed.await_status("it names the new primary", |status| {
         status["source"]["endpoint"] == format!("127.0.0.1:{}", second.port)
@@ -94,8 +74,16 @@ fn p3_a_job_follows_a_switchover_waits_for_a_lagging_primary_and_a_split_brain_a
     // The first server lacks the second row, so this fails if it is compared.
     bed.act("verify");
 
-    replicate(&bed, first, second);
+    // From here on the replica is semi-synchronous. The job must not count as one that confirms a commit.
+    for (server, role) in [(second, "source"), (first, "replica")] {
+        let install = format!("INSTALL PLUGIN rpl_semi_sync_{role} SONAME 'semisync_{role}.so'");
+        bed.run(&server, &[&install, &format!("SET GLOBAL rpl_semi_sync_{role}_enabled = ON")]);
+    }
+    bed.replicate(first, second);
+    assert_arrives(&bed, &insert(&bed, second, 3), "1,2,3");
+    let counter = |name: &str| bed.runtime.block_on(second.status(&format!("Rpl_semi_sync_source_{name}")));
+    assert_eq!((counter("clients"), counter("yes_tx")), (1, 1));
     second.kill();
-    bed.run(&first, &["STOP REPLICA", WRITABLE]);
-    assert_arrives(&bed, &insert(&bed, first, 3), "1,2,3");
+    bed.run(&first, &["STOP REPLICA IO_THREAD", WRITABLE]);
+    assert_arrives(&bed, &insert(&bed, first, 4), "1,2,3,4");
 }

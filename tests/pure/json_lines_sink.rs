@@ -344,6 +344,7 @@ fn table() -> TableSchema {
 /// A part of transaction `number` that inserts a row of that number.
 fn part(number: u64, is_first: bool, is_last: bool) -> Item {
     Item::Txn(TxnPart {
+        acknowledged: None,
         gtid: Gtid::parse(&format!("{UUID}:{number}")).unwrap(),
         is_first,
         is_last,

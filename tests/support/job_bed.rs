@@ -106,6 +106,27 @@ impl JobBed {
         sql.replace("{}", &self.schema.base)
     }
 
+    /// Lets MySQL's own replication follow `primary`, and waits until it has caught up.
+    pub fn replicate(&self, replica: Server, primary: Server) {
+        let source = format!(
+            "SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {}, SOURCE_USER = 'root', SOURCE_AUTO_POSITION = 1",
+            primary.port
+        );
+        self.run(
+            &replica,
+            &[
+                "STOP REPLICA",
+                &format!("CHANGE REPLICATION SOURCE TO {source}"),
+                "START REPLICA",
+            ],
+        );
+        let wait = format!(
+            "SELECT WAIT_FOR_EXECUTED_GTID_SET('{}', 60)",
+            self.runtime.block_on(primary.executed())
+        );
+        assert_eq!(self.runtime.block_on(replica.number(&wait)), 0, "the replica catches up");
+    }
+
     /// One number from the target.
     pub fn target_number(&self, sql: &str) -> u64 {
         self.runtime.block_on(servers().target.number(&self.filled(sql)))

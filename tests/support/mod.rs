@@ -22,6 +22,7 @@ pub mod relay;
 pub mod schema;
 pub mod servers;
 pub mod sink_bench;
+pub mod sites;
 pub mod stand_in;
 pub mod target;
 pub mod traffic;

@@ -103,6 +103,7 @@ impl TestCluster {
         fs::create_dir_all(&folder).expect("folder of the peer");
         let mut args: Vec<String> = match self.peers.iter().find(|peer| peer.is_running()) {
             None => vec!["start".into()],
+            Some(_) if extra.contains(&"--seed") => vec!["join".into()],
             Some(seed) => vec!["join".into(), "--seed".into(), seed.run_field("peer")],
         };
         let fixed = [
@@ -260,12 +261,21 @@ impl TestPeer {
     /// Runs a command against this peer, through its socket. Over TCP the peer reads the machine's list of connections each time, which is long here.
     pub fn cli(&self, args: &[&str]) -> Output {
         accounts::granted_for_file(args);
-        peer_command()
-            .arg("--address")
-            .arg(self.folder.join("data"))
-            .args(args)
-            .output()
+        let mut command = self.command(args);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let (child, (ended, end)) = (command.spawn().expect("the command starts"), std::sync::mpsc::channel());
+        std::thread::spawn(move || ended.send(child.wait_with_output()));
+        let output = end.recv_timeout(Duration::from_secs(300));
+        output
+            .unwrap_or_else(|_| panic!("`peer {}` does not end", args.join(" ")))
             .expect("the command runs")
+    }
+
+    /// The same command, for a caller who starts it himself.
+    pub fn command(&self, args: &[&str]) -> Command {
+        let mut command = peer_command();
+        command.arg("--address").arg(self.folder.join("data")).args(args);
+        command
     }
 
     /// Runs it with `--json`; Err holds exit code and both outputs.

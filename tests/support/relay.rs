@@ -22,6 +22,7 @@ struct Inner {
     bytes_out: AtomicU64,
     capture: Option<Mutex<Vec<u8>>>,
     is_over: AtomicBool,
+    is_cut: AtomicBool,
 }
 
 impl Relay {
@@ -36,6 +37,7 @@ impl Relay {
             bytes_out: AtomicU64::new(0),
             capture: is_captured.then(Mutex::default),
             is_over: AtomicBool::new(false),
+            is_cut: AtomicBool::new(false),
         });
         let running = inner.clone();
         std::thread::spawn(move || running.run());
@@ -45,6 +47,11 @@ impl Relay {
     /// Bytes of datagrams that the peer behind it has sent.
     pub fn bytes_out(&self) -> u64 {
         self.inner.bytes_out.load(Ordering::Relaxed)
+    }
+
+    /// While it is cut, it drops every datagram.
+    pub fn set_cut(&self, is_cut: bool) {
+        self.inner.is_cut.store(is_cut, Ordering::Relaxed);
     }
 
     /// Everything that passed, both ways.
@@ -75,7 +82,12 @@ impl Inner {
         let mut backs: HashMap<SocketAddr, UdpSocket> = HashMap::new();
         let mut buffer = [0; 65536];
         while !self.is_over() {
-            let Ok((size, from)) = self.front.recv_from(&mut buffer) else {
+            let Some((size, from)) = self
+                .front
+                .recv_from(&mut buffer)
+                .ok()
+                .filter(|_| !self.is_cut.load(Ordering::Relaxed))
+            else {
                 continue;
             };
             self.keep(&buffer[..size]);
@@ -93,7 +105,13 @@ impl Inner {
         std::thread::spawn(move || {
             let mut buffer = [0; 65536];
             while !self.is_over() {
-                let Ok(size) = answers.recv(&mut buffer) else { continue };
+                let Some(size) = answers
+                    .recv(&mut buffer)
+                    .ok()
+                    .filter(|_| !self.is_cut.load(Ordering::Relaxed))
+                else {
+                    continue;
+                };
                 self.keep(&buffer[..size]);
                 self.bytes_out.fetch_add(size as u64, Ordering::Relaxed);
                 let _ = self.front.send_to(&buffer[..size], from);

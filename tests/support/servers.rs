@@ -170,6 +170,17 @@ impl Server {
         );
     }
 
+    /// A counter of `SHOW GLOBAL STATUS`.
+    pub async fn status(&self, name: &str) -> u64 {
+        let row = self
+            .conn()
+            .await
+            .query_first(format!("SHOW GLOBAL STATUS LIKE '{name}'"))
+            .await;
+        let (_, value): (String, u64) = row.expect("the server answers").expect("the server has this counter");
+        value
+    }
+
     /// One number.
     pub async fn number(&self, query: &str) -> u64 {
         let mut conn = self.conn().await;

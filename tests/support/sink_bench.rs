@@ -12,6 +12,7 @@ use peer::flow::error::FlowError;
 use peer::flow::sink::Sink;
 use peer::flow::sink_flow::{self, SinkArgs, SinkEvent, SourcePeer};
 use peer::flow::window_budget::WindowBudget;
+use peer::store::spill::SpillFolder;
 use peer::transport::endpoint::{Endpoint, IncomingStream, IncomingStreams};
 use peer::transport::key::ClusterKey;
 use peer::transport::stream::Stream;
@@ -58,6 +59,7 @@ impl SinkBench {
         let (events_in, events) = mpsc::channel(100);
         let (status_in, status) = watch::channel(SinkStatus::default());
         let args = SinkArgs {
+            spill: SpillFolder::open(super::guard::folder()).expect("a folder"),
             job: JobId {
                 name: spec.name.clone(),
                 incarnation: Incarnation(1),

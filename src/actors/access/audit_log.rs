@@ -14,7 +14,7 @@ use tracing::warn;
 
 use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen};
 use crate::core::ids::NodeId;
-use crate::store::database::Store;
+use crate::store::access_store::AccessStore;
 use crate::store::error::StoreError;
 
 /// Entries that wait for the disk; more wait at the door.
@@ -29,7 +29,7 @@ const REFUSAL_PAUSE: Duration = Duration::from_secs(600);
 /// The audit. Clones share it.
 #[derive(Clone)]
 pub struct AuditLog {
-    store: Arc<Store>,
+    store: AccessStore,
     entries: mpsc::Sender<Waiting>,
     seen: Arc<Mutex<AuditSeen>>,
     refusals: Arc<Mutex<Refusals>>,
@@ -52,7 +52,7 @@ impl AuditLog {
     ///
     /// # Errors
     /// The store is not readable.
-    pub fn open(store: Arc<Store>) -> Result<(Self, AuditWriter), StoreError> {
+    pub fn open(store: AccessStore) -> Result<(Self, AuditWriter), StoreError> {
         let (entries, waiting) = mpsc::channel(WAITING_MAX);
         let log = Self {
             seen: Arc::new(Mutex::new(store.audit_seen()?)),
@@ -139,9 +139,9 @@ impl AuditLog {
 
     async fn with_store<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Store) -> Result<T, StoreError> + Send + 'static,
+        work: impl FnOnce(&AccessStore) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let store = Arc::clone(&self.store);
+        let store = self.store.clone();
         let done = spawn_blocking(move || work(&store)).await;
         done.expect("the store does not panic, and nobody cancels it")
     }

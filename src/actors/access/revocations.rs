@@ -6,14 +6,14 @@ use tokio::task::spawn_blocking;
 use tracing::info;
 
 use crate::core::access::revocation::RevocationList;
-use crate::store::database::Store;
+use crate::store::access_store::AccessStore;
 use crate::store::error::StoreError;
 use crate::transport::revocation::RevocationFilter;
 
 /// The one way to change the revocation list. Clones share it.
 #[derive(Clone)]
 pub struct Revocations {
-    store: Arc<Store>,
+    store: AccessStore,
     filter: RevocationFilter,
     /// The list as the disk has it. Its lock lets one change run after the other.
     stored: Arc<Mutex<RevocationList>>,
@@ -22,7 +22,7 @@ pub struct Revocations {
 impl Revocations {
     /// `filter` must have the list of `store`.
     #[must_use]
-    pub fn new(store: Arc<Store>, filter: RevocationFilter) -> Self {
+    pub fn new(store: AccessStore, filter: RevocationFilter) -> Self {
         let stored = Arc::new(Mutex::new(filter.list()));
         Self { store, filter, stored }
     }

@@ -6,7 +6,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::spawn_blocking;
 
 use crate::core::access::token::{TokenError, TokenTable};
-use crate::store::database::Store;
+use crate::store::access_store::AccessStore;
 use crate::store::error::StoreError;
 
 /// Why a change of the tokens was not made.
@@ -23,7 +23,7 @@ pub enum TokenChangeError {
 /// The token table. Clones share it.
 #[derive(Clone)]
 pub struct Tokens {
-    store: Arc<Store>,
+    store: AccessStore,
     table: watch::Sender<Arc<TokenTable>>,
     /// One change after the other: each begins with what the one before it left.
     change: Arc<Mutex<()>>,
@@ -34,7 +34,7 @@ impl Tokens {
     ///
     /// # Errors
     /// The store is not readable.
-    pub fn open(store: Arc<Store>) -> Result<Self, StoreError> {
+    pub fn open(store: AccessStore) -> Result<Self, StoreError> {
         let table = watch::Sender::new(Arc::new(store.tokens()?));
         Ok(Self {
             store,
@@ -59,7 +59,7 @@ impl Tokens {
         if !change(&mut table)? {
             return Ok(());
         }
-        let (store, table) = (Arc::clone(&self.store), Arc::new(table));
+        let (store, table) = (self.store.clone(), Arc::new(table));
         let written = Arc::clone(&table);
         let written = spawn_blocking(move || store.set_tokens(&written)).await;
         written.expect("writing does not panic, and nobody cancels it")?;

@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use crate::core::ids::JobName;
+use crate::core::job::database_group::{DatabaseGroup, GROUP_PREFIX};
 use crate::core::job::merge::{hash, table_hash};
 use crate::core::job::record::JobRecord;
+use crate::core::job::register::Register;
 
 /// Every record this peer knows, purged names included (their tombstones stay).
 #[derive(Clone, Debug, Default)]
@@ -51,6 +53,23 @@ impl TableView {
     /// Returns every record in the order of names.
     pub fn records(&self) -> impl Iterator<Item = &Arc<JobRecord>> {
         self.records.values().map(|entry| &entry.record)
+    }
+
+    /// Returns a database group; `None` if there is none of this name.
+    #[must_use]
+    pub fn group(&self, name: &str) -> Option<DatabaseGroup> {
+        self.groups().find(|group| group.name == name)
+    }
+
+    /// Returns the database groups in the order of their names.
+    pub fn groups(&self) -> impl Iterator<Item = DatabaseGroup> {
+        let records = self
+            .records
+            .range(DatabaseGroup::record_name("")..)
+            .take_while(|(name, _)| name.0.starts_with(GROUP_PREFIX));
+        records
+            .filter_map(|(_, entry)| DatabaseGroup::of(&entry.record))
+            .filter(|group| !group.members.is_empty())
     }
 
     /// Returns the digest of the whole table; equal tables have equal roots on every build.

@@ -24,6 +24,7 @@ use crate::actors::ports::Clock;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::record::JobRecord;
 use crate::gossip::table_sync::{BadRecord, SharedJobTable};
+use crate::mysql::group_primaries;
 use crate::store::database::Store;
 
 /// Orders that wait for the disk. An operator who meets a full queue is asked to try again; what nobody waits for does not queue here
@@ -73,6 +74,7 @@ impl JobTable {
     /// The system has no thread left.
     pub fn start(args: JobTableArgs) -> io::Result<(Self, mpsc::Receiver<ChangedJob>)> {
         let (view, seen) = watch::channel(Arc::new(TableView::new(args.records)));
+        group_primaries::publish(seen.borrow().groups());
         let (orders, queue) = sync_channel(ORDERS_MAX);
         let (changed, to_push) = mpsc::channel(CHANGED_MAX);
         let table = Self {

@@ -19,9 +19,13 @@ use crate::core::job::failure::{Cause, Move};
 use crate::core::job::merge::merge;
 use crate::core::job::operations::{self as operations, Actor, OperationError, Written};
 use crate::core::job::record::{Claim, HoldKind, JobRecord};
+use crate::core::job::register::RegisterWrite;
 use crate::core::job::setting::Setting;
+use crate::core::job::spec::ChosenPeer;
+use crate::core::placement::ranking::Task;
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::table::schema::TableName;
+use crate::mysql::group_primaries;
 use crate::store::database::Store;
 use crate::store::error::StoreError;
 
@@ -48,6 +52,10 @@ pub enum JobTableChange {
     Revert(u64),
     /// Makes the next version with the order to copy these tables again.
     Resync(Vec<TableName>),
+    /// Makes the next version with the peer that an operator chose for a task, or without one.
+    Prefer(Task, Option<ChosenPeer>),
+    /// Writes a register.
+    Register(RegisterWrite),
     /// Puts a hold.
     Hold(HoldKind, String),
     /// Puts the hold `failed` with its reason, unless what failed is not asked for any more.
@@ -183,7 +191,11 @@ impl JobTableWriter {
             .collect();
         let written = self.write(&batch);
         match &written {
-            Ok(()) if !batch.changed.is_empty() => drop(self.view.send_replace(batch.view)),
+            Ok(()) if !batch.changed.is_empty() => {
+                // First, so that a task which starts because of this change connects to the new primary.
+                group_primaries::publish(batch.view.groups());
+                self.view.send_replace(batch.view);
+            }
             Ok(()) => {}
             Err(error) => error!(rows = batch.changed.len(), %error, "job table was not written"),
         }
@@ -314,6 +326,8 @@ impl JobTableWriter {
             JobTableChange::Resync(tables) => operations::resync(known()?, &tables, &mut actor)?,
             JobTableChange::Hold(kind, reason) => Written::Changed(operations::hold(known()?, kind, &reason, &mut actor)?),
             JobTableChange::Fail(reason, cause) => operations::fail(known()?, &reason, *cause, &mut actor)?,
+            JobTableChange::Prefer(task, chosen) => operations::prefer(known()?, task, chosen, &mut actor)?,
+            JobTableChange::Register(write) => Written::Changed(write.apply(name, old).ok_or(OperationError::Absent)?),
             JobTableChange::Release => Written::Changed(operations::release(known()?, &mut actor)?),
             JobTableChange::Restart => Written::Changed(operations::restart(known()?, &mut actor)?),
             JobTableChange::Skip(gtid, reason) => operations::skip(known()?, &gtid, &reason, &mut actor)?,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::actors::cluster_view::ClusterView;
+use crate::actors::job_table::snapshot::TableView;
 use crate::actors::ports::Clock;
 use crate::actors::tasks::message::StartSink;
 use crate::core::ids::{Epoch, JobId, NodeId};
@@ -36,6 +37,8 @@ pub struct JobNomination {
     record: Option<Arc<JobRecord>>,
     run: Option<RunSpec>,
     spec: Option<JobSpec>,
+    /// The primaries of its database groups.
+    primaries: Vec<(String, u16)>,
     /// The version of the spec that the sink here was started with or took up last.
     runs_with: Option<Dot>,
     /// The record changed since the last events were made.
@@ -63,6 +66,7 @@ impl JobNomination {
             record: None,
             run: None,
             spec: None,
+            primaries: Vec::new(),
             runs_with: None,
             is_changed: false,
             seen: None,
@@ -88,6 +92,17 @@ impl JobNomination {
         }
         self.record = Some(record.clone());
         self.is_changed = true;
+    }
+
+    /// Takes the database groups as the table has them now. Returns whether one of the job's has switched, for which its tasks start anew.
+    pub fn update_groups(&mut self, table: &TableView) -> bool {
+        let groups = self.spec.iter().flat_map(JobSpec::groups);
+        let primaries = groups
+            .filter_map(|name| table.group(name)?.primary_address().cloned())
+            .collect();
+        let has_switched = std::mem::replace(&mut self.primaries, primaries) != self.primaries;
+        self.is_changed |= has_switched;
+        has_switched
     }
 
     /// The job was purged or has a newer incarnation.
@@ -207,7 +222,13 @@ impl JobNomination {
         let fixed = fixed.unwrap_or_default();
         let skips = self.record.iter().flat_map(|record| record.skips.keys());
         let skips: String = skips.map(|gtid| format!("{gtid} ")).collect();
-        let parts = [id.to_string(), fixed, restart.to_string(), skips];
+        let parts = [
+            id.to_string(),
+            fixed,
+            restart.to_string(),
+            skips,
+            format!("{:?}", self.primaries),
+        ];
         hash64(&parts.each_ref().map(|part| part.as_bytes()))
     }
 

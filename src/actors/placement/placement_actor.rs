@@ -180,6 +180,13 @@ impl PlacementState {
                 ids.insert(id.clone());
             }
         }
+        if !std::ptr::eq(table, &*self.seen.0) {
+            ids.extend(
+                self.nominations
+                    .iter_mut()
+                    .filter_map(|(id, nomination)| nomination.update_groups(table).then(|| id.clone())),
+            );
+        }
         ids
     }
 

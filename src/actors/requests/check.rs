@@ -9,8 +9,9 @@ use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
-use crate::actors::requests::job_overlap::{topology, writers_of_cluster};
+use crate::actors::requests::job_overlap::{reference_fault, topology, writers_of_cluster};
 use crate::core::check::cluster::{self, ReachAnswer};
+use crate::core::check::finding::Finding;
 use crate::core::check::report::{
     CheckQuestion, CheckReport, Checks, ClockReading, NotReached, Part, ReplicaIds, Side, SourceFacts,
 };
@@ -113,6 +114,11 @@ pub async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Che
         mut checks, readings, ..
     } = round;
     checks.add(Side::Cluster, &me.name, of_cluster);
+    checks.add(
+        Side::Cluster,
+        &me.name,
+        reference_fault(&peer.jobs, spec).map(Finding::of_fault),
+    );
     checks.add(Side::Cluster, &me.name, cluster::clocks(&readings));
     checks
 }

@@ -4,19 +4,26 @@
 //! Asked by `peer plan` and `check`. Bounded in time; changes nothing anywhere. Judged by
 //! `core::table::overlap`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::snapshot::TableView;
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::requests::check::{self, unbroken};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{CheckQuestion, Part};
+use crate::core::fault::Fault;
+use crate::core::ids::JobName;
 use crate::core::job::circular::{self, OtherJob, Ring};
+use crate::core::job::database_group::unknown_group;
+use crate::core::job::pair;
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
 use crate::core::placement::summary::Placed;
 use crate::core::table::overlap::{self, OverlappingTable, Own};
+use crate::mysql::group_primaries::with_primaries;
 
 /// How long the target's peer and its database may take; with the look at the source below what a command waits (10 s).
 const LOOK_TIME_MAX: Duration = Duration::from_secs(3);
@@ -40,15 +47,16 @@ pub async fn job_clashes(peer: &PeerHandle, spec: &JobSpec, own: &[Own]) -> Vec<
     let circular =
         Some(circular::finding(spec, &rings)).filter(|finding| finding.severity > Severity::Ok || spec.has_loop_guard());
     findings.extend(circular.into_iter().chain(duplicate_path));
+    findings.extend(reference_fault(&peer.jobs, spec).map(Finding::of_fault));
     findings
 }
 
 /// The jobs of the job table that go to the same target. Worked out on a thread of its own: patterns of all of them are compiled.
 pub async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
-    let (table, spec, own) = (jobs.view(), spec.clone(), own.to_vec());
+    let (table, spec, own) = (jobs.view(), with_primaries(spec.clone()), own.to_vec());
     let writers = tokio::task::spawn_blocking(move || {
         let others = table.records().filter(|record| record.is_alive() && record.name != spec.name);
-        let specs = others.filter_map(|record| newest(record));
+        let specs = others.filter_map(|record| record.job_spec()).map(with_primaries);
         let of_target = specs.filter(|other| overlap::is_one_target(&spec, other));
         of_target.flat_map(|other| overlap::of_job(&other, &own)).collect()
     });
@@ -67,9 +75,13 @@ pub(super) struct Topology {
 
 /// Computes the topology on a blocking thread, since the patterns of all jobs are compiled.
 pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[Own]) -> Topology {
-    let (table, spec, own) = (jobs.view(), spec.clone(), own.to_vec());
+    let (table, spec, own) = (jobs.view(), with_primaries(spec.clone()), own.to_vec());
     let found = tokio::task::spawn_blocking(move || {
-        let others: Vec<OtherJob> = table.records().filter_map(|record| OtherJob::of(record)).collect();
+        let others = table.records().filter_map(|record| OtherJob::of(record));
+        let others = Vec::from_iter(others.map(|other| OtherJob {
+            spec: with_primaries(other.spec),
+            ..other
+        }));
         Topology {
             rings: circular::rings(&spec, &own, &others),
             guarded: circular::guarded_jobs(table.records().map(AsRef::as_ref)),
@@ -91,8 +103,21 @@ async fn writers_of_target(me: &PeerContext, spec: &JobSpec, own: &[Own]) -> Res
     Ok(answered.and_then(unbroken)?.report.writers)
 }
 
-/// A text of another version of peer that cannot be read is not this job's to judge.
-fn newest(record: &JobRecord) -> Option<JobSpec> {
-    let (_, entry) = record.newest_spec()?;
-    serde_json::from_value(entry.spec.clone()).ok()
+/// Returns why a job does not fit the rest of the job table: its `reverse_job`, a job that names it so, or its database groups.
+pub fn reference_fault(jobs: &JobTable, spec: &JobSpec) -> Option<Fault> {
+    let table = jobs.view();
+    let mut groups = spec.groups();
+    pair::own_fault(spec)
+        .or_else(|| pair::mismatch(spec, &table.get(spec.sink.mysql().reverse_job.as_ref()?)?.job_spec()?))
+        .or_else(|| paired_with(&table, &spec.name).find_map(|other| pair::mismatch(&other.job_spec()?, spec)))
+        .or_else(|| groups.find(|name| table.group(name).is_none()).map(unknown_group))
+}
+
+/// Returns the jobs that name this one as their `reverse_job`.
+pub fn paired_with<'a>(table: &'a TableView, job: &'a JobName) -> impl Iterator<Item = &'a Arc<JobRecord>> {
+    table.records().filter(|record| {
+        record
+            .newest_spec()
+            .is_some_and(|(_, entry)| entry.spec["sink"]["reverse_job"] == job.0)
+    })
 }

@@ -1,9 +1,11 @@
 //! What a peer knows of a job: asked of its owner by `peer status`, answered here for this peer and for others.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ractor::ActorRef;
 use ractor::rpc::CallResult;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::actors::cluster_view::ClusterView;
@@ -13,6 +15,7 @@ use crate::actors::tasks::message::TasksMsg;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::task_report::TaskReport;
+use crate::core::stream::retention::BinlogReport;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
@@ -25,13 +28,30 @@ pub struct JobReports {
     me: PeerContext,
     tasks: ActorRef<TasksMsg>,
     placement: ActorRef<PlacementMsg>,
+    binlogs: watch::Sender<BTreeMap<JobName, watch::Receiver<BinlogReport>>>,
 }
 
 impl JobReports {
     /// Reports of what these two know.
     #[must_use]
     pub fn new(me: PeerContext, tasks: ActorRef<TasksMsg>, placement: ActorRef<PlacementMsg>) -> Self {
-        Self { me, tasks, placement }
+        Self {
+            me,
+            tasks,
+            placement,
+            binlogs: watch::Sender::default(),
+        }
+    }
+
+    /// Returns the place for what is known of a job's binlog. It is reported until it is dropped.
+    #[must_use]
+    pub fn binlog_report(&self, job: &JobName) -> watch::Sender<BinlogReport> {
+        let report = watch::Sender::default();
+        self.binlogs.send_modify(|all| {
+            all.retain(|_, known| known.has_changed().is_ok());
+            all.insert(job.clone(), report.subscribe());
+        });
+        report
     }
 
     /// Returns what a peer knows of a job; `None` if it does not answer or never ran it.
@@ -83,8 +103,18 @@ impl JobReports {
         let asked = self
             .tasks
             .call(|reply| TasksMsg::Report { job: job.clone(), reply }, Some(REPORT_TIME_MAX));
+        let binlog = self
+            .binlogs
+            .borrow()
+            .get(job)
+            .filter(|known| known.has_changed().is_ok())
+            .map(|known| known.borrow().clone());
+        let binlog = binlog.filter(|binlog| *binlog != BinlogReport::default());
         let mut report = match asked.await {
-            Ok(CallResult::Success(report)) => report?,
+            Ok(CallResult::Success(report)) if report.is_some() || binlog.is_some() => TaskReport {
+                binlog,
+                ..report.unwrap_or_default()
+            },
             _ => return None,
         };
         report.retries.extend(self.placement(job).await.retry);

@@ -2,8 +2,10 @@
 
 pub mod check;
 pub mod continuous_verification;
+pub mod elections;
 pub mod job_overlap;
 pub mod job_report;
+pub mod remote_server;
 mod row_settlement;
 pub mod table_plan;
 pub mod target_cleanup;

@@ -76,6 +76,7 @@ impl LocalSink {
             owner_name: me.name.clone(),
             generation: me.generation,
             cluster_id: me.cluster_id.clone(),
+            spill: me.spill.clone(),
             instance: start.instance.clone(),
             epoch_seen: start.epoch_seen,
             lag_before: last

@@ -14,6 +14,8 @@ use crate::core::stream::gtid_set::GtidSet;
 /// Records kept per job: enough to see a pattern, and bounded for a target that wins ten thousand times (guess). Older ones are only
 /// counted.
 pub const CONFLICTS_KEPT: u64 = 100;
+/// Records kept of a job with a `reverse_job`: they are all that is left of the changes that lost (guess: some 50 MB).
+pub const PAIR_CONFLICTS_KEPT: u64 = 100_000;
 
 /// `[sink] on_conflict`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,9 +28,29 @@ pub enum OnConflict {
     SourceWins,
     /// The change is skipped.
     TargetWins,
+    /// Of two changes that the sites of a pair made at once, the newer one stays.
+    Newest,
 }
 
 impl OnConflict {
+    /// Each policy with its word in job.toml.
+    pub const WORDS: [(&'static str, Self); 4] = [
+        ("pause", Self::Pause),
+        ("source-wins", Self::SourceWins),
+        ("target-wins", Self::TargetWins),
+        ("newest", Self::Newest),
+    ];
+
+    /// Returns the policy with which the job in the other direction keeps the same rows.
+    #[must_use]
+    pub fn mirrored(self) -> Self {
+        match self {
+            Self::SourceWins => Self::TargetWins,
+            Self::TargetWins => Self::SourceWins,
+            Self::Pause | Self::Newest => self,
+        }
+    }
+
     /// Absent in the stored text.
     #[must_use]
     pub fn is_default(&self) -> bool {
@@ -42,6 +64,7 @@ impl OnConflict {
             Self::Pause => "paused",
             Self::SourceWins => "source-wins",
             Self::TargetWins => "target-wins",
+            Self::Newest => "newest",
         }
     }
 }
@@ -83,6 +106,8 @@ pub enum ConflictKind {
     Duplicate,
     /// The row to change or delete is another one than the source had (`check = "image"`).
     Different,
+    /// The target changed the row too, and the source did not know of that yet (`reverse_job`).
+    Concurrent,
 }
 
 impl ConflictKind {
@@ -93,6 +118,7 @@ impl ConflictKind {
             Self::Missing => "missing",
             Self::Duplicate => "duplicate",
             Self::Different => "different",
+            Self::Concurrent => "concurrent",
         }
     }
 }

@@ -137,6 +137,8 @@ pub struct Group {
     pub commit_us: u64,
     /// Where its transactions were before they came to the source: one group has those of one origin.
     pub origin: Origin,
+    /// `TxnPart::acknowledged` of its last transaction.
+    pub acknowledged: Option<Arc<GtidSet>>,
     /// Source transactions that end in it.
     pub transactions: u64,
     /// Row changes before folding.
@@ -146,10 +148,17 @@ pub struct Group {
 }
 
 impl Group {
-    /// Nothing is to be written but progress.
+    /// Nothing is to be written but progress. In a pair, changes that cancel each other out can still win against the target's own.
     #[must_use]
     pub fn is_progress_only(&self) -> bool {
-        self.tables.iter().all(TableEffect::is_empty)
+        self.tables.iter().all(TableEffect::is_empty) && (self.acknowledged.is_none() || self.changes == 0)
+    }
+
+    /// Returns its changes before folding, each with the part of its transaction.
+    pub fn changes_in_order(&self) -> impl Iterator<Item = (&TxnPart, &Change)> {
+        self.parts
+            .iter()
+            .flat_map(|part| part.changes.iter().map(move |change| (part, change)))
     }
 
     /// Returns the transactions that it brings to progress without holding a part of them: they had nothing to write.
@@ -173,6 +182,8 @@ pub struct Grouper {
     tables: GroupTables,
     effect: NetEffect,
     group: Group,
+    /// How many parts have their effect in `group.tables` already.
+    closed_parts: usize,
     is_inside: bool,
 }
 
@@ -185,6 +196,7 @@ impl Grouper {
             tables: GroupTables::default(),
             effect: NetEffect::default(),
             group: Group::default(),
+            closed_parts: 0,
             is_inside: false,
         }
     }
@@ -216,7 +228,11 @@ impl Grouper {
         for change in &part.changes {
             self.group.changes += 1;
             self.group.bytes += change_bytes(change);
-            self.effect.push(&self.tables, self.tables.as_one(change.clone()))?;
+        }
+        match self.fold(&part) {
+            // A loop guard leaves transactions out, so after a conflict the changes of a row need not follow each other.
+            Err(_) if part.is_first && !part.origin.is_local() => self.start_new_effect(&part)?,
+            folded => folded?,
         }
         self.is_inside = !part.is_last;
         if part.is_last {
@@ -228,11 +244,28 @@ impl Grouper {
         }
         self.group.position.clone_from(&part.position);
         self.group.commit_us = part.commit_us;
+        self.group.acknowledged.clone_from(&part.acknowledged);
         if !part.changes.is_empty() {
             self.group.origin.clone_from(&part.origin);
         }
         self.group.parts.push(part);
         Ok(())
+    }
+
+    fn fold(&mut self, part: &TxnPart) -> Result<(), FoldError> {
+        part.changes
+            .iter()
+            .try_for_each(|change| self.effect.push(&self.tables, self.tables.as_one(change.clone())))
+    }
+
+    /// Ends the effect before this part and begins another. The earlier parts are folded again, since this one was folded in part.
+    fn start_new_effect(&mut self, part: &TxnPart) -> Result<(), FoldError> {
+        self.effect = NetEffect::default();
+        let parts = std::mem::take(&mut self.group.parts);
+        parts[self.closed_parts..].iter().try_for_each(|earlier| self.fold(earlier))?;
+        self.group.tables.extend(std::mem::take(&mut self.effect).finish());
+        (self.closed_parts, self.group.parts) = (parts.len(), parts);
+        self.fold(part)
     }
 
     /// A transaction was begun and its last part has not come: `take` would cut it.
@@ -285,7 +318,7 @@ impl Grouper {
     pub fn abandon(&mut self) {
         self.group = Group::default();
         self.effect = NetEffect::default();
-        self.is_inside = false;
+        (self.closed_parts, self.is_inside) = (0, false);
     }
 
     /// What was collected, folded; the grouper is empty again. In the middle of a transaction this is a piece of a large
@@ -293,7 +326,8 @@ impl Grouper {
     #[must_use]
     pub fn take(&mut self) -> Group {
         let mut group = std::mem::take(&mut self.group);
-        group.tables = std::mem::take(&mut self.effect).finish();
+        group.tables.extend(std::mem::take(&mut self.effect).finish());
+        self.closed_parts = 0;
         group
     }
 }
@@ -310,6 +344,7 @@ mod tests {
 
     fn part(number: u64, is_first: bool, is_last: bool, ids: &[i32]) -> TxnPart {
         TxnPart {
+            acknowledged: None,
             gtid: Gtid::parse(&format!("00000000-0000-0000-0000-000000000001:{number}")).unwrap(),
             is_first,
             is_last,
@@ -349,6 +384,23 @@ mod tests {
         assert_eq!((group.transactions, group.changes, group.commit_us), (2, 2, 2));
         assert_eq!(group.added.to_string(), "00000000-0000-0000-0000-000000000001:1-2");
         assert!(grouper.is_empty() && !grouper.is_full());
+    }
+
+    #[test]
+    fn behind_a_loop_guard_a_key_may_be_inserted_twice() {
+        let (mut grouper, origin) = (grouper(), Origin::default().through("a server"));
+        for (number, ids) in [(1, &[1][..]), (2, &[2, 1]), (3, &[3]), (4, &[1])] {
+            grouper
+                .push(TxnPart {
+                    origin: origin.clone(),
+                    ..part(number, true, true, ids)
+                })
+                .unwrap();
+        }
+        assert_eq!(
+            Vec::from_iter(grouper.take().tables.iter().map(|effect| effect.inserts.len())),
+            [1, 3, 1]
+        );
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! From source transactions to target transactions: groups, net effects, dependencies, conflicts, skips.
 
 pub mod commit_sizes;
+pub mod concurrent;
 pub mod conflict;
 pub mod dependencies;
 pub mod group;

@@ -315,9 +315,9 @@ pub fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
         return Finding::ok(CIRCULAR, OBJECT, "no other job brings the rows back");
     }
     let (policy, found) = (spec.conflict_policy(), words(job, &guarded));
-    if (policy.check, policy.on_conflict) != (RowCheck::Image, OnConflict::Pause) {
+    if spec.sink.mysql().reverse_job.is_none() && (policy.check, policy.on_conflict) != (RowCheck::Image, OnConflict::Pause) {
         let expected = "a job that pauses when two sites change one row at once: with its settings they may stay different";
-        let fix = "leave out `on_conflict` and `check`, or let `verify = \"continuous\"` find such rows";
+        let fix = "name the other job as `reverse_job`, or leave out `on_conflict` and `check`, or let `verify = \"continuous\"` find such rows";
         return Finding::bad(Severity::Warn, CIRCULAR, OBJECT, found, expected, fix);
     }
     Finding::ok(CIRCULAR, OBJECT, format!("{found}; all of them have a loop guard"))

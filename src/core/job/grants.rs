@@ -5,8 +5,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::cutover::way_back::way_back;
 use crate::core::filter::expr::name_sql;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint};
+use crate::core::placement::reach::address;
 use crate::core::table::protected_schemas::shadow_schema;
 use crate::core::table::selection::{NamePattern, TableRule, rules_of};
 
@@ -75,6 +77,35 @@ impl JobGrants {
             target: target(spec, &rules),
         }
     }
+
+    /// The statements that `peer switch` needs beyond those. On the way back, each account does the work of the other.
+    #[must_use]
+    pub fn of_switch(spec: &JobSpec) -> Self {
+        use GrantNeed::{Always, Sometimes};
+        let Self { mut source, mut target } = Self::of(&way_back(spec, StartPoint::Now));
+        for account in [&mut source, &mut target] {
+            account.statements.remove(0);
+            account.statements.retain(|statement| statement.need != GrantNeed::CheckOnly);
+            account
+                .statements
+                .iter_mut()
+                .for_each(|statement| statement.reason.insert_str(0, "way back: "));
+            let reason = "sets read_only, and writes in spite of it; --wait-for-quiet does without";
+            account.grant(Always, "SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN", EVERYTHING, reason);
+            let reason = "lists routines and accounts, and sees who is connected";
+            account.grant(Always, "PROCESS /*!80020 , SHOW_ROUTINE */", EVERYTHING, reason);
+            account.grant(Always, "SELECT", "mysql.*", reason);
+            account.statements.push(GrantStatement {
+                sql: format!("GRANT ALL PRIVILEGES ON *.* TO {} WITH GRANT OPTION", account.account),
+                need: Sometimes,
+                reason: "only for --objects, which makes accounts, and objects in their name".to_owned(),
+            });
+        }
+        Self {
+            source: target,
+            target: source,
+        }
+    }
 }
 
 fn source(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
@@ -123,6 +154,14 @@ fn target(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
     let global = "USAGE /*!80014 , SESSION_VARIABLES_ADMIN */ /*!80018 , REPLICATION_APPLIER */";
     let reason = "runs DDL under the source's session settings, and writes rows as row events, which is faster";
     account.grant(Always, global, EVERYTHING, reason);
+    if spec.sink.mysql().reverse_job.is_some() {
+        account.grant(
+            Always,
+            &BINLOG_PRIVILEGES.join(", "),
+            EVERYTHING,
+            "sees in the target's binlog which rows its own site has changed",
+        );
+    }
     let reason = "only for `peer status` to name the session whose lock the job waits for";
     account.grant(Sometimes, "SELECT", "performance_schema.*", reason);
     let reason = "sees whether the target replicates from another server too";
@@ -152,7 +191,7 @@ impl AccountGrants {
             reason: "put the password that the job's text names in place of …".to_owned(),
         };
         Self {
-            address: format!("{}:{}", endpoint.host, endpoint.port),
+            address: address(endpoint),
             account,
             statements: vec![create],
         }

@@ -313,7 +313,8 @@ pub fn claim_order(a: &Claim, b: &Claim) -> Ordering {
         .then_with(|| canonical(a).cmp(&canonical(b)))
 }
 
-fn merge_extra(a: &Extra, b: &Extra) -> Extra {
+/// Keeps the greater text of each field.
+pub(crate) fn merge_extra(a: &Extra, b: &Extra) -> Extra {
     let mut joined = a.clone();
     for (key, value) in b {
         match joined.get(key) {

@@ -1,12 +1,15 @@
 //! Jobs: what an operator asks for, the record that peers share, and what may happen to it.
 
 pub mod circular;
+pub mod database_group;
 pub mod failure;
 pub mod grants;
 pub mod merge;
 pub mod operations;
+pub mod pair;
 pub mod policy;
 pub mod record;
+pub mod register;
 pub mod setting;
 pub mod spec;
 pub mod spec_diff;

@@ -15,7 +15,9 @@ use crate::core::job::merge::{
 };
 use crate::core::job::record::{Claim, Dot, Extra, HistoryEntry, Hold, HoldKind, JobRecord, SpecEntry};
 use crate::core::job::setting::Setting;
+use crate::core::job::spec::{ChosenPeer, Preferences};
 use crate::core::job::versions::{self, past_of};
+use crate::core::placement::ranking::Task;
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::table::schema::TableName;
 
@@ -149,11 +151,7 @@ pub fn edit(record: &JobRecord, spec: Value, expect_version: Option<u64>, actor:
 
 /// Orders that these tables are copied again, as a new version. Refused while concurrent versions differ in meaning.
 pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Result<Written, OperationError> {
-    let record = living(record)?;
-    let base = in_force(&record).filter(|_| has_one_meaning(&record));
-    let count = record.spec.len();
-    let (_, base) = base.ok_or(OperationError::Undecided { count })?;
-    let mut spec = with_orders(base.spec.clone(), &record);
+    let (record, mut spec) = decided(record)?;
     let version = record.version() + 1;
     if let Some(fields) = spec.as_object_mut() {
         let orders = fields.entry(RESYNCS).or_insert_with(|| Value::Object(Map::new()));
@@ -167,16 +165,42 @@ pub fn resync(record: &JobRecord, tables: &[TableName], actor: &mut Actor) -> Re
 
 /// Writes the spec in force with other settings as a new version. Refused while concurrent versions differ in meaning.
 pub fn set(record: &JobRecord, settings: &[Setting], actor: &mut Actor) -> Result<Written, OperationError> {
-    let record = living(record)?;
-    let base = in_force(&record).filter(|_| has_one_meaning(&record));
-    let count = record.spec.len();
-    let (_, base) = base.ok_or(OperationError::Undecided { count })?;
-    let mut spec = with_orders(base.spec.clone(), &record);
+    let (record, mut spec) = decided(record)?;
     for setting in settings {
         setting.put(&mut spec);
     }
     let words: Vec<String> = settings.iter().map(ToString::to_string).collect();
     Ok(replace(record, spec, actor, "set", &words.join(", ")))
+}
+
+/// Writes the spec in force as a new version, with the peer that an operator chose for a task or without one.
+pub fn prefer(record: &JobRecord, task: Task, chosen: Option<ChosenPeer>, actor: &mut Actor) -> Result<Written, OperationError> {
+    let (record, mut spec) = decided(record)?;
+    let note = match &chosen {
+        Some(ChosenPeer { name, is_moving: true }) => format!("the {} task goes to {name}", task.as_str()),
+        Some(ChosenPeer { name, .. }) => format!("the {} task prefers {name}", task.as_str()),
+        None => format!("the {} task prefers no peer", task.as_str()),
+    };
+    if let Some(section) = spec.get_mut(task.as_str()).and_then(Value::as_object_mut) {
+        let others = section
+            .remove("preferences")
+            .and_then(|stored| serde_json::from_value(stored).ok())
+            .unwrap_or_default();
+        let preferences = Some(Preferences { chosen, ..others }).filter(|preferences| !preferences.is_empty());
+        section.extend(preferences.map(|preferences| ("preferences".to_owned(), serde_json::json!(preferences))));
+    }
+    Ok(replace(record, spec, actor, "move", &note))
+}
+
+/// Returns the record and its spec in force, unless concurrent versions differ in meaning.
+fn decided(record: &JobRecord) -> Result<(JobRecord, Value), OperationError> {
+    let record = living(record)?;
+    let base = in_force(&record).filter(|_| has_one_meaning(&record));
+    let (_, base) = base.ok_or(OperationError::Undecided {
+        count: record.spec.len(),
+    })?;
+    let spec = with_orders(base.spec.clone(), &record);
+    Ok((record, spec))
 }
 
 /// Writes the spec of an earlier version as a new version.

@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 use crate::core::apply::skip::Skips;
 use crate::core::ids::{Epoch, Generation, Incarnation, JobInstanceId, JobName, NodeId, SourceEpoch};
 use crate::core::job::failure::{Cause, Move};
+use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
 
 /// Fields of a newer version, kept as they came.
@@ -348,6 +349,12 @@ impl JobRecord {
         self.spec
             .iter()
             .max_by(|(a, x), (b, y)| (x.version, &x.at, a).cmp(&(y.version, &y.at, b)))
+    }
+
+    /// Returns the newest spec with its types; `None` if the job is purged, or a newer version wrote it.
+    #[must_use]
+    pub fn job_spec(&self) -> Option<JobSpec> {
+        JobSpec::deserialize(&self.newest_spec()?.1.spec).ok()
     }
 
     /// The version that operators see; 0 if the job is purged.

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::core::ddl::policy::DdlPolicy;
 use crate::core::ids::JobName;
+use crate::core::job::database_group::GROUP_PREFIX;
 use crate::core::job::policy::{Policy, ReschedulePolicy, RestartPolicy};
+use crate::core::placement::ranking::Task;
 use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::job_scope::JobScope;
@@ -79,6 +81,22 @@ impl JobSpec {
         }
     }
 
+    /// Returns the database that a task connects to.
+    #[must_use]
+    pub fn database(&self, task: Task) -> &DatabaseSpec {
+        match task {
+            Task::Source => &self.source.endpoint,
+            Task::Sink => &self.sink.mysql().endpoint,
+        }
+    }
+
+    /// Returns the names of the database groups that it uses.
+    pub fn groups(&self) -> impl Iterator<Item = &str> {
+        [Task::Source, Task::Sink]
+            .into_iter()
+            .filter_map(|task| self.database(task).group())
+    }
+
     /// Whether it may be part of a ring of jobs.
     #[must_use]
     pub fn has_loop_guard(&self) -> bool {
@@ -122,21 +140,23 @@ pub struct SourceSpec {
     /// How tables are copied.
     #[serde(default, skip_serializing_if = "SnapshotSpec::is_default")]
     pub snapshot: SnapshotSpec,
+    /// Bytes of binlog that the source task's peer may keep on its disk; `None` if it keeps none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relay_bytes: Option<u64>,
 }
 
 impl SourceSpec {
     /// Returns all servers that the job may read, in the order of `hosts`.
     #[must_use]
     pub fn servers(&self) -> Vec<DatabaseSpec> {
-        let standby = |(host, port): &(String, u16)| DatabaseSpec {
-            host: host.clone(),
-            port: *port,
-            ..self.endpoint.clone()
-        };
-        [self.endpoint.clone()]
-            .into_iter()
-            .chain(self.standbys.iter().map(standby))
-            .collect()
+        let standbys = self.standbys.iter().map(|standby| self.endpoint.at(standby));
+        [self.endpoint.clone()].into_iter().chain(standbys).collect()
+    }
+
+    /// Whether another server may take the place of the one that is read.
+    #[must_use]
+    pub fn may_fail_over(&self) -> bool {
+        !self.standbys.is_empty() || self.endpoint.group().is_some()
     }
 }
 
@@ -250,6 +270,10 @@ pub struct MysqlSink {
     pub existing_table: ExistingTable,
     /// `loop = "guard"`: changes that have been on this server are not written to it again (docs/algorithms/two-way.md).
     pub has_loop_guard: bool,
+    /// The job in the other direction, with which this one resolves conflicts alike; `None` if it is not one of such a pair.
+    pub reverse_job: Option<JobName>,
+    /// The column by which `on_conflict = "newest"` compares rows; `None` if commit times alone decide.
+    pub newest_column: Option<String>,
 }
 
 /// `sink` as JSON, in job tables and between peers: the fields of a [`MysqlSink`] stand beside those that every kind has. Stored texts are
@@ -271,6 +295,10 @@ struct StoredSink {
     existing_table: ExistingTable,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     loop_guard: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reverse_job: Option<JobName>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    newest_column: Option<String>,
 }
 
 impl From<StoredSink> for SinkTaskSpec {
@@ -286,6 +314,8 @@ impl From<StoredSink> for SinkTaskSpec {
                 drop_triggers: stored.drop_triggers,
                 existing_table: stored.existing_table,
                 has_loop_guard: stored.loop_guard,
+                reverse_job: stored.reverse_job,
+                newest_column: stored.newest_column,
             }),
         }
     }
@@ -304,6 +334,8 @@ impl From<SinkTaskSpec> for StoredSink {
             drop_triggers: sink.drop_triggers,
             existing_table: sink.existing_table,
             loop_guard: sink.has_loop_guard,
+            reverse_job: sink.reverse_job,
+            newest_column: sink.newest_column,
         }
     }
 }
@@ -326,6 +358,24 @@ pub struct DatabaseSpec {
     /// SHA-256 of the server's own certificate in lower-case hex, which proves its identity by itself; `None` if the job pins none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_certificate: Option<String>,
+}
+
+impl DatabaseSpec {
+    /// Returns the database group that stands in place of a host; `None` if a host is named.
+    #[must_use]
+    pub fn group(&self) -> Option<&str> {
+        self.host.strip_prefix(GROUP_PREFIX)
+    }
+
+    /// Returns the same login at another host and port.
+    #[must_use]
+    pub fn at(&self, (host, port): &(String, u16)) -> Self {
+        Self {
+            host: host.clone(),
+            port: *port,
+            ..self.clone()
+        }
+    }
 }
 
 /// A password, or the name under which the peer that runs the task finds it. Debug prints `***`.
@@ -403,13 +453,25 @@ pub struct Preferences {
     /// Share tasks out over the values of an attribute.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub spreads: Vec<Spread>,
+    /// The peer that `peer move` named; `None` if there is none. No job file has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chosen: Option<ChosenPeer>,
+}
+
+/// The peer that an operator chose for a task. It ranks first as long as it may run the task and has not failed at it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChosenPeer {
+    /// Its name.
+    pub name: String,
+    /// The move is under way: whoever else runs the task gives it up.
+    pub is_moving: bool,
 }
 
 impl Preferences {
     /// No wishes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.affinities.is_empty() && self.spreads.is_empty()
+        self.affinities.is_empty() && self.spreads.is_empty() && self.chosen.is_none()
     }
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Epoch, Incarnation};
 use crate::core::job::status::{ErrorReport, SinkPhase, SinkStatus, SourceStatus};
+use crate::core::stream::retention::BinlogReport;
 
 /// Errors kept per job, the last ones. A guess: enough to see a pattern.
 pub const ERRORS_MAX: usize = 5;
@@ -17,6 +18,9 @@ pub struct TaskReport {
     pub sink: Option<SinkStatus>,
     /// The source flow that runs on this same peer, if one does.
     pub source: Option<SourceStatus>,
+    /// The binlog that the job needs; `None` if this peer has nothing to say of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binlog: Option<BinlogReport>,
     /// Newest last.
     pub errors: Vec<ErrorReport>,
     /// Starts of the sink on this peer after the first.
@@ -35,6 +39,7 @@ impl TaskReport {
         for report in reports {
             merged.sink = merged.sink.or(report.sink);
             merged.source = merged.source.or(report.source);
+            merged.binlog = merged.binlog.or(report.binlog);
             errors.extend(report.errors);
             merged.restarts = merged.restarts.max(report.restarts);
             merged.retries.extend(report.retries);

@@ -40,12 +40,14 @@ const LIVE: [&str; 13] = [
 ];
 
 /// What decides whether the two databases can carry the job, each with everything below it.
-const OF_DATABASES: [&str; 9] = [
+const OF_DATABASES: [&str; 11] = [
     "selection",
     "sink.drop_triggers",
     "sink.endpoint",
     "sink.loop_guard",
     "sink.meta_schema",
+    "sink.newest_column",
+    "sink.reverse_job",
     "source.endpoint",
     "source.standbys",
     "source.start",

@@ -34,7 +34,11 @@ fn wishing(affinities: Vec<Affinity>, spreads: Vec<Spread>) -> JobSpec {
     let mut spec = spec("orders");
     spec.sink.constraints.clear();
     spec.source.constraints.clear();
-    spec.sink.preferences = Preferences { affinities, spreads };
+    spec.sink.preferences = Preferences {
+        chosen: None,
+        affinities,
+        spreads,
+    };
     spec
 }
 

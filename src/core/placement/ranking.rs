@@ -168,6 +168,7 @@ pub fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], circumstances: C
     if task == Task::Sink && !rules.both.is_empty() {
         without_a_source(spec, &rules, roster, circumstances, &mut judged);
     }
+    let chosen = obey_move(spec, task, roster, &mut judged);
     let mut ranking = Ranking::default();
     let mut order = Vec::new();
     for ((member, facts), (verdict, rule)) in roster.iter().zip(&facts).zip(judged) {
@@ -175,7 +176,11 @@ pub fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], circumstances: C
         let preference = wishes.of(facts);
         if may_run(verdict) {
             let is_avoided = circumstances.avoid.contains(&member.id);
-            order.push((is_avoided, Reverse((preference, score)), member.id.clone()));
+            order.push((
+                (is_avoided, chosen != Some(&member.id)),
+                Reverse((preference, score)),
+                member.id.clone(),
+            ));
         }
         ranking.verdicts.push(PeerVerdict {
             peer: member.id.clone(),
@@ -190,6 +195,23 @@ pub fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], circumstances: C
     order.sort();
     ranking.eligible = order.into_iter().map(|(_, Reverse((_, score)), id)| (id, score)).collect();
     ranking
+}
+
+/// Returns the peer that `peer move` named, if it is eligible. While the move is under way, all others are excluded then.
+fn obey_move<'a>(spec: &JobSpec, task: Task, roster: &'a [Member], judged: &mut [(Outcome, String)]) -> Option<&'a NodeId> {
+    let preferences = if task == Task::Source {
+        &spec.source.preferences
+    } else {
+        &spec.sink.preferences
+    };
+    let chosen = preferences.chosen.as_ref()?;
+    let at = (0..roster.len()).find(|at| roster[*at].name == chosen.name && judged[*at].0 == Outcome::Eligible)?;
+    for (other, verdict) in judged.iter_mut().enumerate() {
+        if chosen.is_moving && other != at && may_run(verdict.0) {
+            *verdict = (Outcome::Excluded, format!("an operator moves the task to {}", chosen.name));
+        }
+    }
+    Some(&roster[at].id)
 }
 
 fn may_run(verdict: Outcome) -> bool {

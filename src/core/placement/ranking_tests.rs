@@ -34,6 +34,7 @@ pub(crate) fn spec(name: &str) -> JobSpec {
         datacenters: vec![],
         constraints: vec![],
         source: SourceSpec {
+            relay_bytes: None,
             standbys: Vec::new(),
             endpoint: database(),
             start: StartPoint::Now,
@@ -45,6 +46,8 @@ pub(crate) fn spec(name: &str) -> JobSpec {
             constraints: vec![constraint("${node.datacenter}", "beijing")],
             preferences: Preferences::default(),
             kind: SinkSpec::Mysql(MysqlSink {
+                newest_column: None,
+                reverse_job: None,
                 has_loop_guard: false,
                 endpoint: database(),
                 meta_schema: "m".into(),

@@ -34,6 +34,9 @@ const _: () = assert!(AGAIN.as_secs() + (DATABASES_MAX / TRIES_MAX + 2) as u64 *
 #[must_use]
 pub fn address(database: &DatabaseSpec) -> String {
     let host = &database.host;
+    if database.group().is_some() {
+        return host.clone();
+    }
     if host.contains(':') && !host.starts_with('[') {
         return format!("[{host}]:{}", database.port);
     }

@@ -35,7 +35,8 @@ fn key_kinds(table: &TableSchema) -> impl Iterator<Item = &ColumnKind> {
     columns.filter_map(|at| table.columns.get(*at)).map(|column| &column.kind)
 }
 
-fn is_ordered_here(kind: &ColumnKind) -> bool {
+/// Whether values of this kind can be ordered without the server.
+pub(crate) fn is_ordered_here(kind: &ColumnKind) -> bool {
     use ColumnKind as K;
     match kind {
         K::Int { .. } | K::Decimal { .. } | K::Bit { .. } | K::Year | K::Date => true,
@@ -84,7 +85,8 @@ pub fn compare(table: &TableSchema, left: &Key, right: &Key) -> Ordering {
     different.unwrap_or_else(|| left.0.len().cmp(&right.0.len()))
 }
 
-fn compare_values(kind: &ColumnKind, left: &[u8], right: &[u8]) -> Ordering {
+/// The order of two values of a kind that `is_ordered_here`.
+pub(crate) fn compare_values(kind: &ColumnKind, left: &[u8], right: &[u8]) -> Ordering {
     match kind {
         ColumnKind::Int { unsigned: false, .. } => signed(left).cmp(&signed(right)),
         ColumnKind::Int { .. } | ColumnKind::Date => unsigned(left).cmp(&unsigned(right)),

@@ -3,6 +3,8 @@
 //! Made by the reader and the merger, carried by `wire::batch`, grouped by `core::apply::group`. The sink applies items in this order and never
 //! compares keys with cursors.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +94,15 @@ impl Change {
     pub fn rows(&self) -> impl Iterator<Item = &Row> {
         let (first, second) = self.first_and_second();
         std::iter::once(first).chain(second)
+    }
+
+    /// Returns the row before and after the change, whole or not.
+    #[must_use]
+    pub fn images(&self) -> (Option<&Row>, Option<&Row>) {
+        match (self.plain(), self.first_and_second()) {
+            (Self::Insert { .. }, (after, _)) => (None, Some(after)),
+            (_, (before, after)) => (Some(before), after),
+        }
     }
 
     fn first_and_second(&self) -> (&Row, Option<&Row>) {
@@ -184,6 +195,8 @@ pub struct TxnPart {
     pub prepared: Option<Gtid>,
     /// Where it was before it came to the source, in the last part of the transaction.
     pub origin: Origin,
+    /// The transactions of the target that the source had when it committed this one; `None` unless the job has a `reverse_job` that has begun.
+    pub acknowledged: Option<Arc<GtidSet>>,
 }
 
 /// The values of a row key, each the canonical column bytes; compared by `core::row::key`.

@@ -8,3 +8,4 @@ pub mod origin;
 pub mod position;
 pub mod progress;
 pub mod reader_event;
+pub mod retention;

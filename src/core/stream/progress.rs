@@ -31,6 +31,9 @@ pub struct Progress {
     /// source, whose spec has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Box<JobScope>>,
+    /// `TxnPart::acknowledged` of the last transaction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub acknowledged: Option<GtidSet>,
     /// What the job asks for instead. Only in what a sink sends to its source; `None` if nothing changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_scope: Option<Box<JobScope>>,

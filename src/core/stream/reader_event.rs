@@ -4,7 +4,7 @@
 
 use crate::core::ddl::schema_change::Ddl;
 use crate::core::stream::change::{BinlogPosition, Change};
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::origin::Origin;
 use crate::core::table::schema::SchemaId;
 
@@ -25,6 +25,8 @@ pub enum ReaderEvent {
     /// Where the open transaction was before it came to this source. It comes after the changes, and also before them if a job with a loop
     /// guard wrote them. It does not come if an application wrote them.
     Origin(Origin),
+    /// The open transaction is one of the job's `reverse_job`, with which this source has these transactions of the target.
+    Acknowledged(GtidSet),
     /// The next changes of the open transaction. There is at least one. A reader of MySQL gives those of one rows event, 8 KiB unless a row
     /// is larger or the server's `binlog_row_event_max_size` is.
     Changes {

@@ -33,6 +33,9 @@ pub struct VerifyOrder {
     /// Rows that differ to name of each table. `None` for [`NAMED`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
+    /// The number of the cut-over that asks, so that it goes on with nobody else's comparison. `None` if an operator asks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cutover: Option<u16>,
     /// Ends the comparison that runs, instead of starting one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stop: bool,

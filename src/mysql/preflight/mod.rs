@@ -30,6 +30,7 @@ use crate::core::table::schema::TableName;
 use crate::core::table::selection::target_schemas;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
+use crate::mysql::group_primaries;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::cascade_check;
@@ -165,7 +166,7 @@ async fn source_details(
 pub async fn check_target(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     let (spec, source) = (&question.spec, question.source.as_ref());
     let mut report = CheckReport::default();
-    let endpoint = &spec.sink.mysql().endpoint;
+    let endpoint = &group_primaries::resolve(&spec.sink.mysql().endpoint)?;
     report.findings.push(access::check_secret(endpoint, "target"));
     let Some(mut session) = access::enter(endpoint, "target", &mut report.findings).await else {
         report.findings.push(pair::check_endpoints(spec));
@@ -237,8 +238,11 @@ async fn target_essentials(
 ) -> Result<Grants, Error> {
     findings.push(pair::check_endpoints(spec));
     findings.push(access::check_version("target", session.version()));
-    findings.push(target_server::check_writable(session).await?);
     let grants = Grants::read(session).await?;
+    findings.push(target_server::check_writable(session, spec, &grants).await?);
+    if spec.sink.mysql().reverse_job.is_some() {
+        findings.push(access::check_replication(&grants, &spec.sink.mysql().endpoint, false));
+    }
     let mut schemas = target_schemas(&spec.tables, &spec.selection);
     schemas.extend(tables.iter().map(|table| table.schema.clone()));
     schemas.insert(spec.sink.mysql().meta_schema.clone());

@@ -2,9 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::core::apply::concurrent::is_newest_column;
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::report::TableFacts;
 use crate::core::check::report::{ServerFacts, SourceFacts};
 use crate::core::job::spec::JobSpec;
+use crate::core::printable::some_of;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::access::numbers;
 use crate::mysql::preflight::settings::{global, global_number};
@@ -49,6 +52,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, source: &Source
     ];
     if spec.has_loop_guard() {
         findings.extend(check_generated_keys(source, &target));
+        findings.extend(check_unresolved(spec, source));
     }
     findings.push(check_collations(session, source).await?);
     findings.push(check_schemas(session, source).await?);
@@ -120,10 +124,46 @@ fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Fi
             "PEER2067",
             "auto_increment of both",
             format!("increment {source_step} and offset {source_offset} on the source, {target_step} and {target_offset} on the target"),
-            "one increment and different offsets: otherwise both sites may generate the same key, and the jobs pause",
+            "one increment and different offsets: otherwise both sites may generate the same key for different rows",
             "SET PERSIST auto_increment_increment = 2, auto_increment_offset = 1; -- on one of two sites, and offset 2 on the other",
         )
     })
+}
+
+/// Warns of the tables in which a conflict between two sites is not resolved as the job's policy suggests.
+fn check_unresolved(spec: &JobSpec, source: &SourceFacts) -> Vec<Finding> {
+    let warning = |object: &str, concerns: &dyn Fn(&TableFacts) -> bool, expected: &str, fix: &str| {
+        let names: Vec<String> = source
+            .tables
+            .iter()
+            .filter(|table| concerns(table))
+            .map(|table| table.source.to_string())
+            .collect();
+        (!names.is_empty()).then(|| Finding::bad(Severity::Warn, "PEER2069", object, some_of(&names), expected, fix))
+    };
+    let count = |table: &TableFacts, word: &str| table.definition.as_deref().map_or(0, |sql| sql.matches(word).count());
+    let newest = spec.sink.mysql().newest_column.as_deref();
+    let warnings = [
+        warning(
+            "unique keys that both sites may take",
+            &|table| count(table, "\n  UNIQUE KEY ") + count(table, "\n  PRIMARY KEY ") > usize::from(table.has_key),
+            "values that only one site gives out: if two different rows get the same one, the jobs pause",
+            "let one site assign these values, or make the site a part of them",
+        ),
+        warning(
+            "foreign keys between rows of both sites",
+            &|table| count(table, " FOREIGN KEY (") > 0,
+            "parents and children that one site writes: a new child here and its deleted parent there are not seen as a conflict",
+            "write a parent and its children on one site, and let verify = \"continuous\" watch over it",
+        ),
+        warning(
+            "tables without a usable newest_column",
+            &|table| newest.is_some_and(|name| !table.columns.iter().any(|column| is_newest_column(column, name))),
+            "an integer, decimal or time column of that name; without it the later commit wins",
+            "add the column, or correct `newest_column`",
+        ),
+    ];
+    warnings.into_iter().flatten().collect()
 }
 
 fn check_age(source: &ServerFacts, target: &ServerFacts) -> Finding {

@@ -25,7 +25,7 @@ type Obstacle = (String, String);
 /// Returns a finding for each server but `chosen`, to which `primary` is connected.
 pub(super) async fn check(primary: &mut Session, source: &SourceSpec, chosen: &DatabaseSpec) -> Vec<Finding> {
     let mut others = source.servers();
-    others.retain(|server| server != chosen);
+    others.retain(|server| server != chosen && server.group().is_none());
     let answers = join_all(others.iter().map(|server| timeout(LOOK_TIME_MAX, inspect(server)))).await;
     let mut findings = Vec::new();
     for (server, answer) in others.iter().zip(answers) {

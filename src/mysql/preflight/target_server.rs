@@ -1,6 +1,7 @@
 //! The target's server: whether it may be written, who else writes it, and what a failure of it would cost.
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::{grant, unseen};
@@ -10,7 +11,7 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 
 /// The server takes writes.
-pub(super) async fn check_writable(session: &mut Session) -> Result<Finding, Error> {
+pub(super) async fn check_writable(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Finding, Error> {
     let flags = session
         .first::<(bool, bool)>("SELECT @@GLOBAL.read_only, @@GLOBAL.super_read_only")
         .await?;
@@ -18,6 +19,12 @@ pub(super) async fn check_writable(session: &mut Session) -> Result<Finding, Err
     let found = match flags {
         Some((false, false)) => return Ok(Finding::ok("PEER1363", object, "writable")),
         Some((_, true)) => "super_read_only = ON",
+        // Around a cut-over, jobs write where applications may not. For a new copy, such a server is more likely a replica that was named by mistake.
+        _ if grants.has_or_super("CONNECTION_ADMIN")
+            && (matches!(spec.source.start, StartPoint::Gtid(_)) || !super::tables_begun(session, spec).await.is_empty()) =>
+        {
+            return Ok(Finding::ok("PEER1363", object, "read-only, but not for this account"));
+        }
         _ => "read_only = ON",
     };
     let fix = "SET GLOBAL super_read_only = OFF; SET GLOBAL read_only = OFF; -- or point the endpoint at the writable server";

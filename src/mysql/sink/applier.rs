@@ -281,6 +281,9 @@ impl<'a> Applier<'a> {
     ) -> Result<(), FlowError> {
         self.grouper.set_limits(self.job.limits.now());
         self.follow_policy().await?;
+        if let Some(acknowledged) = &first.acknowledged {
+            self.target.follow_local_writes(self.job, acknowledged).await?;
+        }
         let is_whole = first.is_first && first.is_last;
         if self.target.has_chunks_in_flight() {
             if is_whole && first.changes.is_empty() {
@@ -358,6 +361,7 @@ impl<'a> Applier<'a> {
 
     /// Applies the transaction that was begun in parts, all in one target transaction.
     async fn large_transaction(&mut self, items: &mut ItemReceiver, stop: &CancellationToken) -> Result<(), FlowError> {
+        self.read_local_writes().await?;
         self.target.begin_large().await?;
         let meter = self.report.meter();
         let (mut rows, mut bytes) = (0, 0);
@@ -443,9 +447,18 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         if let Some(group) = self.take_group() {
+            self.read_local_writes().await?;
             let seq = self.target.apply_group(&group).await?;
             self.report_group(seq, &group, group.changes);
             self.give_credit();
+        }
+        Ok(())
+    }
+
+    /// Waits until the target's own changes are known, so that little of that wait is left for the time in which rows are locked.
+    async fn read_local_writes(&mut self) -> Result<(), FlowError> {
+        if let Some(reading) = self.target.reading_local_writes().await? {
+            self.beside(reading).await?;
         }
         Ok(())
     }

@@ -76,6 +76,22 @@ pub enum GroupFailure {
 }
 
 impl GroupFailure {
+    /// Counts like a statement that met other rows than it should, so that the group is applied row by row.
+    pub(super) const NEEDS_REPLAY: Self = Self::Statement {
+        at: 0,
+        error: None,
+        found: None,
+    };
+
+    /// Returns the error behind it; `None` if it is a wrong count.
+    #[must_use]
+    pub fn into_error(self) -> Option<Error> {
+        match self {
+            Self::Commit(error) | Self::Other(error) => Some(error),
+            Self::Statement { error, .. } => error,
+        }
+    }
+
     /// The error behind it, unless it is a wrong count.
     #[must_use]
     pub fn error(&self) -> Option<&Error> {

@@ -27,6 +27,7 @@ pub(super) struct NextProgress {
     pub position: BinlogPosition,
     /// Where the rows were before they came to the source.
     origin: Origin,
+    acknowledged: Option<GtidSet>,
     /// The copy row that changes, behind its place; `None` if none does.
     pub copied: Option<(usize, CopyRow)>,
     /// All of it, when a job starts or a schema changes; `None` if tables and copy rows stay.
@@ -40,6 +41,7 @@ impl NextProgress {
             seq: progress.seq,
             executed: progress.executed.clone(),
             position: progress.position.clone(),
+            acknowledged: progress.acknowledged.clone(),
             origin: Origin::default(),
             copied: None,
             replaced: Some(Box::new(progress)),
@@ -48,11 +50,12 @@ impl NextProgress {
 
     /// Returns the commit behind this one, which so far changes nothing else.
     pub fn following(&self) -> Self {
-        Self::behind(self.seq, &self.executed, &self.position)
+        Self::behind(self.seq, &self.executed, &self.position, self.acknowledged.clone())
     }
 
-    fn behind(seq: Seq, executed: &Position, position: &BinlogPosition) -> Self {
+    fn behind(seq: Seq, executed: &Position, position: &BinlogPosition, acknowledged: Option<GtidSet>) -> Self {
         Self {
+            acknowledged,
             seq: seq.next(),
             executed: executed.clone(),
             position: position.clone(),
@@ -67,6 +70,7 @@ impl NextProgress {
         self.executed.union(&group.added);
         self.position.clone_from(&group.position);
         self.origin.clone_from(&group.origin);
+        self.acknowledged = group.acknowledged.as_deref().cloned();
     }
 }
 
@@ -116,7 +120,12 @@ impl CommittedProgress {
 
     /// Returns the next commit, which so far changes nothing but its number.
     pub fn next(&self) -> NextProgress {
-        NextProgress::behind(self.progress.seq, &self.progress.executed, &self.progress.position)
+        NextProgress::behind(
+            self.progress.seq,
+            &self.progress.executed,
+            &self.progress.position,
+            self.progress.acknowledged.clone(),
+        )
     }
 
     /// Returns the commit of this group.
@@ -172,7 +181,7 @@ impl CommittedProgress {
             Some(progress) => self.progress = *progress,
             None => {
                 (self.progress.seq, self.progress.executed) = (next.seq, next.executed);
-                self.progress.position = next.position;
+                (self.progress.position, self.progress.acknowledged) = (next.position, next.acknowledged);
             }
         }
         if let Some((at, row)) = next.copied {
@@ -256,6 +265,9 @@ impl CommittedProgress {
         });
         if let Some((at, row)) = &next.copied {
             statements.push(progress_store::copy_statement(meta, job, *at, row));
+        }
+        if next.acknowledged != self.progress.acknowledged {
+            statements.push(progress_store::acknowledged_statement(meta, job, next.acknowledged.as_ref()));
         }
         let (notes, conflicts) = self.notes(owner, conflicts, next);
         statements.extend(notes);

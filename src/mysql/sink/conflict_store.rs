@@ -78,12 +78,12 @@ pub(super) fn forget_paused_statement(meta: &Meta, job: &JobId, gtid: &str) -> S
 }
 
 /// Forgets the records before the newest ones.
-pub(super) fn prune_statement(meta: &Meta, job: &JobId, last: u64) -> String {
+pub(super) fn prune_statement(meta: &Meta, job: &JobId, last: u64, kept: u64) -> String {
     format!(
         "DELETE FROM {} WHERE {} AND number <= {}",
         meta.table("conflict"),
         of_job(job),
-        last.saturating_sub(CONFLICTS_KEPT)
+        last.saturating_sub(kept)
     )
 }
 
@@ -122,7 +122,7 @@ pub(super) fn skip_record(number: u64, gtid: &Gtid, skip: &Skip) -> Conflict {
     }
 }
 
-/// The records of a job, newest first.
+/// The last records of a job, newest first.
 pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<ConflictList, Error> {
     let table = meta.table("conflict");
     if !meta.has_column(session, "conflict", "decision").await? {
@@ -132,7 +132,7 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Con
     type Tail = (String, String, u64, String, String, String);
     let sql = |columns: &str| {
         format!(
-            "SELECT {columns} FROM {table} WHERE {} ORDER BY number DESC, seq DESC",
+            "SELECT {columns} FROM {table} WHERE {} ORDER BY seq DESC, number DESC LIMIT {CONFLICTS_KEPT}",
             of_job(job)
         )
     };

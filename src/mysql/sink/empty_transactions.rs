@@ -34,6 +34,7 @@ impl EmptyTransactions {
         let all = self.group.get_or_insert_default();
         all.added.union(&group.added);
         all.position = group.position;
+        all.acknowledged = group.acknowledged;
         all.commit_us = group.commit_us;
     }
 

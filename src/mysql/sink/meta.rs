@@ -39,8 +39,9 @@ pub(super) const CONTINUOUS: &str = "continuous";
 const CONTINUOUS_COLUMN: &str = "continuous MEDIUMTEXT CHARACTER SET utf8mb4";
 
 /// The tables with a row per job, in the order in which a purge empties them: the fence goes last.
-pub const JOB_TABLES: [&str; 10] = [
+pub const JOB_TABLES: [&str; 11] = [
     "progress",
+    "acknowledged",
     "session",
     "copy",
     "shape",
@@ -136,7 +137,9 @@ impl Meta {
     /// Gives what an earlier version made the columns and the table that it lacks.
     async fn upgrade(&self, session: &mut Session) -> Result<(), Error> {
         // What was added last.
-        if self.has_column(session, "verification", CONTINUOUS).await? {
+        if self.has_column(session, "acknowledged", "gtid_set").await?
+            && self.has_column(session, "verification", CONTINUOUS).await?
+        {
             return Ok(());
         }
         self.create_tables(session).await?;
@@ -270,6 +273,10 @@ fn definitions() -> Vec<(&'static str, String)> {
         (
             "scope",
             format!("{JOB}, definition MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL, {key})"),
+        ),
+        (
+            "acknowledged",
+            format!("{JOB}, gtid_set MEDIUMTEXT CHARACTER SET ascii NOT NULL, {key})"),
         ),
         (
             "beat",

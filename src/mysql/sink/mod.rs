@@ -24,6 +24,7 @@ mod foreign_indexes;
 mod json_literal;
 mod literal;
 mod load_data;
+mod local_writes;
 mod lock_waits;
 mod maintenance;
 pub mod meta;

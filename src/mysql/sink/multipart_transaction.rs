@@ -15,7 +15,7 @@ use crate::mysql::sink::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::commit_queue::{CommitQueue, joined};
 use crate::mysql::sink::row_events::is_row_event;
 use crate::mysql::sink::writer::TransactionWriter;
-use crate::mysql::sink::writer::replay::{RowConflicts, SourceTransaction, is_of_a_row};
+use crate::mysql::sink::writer::replay::{ReplayedRows, RowConflicts, SourceTransaction, is_of_a_row};
 
 /// The large transaction that is open, if there is one.
 #[derive(Debug, Default)]
@@ -91,12 +91,16 @@ impl MultipartTransaction {
         };
         let (session, outcome) = joined(task.await);
         self.spare = Some(writer.replace_session(session));
+        let outcome = match outcome {
+            Ok(()) => writer.check_local_writes(&part).await,
+            failed => failed,
+        };
         match outcome {
             Ok(()) => Ok(()),
             Err(failure) if !is_of_a_row(&failure) || writer.tables().ask_for_whole_images(&part) => {
                 Err(writer.undo(failure).await)
             }
-            Err(_) if has_events => self.apply_as_sql(&part, writer).await,
+            Err(_) if has_events && !writer.is_paired() => self.apply_as_sql(&part, writer).await,
             Err(_) => self.apply_row_by_row(&part, writer).await,
         }
     }
@@ -168,8 +172,7 @@ impl MultipartTransaction {
         writer.session().session().execute("ROLLBACK TO SAVEPOINT part").await?;
         let gtid = gtid_of(part);
         let mut conflicts = std::mem::take(&mut self.conflicts);
-        let changes = part.parts.iter().flat_map(|part| &part.changes);
-        let outcome = writer.write_rows(changes, &mut conflicts).await;
+        let outcome = writer.write_rows(ReplayedRows::OfStream(part), &mut conflicts).await;
         let outcome = match outcome {
             Err(error) if conflicts.is_empty() => {
                 return Err(writer.undo(GroupFailure::Other(error)).await.in_transaction(&gtid));

@@ -280,6 +280,29 @@ impl OwnershipStore for Ownership {
     }
 }
 
+/// Ends the owner of this instance of a job. Its new epoch is told to no peer, so none can take the fence again.
+///
+/// # Errors
+/// The server refuses, or the connection is lost.
+pub async fn retire(session: &mut Session, meta_schema: &str, job: &JobId, instance: &JobInstanceId) -> Result<(), Error> {
+    let meta = Meta::new(meta_schema);
+    fence::prepare_control(session).await?;
+    if let Some(found) = fence::read(session, &meta, job)
+        .await?
+        .filter(|found| found.instance == *instance)
+    {
+        replace_owner(
+            session,
+            &meta,
+            job,
+            "owner = '', owner_name = 'peer switch'",
+            &rows_of(&found, job),
+        )
+        .await?;
+    }
+    Ok(())
+}
+
 /// The rows of a job as they were read: somebody else may have adopted them since.
 fn rows_of(found: &FenceRow, job: &JobId) -> String {
     format!(

@@ -15,6 +15,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::meta::{Meta, job_values, of_job};
+use crate::mysql::source::binlog::heartbeat::parse_set;
 
 /// Definitions of one job's tables: some 50,000 of them at 10 KiB each (guess).
 const DEFINITIONS_BYTES_MAX: usize = 512 << 20;
@@ -39,7 +40,15 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch)
     let (seq, executed, source_uuid, file, offset) =
         row.ok_or_else(|| session.unexpected("no progress", "the row made a moment ago"))?;
     let executed = GtidSet::parse(&executed).map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
+    let acknowledged = session
+        .first::<String>(format!(
+            "SELECT gtid_set FROM {} WHERE {}",
+            meta.table("acknowledged"),
+            of_job(job)
+        ))
+        .await?;
     Ok(Progress {
+        acknowledged: acknowledged.map(|text| parse_set(session, &text)).transpose()?,
         seq: Seq(seq),
         executed: executed.into(),
         source_uuid,
@@ -52,6 +61,19 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch)
         target_uuid: String::new(),
         takes_origins: false,
     })
+}
+
+/// Returns the statement that keeps `Progress::acknowledged`.
+pub(super) fn acknowledged_statement(meta: &Meta, job: &JobId, acknowledged: Option<&GtidSet>) -> String {
+    let table = meta.table("acknowledged");
+    match acknowledged {
+        Some(set) => format!(
+            "REPLACE INTO {table} VALUES ({}, {})",
+            job_values(job),
+            quote::text(&set.to_string())
+        ),
+        None => format!("DELETE FROM {table} WHERE {}", of_job(job)),
+    }
 }
 
 /// What the tables and the copy were made with. `None` if nothing was made, or an earlier version did it.

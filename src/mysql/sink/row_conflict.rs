@@ -8,15 +8,17 @@ use std::time::Duration;
 use mysql_async::Value;
 use mysql_async::prelude::Queryable;
 
+use crate::core::apply::concurrent::{KeyChange, Resolution};
 use crate::core::apply::conflict::{ConflictKind, ConflictPolicy, OnConflict, RowCheck, RowDisplay, SourceChange};
 use crate::core::apply::group::GroupTables;
 use crate::core::apply::net_effect::NetEffect;
 use crate::core::stream::change::{Change, Row};
-use crate::core::table::schema::TableName;
+use crate::core::table::schema::{SchemaId, TableName};
 use crate::mysql::error::{Error, MismatchedRow};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::apply_session::{ApplySession, GroupFailure};
+use crate::mysql::sink::local_writes::ResolvedChange;
 use crate::mysql::sink::row_display::{display, unreadable};
 use crate::mysql::sink::statement::{CheckedStatement, TableSql};
 use crate::mysql::source::chunks::canonical::{self, RowEncoder};
@@ -38,8 +40,7 @@ pub(super) struct RowConflict {
     pub condition: String,
     pub incoming: SourceChange,
     pub found: Vec<RowDisplay>,
-    /// The source cannot win: the row that is missing came with some of its columns only (`binlog_row_image`).
-    pub is_stuck: bool,
+    pub resolution: Resolution,
 }
 
 impl RowConflict {
@@ -97,18 +98,13 @@ impl RowWriter<'_> {
         if statements.len() == 1 {
             return Ok(None);
         }
-        let code = match self.apply.execute(&statements).await {
+        let code = match self.apply.execute(&statements).await.map_err(GroupFailure::into_error) {
             Ok(()) => return Ok(None),
-            Err(GroupFailure::Statement { error: None, .. }) => None,
-            Err(GroupFailure::Statement { error: Some(error), .. }) if error.server_code() == Some(DUPLICATE) => Some(error),
-            Err(
-                GroupFailure::Statement { error: Some(error), .. } | GroupFailure::Commit(error) | GroupFailure::Other(error),
-            ) => {
-                return Err(error.about_table(self.sql.name()));
-            }
+            Err(Some(error)) if error.server_code() != Some(DUPLICATE) => return Err(error.about_table(self.sql.name())),
+            Err(duplicate) => duplicate,
         };
         self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
-        let (before, after) = images(change);
+        let (before, after) = change.images();
         let exactly = self.exactly(change)?;
         let obstacles = self.find_obstacles(before, after, &exactly).await?;
         let Some(kind) = self.kind(before.is_some(), &obstacles, code.is_some()) else {
@@ -121,6 +117,100 @@ impl RowWriter<'_> {
             self.put_change(change, &obstacles).await?;
         }
         Ok(Some(conflict))
+    }
+
+    /// Locks a key until the transaction ends, whether or not a row has it. A gap lock would keep the inserts of others waiting, so a missing
+    /// row is made and deleted again.
+    pub async fn lock(&mut self, change: &KeyChange) -> Result<(), Error> {
+        let (name, condition) = (self.sql.quoted_name(), self.sql.key_condition(change.row())?);
+        let select = format!("SELECT 1 FROM {name} WHERE {condition} FOR UPDATE");
+        if self.apply.session().first::<u8>(select).await?.is_some() || !change.is_whole {
+            return Ok(());
+        }
+        // An insert that meets a row has locked that one. If that has another key, `put_resolved` notices what comes in between.
+        if self.try_insert(change.row()).await? {
+            self.apply
+                .session()
+                .execute(format!("DELETE FROM {name} WHERE {condition}"))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Gives a key that both sites changed at once the row that won. If another row has one of its unique values, the job is to pause.
+    pub async fn put_resolved(
+        &mut self,
+        table: SchemaId,
+        change: &KeyChange,
+        resolved: ResolvedChange,
+    ) -> Result<RowConflict, Error> {
+        let condition = self.sql.key_condition(change.row())?;
+        let mut obstacles = Obstacles {
+            own: self.select(&condition, "TRUE").await?.pop(),
+            clashes: Vec::new(),
+            clash_condition: None,
+        };
+        let (mut kind, mut resolution) = (ConflictKind::Concurrent, resolved.resolution);
+        let is_there = obstacles.own.is_some();
+        if resolution.outcome != OnConflict::Pause && !self.holds_one_of(&condition, is_there, &resolved.expected).await? {
+            // A cascade, a TRUNCATE, or a key that is equal only by its collation: the other site does not know what would be overwritten.
+            (kind, resolution.outcome) = (
+                if is_there {
+                    ConflictKind::Different
+                } else {
+                    ConflictKind::Missing
+                },
+                OnConflict::Pause,
+            );
+            resolution.reason = "both sites changed the row, and something else has changed it since".into();
+        }
+        if change.is_whole
+            && !self
+                .holds_one_of(&condition, is_there, std::slice::from_ref(&resolved.winner))
+                .await?
+        {
+            self.apply
+                .session()
+                .execute(format!("DELETE FROM {} WHERE {condition}", self.sql.quoted_name()))
+                .await?;
+            if let Some(winner) = &resolved.winner
+                && !self.try_insert(winner).await?
+            {
+                obstacles = self.find_obstacles(None, Some(winner), "TRUE").await?;
+                (kind, resolution.outcome) = (ConflictKind::Duplicate, OnConflict::Pause);
+            }
+        }
+        Ok(RowConflict {
+            resolution,
+            ..self.conflict(kind, &change.to_change(table), &obstacles)?
+        })
+    }
+
+    /// Whether the key of `condition` holds exactly one of these rows. `is_there`: it holds a row at all.
+    async fn holds_one_of(&mut self, condition: &str, is_there: bool, rows: &[Option<Row>]) -> Result<bool, Error> {
+        let images: Vec<String> = rows
+            .iter()
+            .flatten()
+            .map(|row| self.sql.exactly(row))
+            .collect::<Result<_, _>>()?;
+        if !is_there || images.is_empty() {
+            return Ok(!is_there && rows.contains(&None));
+        }
+        let sql = format!(
+            "SELECT 1 FROM {} WHERE {condition} AND ({})",
+            self.sql.quoted_name(),
+            images.join(" OR ")
+        );
+        Ok(self.apply.session().first::<u8>(sql).await?.is_some())
+    }
+
+    /// Returns false if a row is there that has one of its unique values.
+    async fn try_insert(&mut self, row: &Row) -> Result<bool, Error> {
+        let insert = self.sql.insert([row].into_iter(), self.apply.limits().row_by_row())?;
+        match self.apply.execute(&insert).await.map_err(GroupFailure::into_error) {
+            Err(Some(error)) if error.server_code() != Some(DUPLICATE) => Err(error.about_table(self.sql.name())),
+            outcome => Ok(outcome.is_ok()),
+        }
     }
 
     /// The condition that an old row meets which is as it was on the source, as far as that is known.
@@ -189,7 +279,7 @@ impl RowWriter<'_> {
     }
 
     fn conflict(&self, kind: ConflictKind, change: &Change, obstacles: &Obstacles) -> Result<RowConflict, Error> {
-        let (before, after) = images(change);
+        let (before, after) = change.images();
         let table = self.sql.table();
         let operation = match (before, after) {
             (None, _) => "insert",
@@ -197,8 +287,15 @@ impl RowWriter<'_> {
             (Some(_), Some(_)) => "update",
         };
         let row = before.or(after);
-        let own = obstacles.own.iter().filter(|_| kind == ConflictKind::Different);
+        let own = obstacles
+            .own
+            .iter()
+            .filter(|_| matches!(kind, ConflictKind::Different | ConflictKind::Concurrent));
         let own = own.map(|(image, _)| image);
+        // The source cannot win with a row that is missing and came with some of its columns only.
+        let is_stuck = self.policy.on_conflict == OnConflict::SourceWins
+            && obstacles.own.is_none()
+            && matches!(change.plain(), Change::Partial { after: Some(_), .. });
         Ok(RowConflict {
             kind,
             table: table.schema.name.clone(),
@@ -210,15 +307,20 @@ impl RowWriter<'_> {
                 after: after.map(|row| display(table, row)),
             },
             found: own.chain(&obstacles.clashes).cloned().collect(),
-            is_stuck: self.policy.on_conflict == OnConflict::SourceWins
-                && obstacles.own.is_none()
-                && matches!(change.plain(), Change::Partial { after: Some(_), .. }),
+            resolution: Resolution {
+                outcome: if is_stuck {
+                    OnConflict::Pause
+                } else {
+                    self.policy.on_conflict
+                },
+                reason: String::new(),
+            },
         })
     }
 
     /// Puts the source's row in the place of whatever is in its way.
     async fn put_change(&mut self, change: &Change, obstacles: &Obstacles) -> Result<(), Error> {
-        let (before, after) = images(change);
+        let (before, after) = change.images();
         let is_whole = !matches!(change.plain(), Change::Partial { after: Some(_), .. });
         // From a row that is there the engine cascades, which a delete and an insert would do otherwise.
         let is_cascading = matches!(change, Change::Cascade(_)) && obstacles.own.is_some();
@@ -226,7 +328,7 @@ impl RowWriter<'_> {
             return self.put(before, after, obstacles).await;
         }
         if obstacles.own.is_none() {
-            // A row cannot be made anew of some of its columns: `is_stuck` says so.
+            // A row cannot be made anew of some of its columns, and the job pauses.
             return Ok(());
         }
         if let Some(condition) = &obstacles.clash_condition {
@@ -351,15 +453,5 @@ impl RowWriter<'_> {
             None => format!("{name} = {value}"),
             Some(length) => format!("LEFT({name}, {length}) = LEFT({value}, {length})"),
         }))
-    }
-}
-
-fn images(change: &Change) -> (Option<&Row>, Option<&Row>) {
-    match change {
-        Change::Insert { after, .. } => (None, Some(after)),
-        Change::Update { before, after, .. } => (Some(before), Some(after)),
-        Change::Delete { before, .. } => (Some(before), None),
-        Change::Partial { before, after, .. } => (Some(&before.row), after.as_ref().map(|after| &after.row)),
-        Change::Cascade(change) => images(change),
     }
 }

@@ -20,7 +20,7 @@ use crate::core::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
 use crate::core::job::spec::{JobSpec, MysqlSink, SinkSpec};
 use crate::core::ownership::fence::{AcquireRequest, FenceRow};
 use crate::core::stream::change::{Chunk, CopyPlan, CopyRow};
-use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::position::Position;
 use crate::core::stream::progress::Progress;
 use crate::core::table::job_scope::JobScope;
@@ -201,7 +201,17 @@ impl Target {
     /// Work of this kind may be submitted: nobody must look at each commit, and the last ones did not fail.
     #[must_use]
     pub fn may_submit_groups(&self) -> bool {
-        !self.queue.is_cautious() && !self.writer.committed().has_notes()
+        !self.queue.is_cautious() && !self.writer.committed().has_notes() && !self.writer.is_paired()
+    }
+
+    /// Follows the target's own changes behind those that the source has.
+    pub(super) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &GtidSet) -> Result<(), Error> {
+        self.writer.follow_local_writes(job, acknowledged).await
+    }
+
+    /// Returns a wait until they are known up to now; `None` if they are not followed.
+    pub(super) async fn reading_local_writes(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
+        self.writer.reading_local_writes().await
     }
 
     /// A chunk may be submitted, with the empty transactions before it: the last ones did not fail, and no transaction that was skipped or paused
@@ -438,7 +448,9 @@ impl Sink for Target {
         stop: &CancellationToken,
     ) -> Result<StreamEnd, FlowError> {
         let were_needed = self.needs_whole_images();
-        match Applier::new(self, job, report).run(items, stop).await {
+        let ended = Applier::new(self, job, report).run(items, stop).await;
+        self.writer.end_local_writes();
+        match ended {
             Err(error) if self.needs_whole_images() && !were_needed => {
                 report.meter().large(None);
                 Ok(StreamEnd::WholeImagesNeeded(error))

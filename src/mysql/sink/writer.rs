@@ -20,15 +20,18 @@ use crate::core::stream::position::Position;
 use crate::core::stream::progress::Progress;
 use crate::core::table::job_scope::JobScope;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::flow::sink::ApplyJob;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::apply_session::{ApplySession, GroupFailure, STRICT};
 use crate::mysql::sink::cascade_check;
 use crate::mysql::sink::committed_progress::{CommittedProgress, NextProgress};
+use crate::mysql::sink::conflict_store::RecordedConflicts;
 use crate::mysql::sink::counters;
 use crate::mysql::sink::create::{self, Content};
 use crate::mysql::sink::ddl_session;
+use crate::mysql::sink::local_writes::{LocalWrites, lock_statements};
 use crate::mysql::sink::old_range::OldRange;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::row_events::is_row_event;
@@ -36,7 +39,7 @@ use crate::mysql::sink::shared;
 use crate::mysql::sink::statement::CheckedStatement;
 use crate::mysql::sink::target_tables::{GROUP_ROWS_MIN, TargetTables, unknown_table};
 use crate::mysql::sink::triggers;
-use crate::mysql::sink::writer::replay::{RowConflicts, SourceTransaction, is_of_a_row};
+use crate::mysql::sink::writer::replay::{ReplayedRows, RowConflicts, SourceTransaction, is_of_a_row};
 
 pub(super) mod replay;
 
@@ -97,6 +100,10 @@ pub(super) struct TransactionWriter {
     tables_made: Arc<AtomicUsize>,
     /// What becomes of tables with rows that are there before their copy.
     existing: ExistingTable,
+    /// The job has a `reverse_job`.
+    is_paired: bool,
+    /// `None` unless it is paired and the stream has told what the source has of the target.
+    local_writes: Option<LocalWrites>,
 }
 
 impl TransactionWriter {
@@ -125,6 +132,8 @@ impl TransactionWriter {
             progress,
             tables_made: Arc::default(),
             existing: spec.existing_table,
+            is_paired: spec.reverse_job.is_some(),
+            local_writes: None,
         };
         match writer.name_tables().await {
             Ok(()) => Ok(writer),
@@ -284,6 +293,7 @@ impl TransactionWriter {
             skips: GtidSet::default(),
             target_uuid: String::new(),
             takes_origins: false,
+            acknowledged: None,
         });
         self.commit(&[], next, 0).await
     }
@@ -346,8 +356,102 @@ impl TransactionWriter {
         there.push(table);
         // A table that was looked at stays locked until the transaction ends.
         let unlocked = self.session.rollback().await;
-        let made = made?;
+        let made = made.map_err(|mut error| {
+            if let Error::Unsuitable { fix, .. } = &mut error && self.owner.has_loop_guard() {
+                fix.insert_str(0, "the target's own site may have written these rows, so save them, and SET sql_log_bin = 0 lest this reach the source: ");
+            }
+            error
+        })?;
         unlocked.map(|()| made)
+    }
+
+    /// Whether the job has a `reverse_job`. Its groups are then committed one after the other.
+    pub fn is_paired(&self) -> bool {
+        self.is_paired
+    }
+
+    /// Follows the target's own changes behind `acknowledged`, unless it does already.
+    pub async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &GtidSet) -> Result<(), Error> {
+        match (&self.local_writes, self.progress.get()) {
+            (None, progress) => {
+                self.local_writes = Some(
+                    LocalWrites::follow(job, &self.owner, self.tables.folding(), acknowledged, &progress.source_uuid).await?,
+                );
+            }
+            (
+                Some(local),
+                Progress {
+                    acknowledged: Some(committed),
+                    ..
+                },
+            ) => local.forget(committed).await,
+            (Some(_), _) => {}
+        }
+        Ok(())
+    }
+
+    /// Returns a wait until the target's own changes are known up to now; `None` if they are not followed.
+    pub async fn reading_local_writes(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
+        let Some(local) = &self.local_writes else { return Ok(None) };
+        local.reading(self.owner.control()).await.map(Some)
+    }
+
+    /// Stops following the target's own changes. The next stream may have other tables.
+    pub fn end_local_writes(&mut self) {
+        self.local_writes = None;
+    }
+
+    /// Fails if the target has changed a row of this group without the source knowing. The group's statements have run in the open transaction.
+    pub async fn check_local_writes(&mut self, group: &Group) -> Result<(), GroupFailure> {
+        let Some(local) = &mut self.local_writes else { return Ok(()) };
+        let locks = lock_statements(group, &self.tables, self.session.limits()).map_err(GroupFailure::Other)?;
+        self.session.execute(&locks).await?;
+        local.catch_up(self.owner.control()).await.map_err(GroupFailure::Other)?;
+        match local.collides(group).await.map_err(GroupFailure::Other)? {
+            true => Err(GroupFailure::NEEDS_REPLAY),
+            false => Ok(()),
+        }
+    }
+
+    /// As `try_commit`, with a look at the target's own changes before the COMMIT.
+    async fn try_commit_group(
+        &mut self,
+        group: &Group,
+        statements: &[CheckedStatement],
+        next: NextProgress,
+    ) -> Result<Seq, GroupFailure> {
+        let Some(local) = self.local_writes.as_ref().filter(|_| group.changes > 0) else {
+            return self.try_commit(statements, &[], next, group.commit_us).await;
+        };
+        if local.collides(group).await.map_err(GroupFailure::Other)? {
+            return Err(GroupFailure::NEEDS_REPLAY);
+        }
+        let mark = self.progress.front_mark(&self.owner, &next);
+        let outcome = async {
+            self.session.execute_marked(mark.as_deref(), statements).await?;
+            self.check_local_writes(group).await?;
+            self.commit_open(self.progress.conflicts().clone(), next, group.commit_us)
+                .await
+        };
+        let outcome = outcome.await;
+        match self.session.settle(outcome).await {
+            // Single transactions hold fewer locks against the site's applications.
+            Err(failure) if failure.error().is_some_and(Error::is_lock_conflict) => Err(GroupFailure::NEEDS_REPLAY),
+            outcome => outcome,
+        }
+    }
+
+    /// Commits the open transaction with its progress.
+    async fn commit_open(
+        &mut self,
+        recorded: RecordedConflicts,
+        next: NextProgress,
+        commit_us: u64,
+    ) -> Result<Seq, GroupFailure> {
+        let (inside, recorded) = self.progress.statements(&self.owner, recorded, &next);
+        let progress = self.owner.progress_statement(&self.progress.row(&next, commit_us));
+        self.session.commit_open(&inside, &progress).await?;
+        Ok(self.progress.commit(next, recorded))
     }
 
     /// Commits a group of whole transactions.
@@ -356,7 +460,7 @@ impl TransactionWriter {
         let statements = self.tables.statements(group, GROUP_ROWS_MIN, self.session.limits())?;
         let has_events = statements.iter().any(is_row_event);
         let next = self.progress.after(group);
-        match self.try_commit(&statements, &[], next, group.commit_us).await {
+        match self.try_commit_group(group, &statements, next).await {
             Ok(seq) => Ok(seq),
             Err(failure) if !is_of_a_row(&failure) || self.tables.ask_for_whole_images(group) => {
                 Err(self.owner.explain(failure, &statements).await)
@@ -404,7 +508,7 @@ impl TransactionWriter {
                 };
                 let changes: Vec<Change> = chunk.rows.iter().map(insert).collect();
                 let next = self.progress.after_chunk(chunk)?;
-                self.apply_row_by_row(|| changes.iter(), SourceTransaction::of_the_copy(), next, 0)
+                self.apply_row_by_row(ReplayedRows::OfCopy(&changes), SourceTransaction::of_the_copy(), next, 0)
                     .await
             }
             Err(failure) => Err(self.owner.explain(failure, &statements).await),

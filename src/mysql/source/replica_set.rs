@@ -11,6 +11,7 @@ use crate::core::job::spec::{DatabaseSpec, SourceSpec};
 use crate::core::placement::reach::address;
 use crate::core::stream::failover::{ServerState, SplitBrain, choose};
 use crate::mysql::error::Error;
+use crate::mysql::group_primaries;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::heartbeat::parse_set;
 use crate::mysql::source::session;
@@ -40,13 +41,19 @@ impl ReplicaSet {
     /// Connects to nothing yet.
     #[must_use]
     pub fn of(source: &SourceSpec) -> Self {
+        Self::new(source.servers())
+    }
+
+    /// The same for one server or more.
+    #[must_use]
+    pub fn new(servers: Vec<DatabaseSpec>) -> Self {
         let watched = |spec| WatchedServer {
             spec,
             session: None,
             refusal: None,
         };
         Self {
-            servers: source.servers().into_iter().map(watched).collect(),
+            servers: servers.into_iter().map(watched).collect(),
         }
     }
 
@@ -61,13 +68,14 @@ impl ReplicaSet {
             .servers
             .iter()
             .find(|server| best.is_some_and(|best| best.address == address(&server.spec)));
-        Ok(chosen.unwrap_or(&self.servers[0]).spec.clone())
+        group_primaries::resolve(&chosen.unwrap_or(&self.servers[0]).spec)
     }
 
     /// Returns the reason once the job should no longer read `current`. That a server has died is noticed by its stream.
     pub async fn superseded(mut self, current: &DatabaseSpec) -> Error {
-        if self.servers.len() == 1 {
-            return std::future::pending().await;
+        if let [only] = &self.servers[..] {
+            group_primaries::switched(&only.spec, current).await;
+            return taken_over(&format!("another member of {}", only.spec.host), &address(current));
         }
         let (current, mut chosen_before) = (address(current), None);
         loop {
@@ -77,11 +85,7 @@ impl ReplicaSet {
             if let (Some(own), Some(chosen)) = (own, &chosen_before)
                 && own.is_superseded_by(chosen)
             {
-                let found = format!("{} has taken over from {current}", chosen.address);
-                return Error::Failover {
-                    found,
-                    fix: "No action needed: the job goes on there.".into(),
-                };
+                return taken_over(&chosen.address, &current);
             }
             match self.best(&states) {
                 Ok(best) => chosen_before = best.cloned(),
@@ -113,6 +117,13 @@ impl ReplicaSet {
             }),
             _ => Ok(best),
         }
+    }
+}
+
+fn taken_over(new: &str, old: &str) -> Error {
+    Error::Failover {
+        found: format!("{new} has taken over from {old}"),
+        fix: "No action needed: the job goes on there.".into(),
     }
 }
 

@@ -334,7 +334,9 @@ impl Scripted {
                 let action = if leave.restart { "leave_for_restart" } else { "leave" };
                 CommandAnswer::Leave(peer_change(leave.peer.as_deref().unwrap_or("sh-1"), action)?)
             }
-            Command::Wait(_) => return Err(CommandError::not_yet("`wait`")),
+            Command::Wait(_) | Command::Move(_) | Command::Switch(_) | Command::Group(_) | Command::Elect(_) => {
+                return Err(CommandError::not_yet("`wait`"));
+            }
             Command::Revoke(_) => CommandAnswer::Revoke(Default::default()),
             Command::Forget(forget) => CommandAnswer::Forget(peer_change(&forget.peer, "forget")?),
             Command::Explain(explain) => CommandAnswer::Explain(ExplainView::of(&explain.code)?),

@@ -6,15 +6,17 @@
 
 use std::collections::VecDeque;
 
-use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, OnConflict};
+use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT};
 use crate::core::apply::group::Group;
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
 use crate::core::stream::change::{BinlogPosition, Change, TxnPart};
+use crate::core::table::schema::SchemaId;
 use crate::mysql::error::Error;
 use crate::mysql::sink::apply_session::GroupFailure;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::conflict_store::{self, RecordedConflicts};
+use crate::mysql::sink::local_writes::key_changes;
 use crate::mysql::sink::row_conflict::{RowConflict, RowWriter};
 use crate::mysql::sink::writer::{LOCK_TRIES, TransactionWriter};
 
@@ -23,14 +25,25 @@ use crate::mysql::sink::writer::{LOCK_TRIES, TransactionWriter};
 pub(in crate::mysql::sink) struct RowConflicts {
     kept: VecDeque<RowConflict>,
     count: u64,
-    /// One of them cannot be decided as the policy says.
-    is_stuck: bool,
+    /// One of them pauses the job. Those that were resolved do not count then, since they are rolled back.
+    is_paused: bool,
+    /// What the job has recorded, with the earlier conflicts of this transaction; `None` if none of these is written yet.
+    recorded: Option<RecordedConflicts>,
 }
 
 impl RowConflicts {
     fn push(&mut self, conflict: RowConflict) {
+        match (self.is_paused, conflict.resolution.outcome == OnConflict::Pause) {
+            (true, false) => return,
+            (false, true) => {
+                *self = Self {
+                    is_paused: true,
+                    ..Self::default()
+                }
+            }
+            _ => {}
+        }
         self.count += 1;
-        self.is_stuck |= conflict.is_stuck;
         self.kept.push_back(conflict);
         if self.kept.len() as u64 > CONFLICTS_KEPT {
             self.kept.pop_front();
@@ -40,6 +53,13 @@ impl RowConflicts {
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
+}
+
+/// Changes that are written one by one.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::mysql::sink) enum ReplayedRows<'a> {
+    OfCopy(&'a [Change]),
+    OfStream(&'a Group),
 }
 
 /// Where changes come from.
@@ -91,7 +111,7 @@ impl TransactionWriter {
         if !is_known_to_fail {
             let statements = self.tables.sql_statements(one, self.session.limits())?;
             let next = self.progress.after(one);
-            match self.try_commit(&statements, &[], next, one.commit_us).await {
+            match self.try_commit_group(one, &statements, next).await {
                 Ok(_) => return Ok(()),
                 Err(failure) if is_of_a_row(&failure) => {}
                 Err(failure) => return Err(self.owner.explain(failure, &statements).await),
@@ -108,16 +128,17 @@ impl TransactionWriter {
             gtid: &gtid,
             position: &last.position,
         };
-        let changes = || one.parts.iter().flat_map(|part| &part.changes);
         let next = self.progress.after(one);
-        let seq = self.apply_row_by_row(changes, transaction, next, one.commit_us).await;
+        let seq = self
+            .apply_row_by_row(ReplayedRows::OfStream(one), transaction, next, one.commit_us)
+            .await;
         seq.map(drop).map_err(|error| error.in_transaction(&gtid))
     }
 
     /// Commits changes row by row; tried again when locks are in the way.
-    pub(super) async fn apply_row_by_row<'a, I: Iterator<Item = &'a Change>>(
+    pub(super) async fn apply_row_by_row(
         &mut self,
-        changes: impl Fn() -> I,
+        rows: ReplayedRows<'_>,
         transaction: SourceTransaction<'_>,
         next: NextProgress,
         commit_us: u64,
@@ -127,7 +148,7 @@ impl TransactionWriter {
             tries += 1;
             let mut conflicts = RowConflicts::default();
             let mut outcome = match self.mark_front(&next).await {
-                Ok(()) => self.write_rows(changes(), &mut conflicts).await,
+                Ok(()) => self.write_rows(rows, &mut conflicts).await,
                 Err(error) => Err(error),
             };
             if outcome.is_ok() || !conflicts.is_empty() {
@@ -156,22 +177,101 @@ impl TransactionWriter {
     /// Writes changes one by one inside the open transaction.
     pub(in crate::mysql::sink) async fn write_rows(
         &mut self,
-        changes: impl Iterator<Item = &Change>,
+        rows: ReplayedRows<'_>,
         conflicts: &mut RowConflicts,
     ) -> Result<(), Error> {
-        for change in changes {
-            let mut rows = RowWriter {
-                apply: &mut self.session,
-                control: self.owner.control(),
-                sql: &self.tables.get(change.table())?.sql,
-                tables: self.tables.folding(),
-                policy: self.tables.policy(),
-            };
-            if let Some(conflict) = rows.apply_one(change).await? {
-                conflicts.push(conflict);
+        match rows {
+            ReplayedRows::OfCopy(changes) => {
+                for change in changes {
+                    self.write_row(change, conflicts).await?;
+                }
+            }
+            ReplayedRows::OfStream(group) => {
+                self.lock_rows(group).await?;
+                for (part, change) in group.changes_in_order() {
+                    self.resolve_row(part, change, conflicts).await?;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Keeps the target's own site from changing the rows of a group, and learns what it did to them until then.
+    async fn lock_rows(&mut self, group: &Group) -> Result<(), Error> {
+        if self.is_paired {
+            for (_, change) in group.changes_in_order() {
+                for touched in key_changes(self.tables.folding(), change)? {
+                    self.row_writer(change.table())?.lock(&touched).await?;
+                }
+            }
+        }
+        let Some(local) = &mut self.local_writes else { return Ok(()) };
+        local.catch_up(self.owner.control()).await
+    }
+
+    /// Writes a change, or what wins against it. The two keys of a row that moves are resolved each by itself.
+    async fn resolve_row(&mut self, part: &TxnPart, change: &Change, conflicts: &mut RowConflicts) -> Result<(), Error> {
+        let (table, mut keys) = (change.table(), Vec::new());
+        if let Some(local) = &self.local_writes {
+            for touched in key_changes(self.tables.folding(), change)? {
+                keys.push((
+                    local.resolve(self.tables.policy().on_conflict, part, table, &touched).await?,
+                    touched,
+                ));
+            }
+        }
+        if keys.iter().all(|(resolved, _)| resolved.is_none()) {
+            return self.write_row(change, conflicts).await;
+        }
+        for (resolved, touched) in keys {
+            match resolved {
+                Some(resolved) => conflicts.push(self.row_writer(table)?.put_resolved(table, &touched, resolved).await?),
+                None if touched.is_whole => self.write_row(&touched.to_change(table), conflicts).await?,
+                // Its other key pauses the job.
+                None => {}
+            }
+        }
+        self.record_early(part, conflicts).await
+    }
+
+    /// Writes the records of a transaction with many resolved conflicts before they are too many to keep in memory.
+    async fn record_early(&mut self, part: &TxnPart, conflicts: &mut RowConflicts) -> Result<(), Error> {
+        if conflicts.is_paused || (conflicts.kept.len() as u64) < CONFLICTS_KEPT / 2 {
+            return Ok(());
+        }
+        let transaction = SourceTransaction {
+            gtid: &part.gtid.to_string(),
+            position: &part.position,
+        };
+        let recorded = self
+            .write_records(std::mem::take(conflicts), transaction, self.progress.get().seq.next())
+            .await?;
+        conflicts.recorded = Some(recorded);
+        Ok(())
+    }
+
+    async fn write_row(&mut self, change: &Change, conflicts: &mut RowConflicts) -> Result<(), Error> {
+        if let Some(conflict) = self.row_writer(change.table())?.apply_one(change).await? {
+            conflicts.push(conflict);
+        }
+        Ok(())
+    }
+
+    fn row_writer(&mut self, table: SchemaId) -> Result<RowWriter<'_>, Error> {
+        let policy = self.tables.policy();
+        // In a pair the policy is for concurrent changes only. The other site would not know of any other decision, and stay different.
+        let on_conflict = if self.is_paired {
+            OnConflict::Pause
+        } else {
+            policy.on_conflict
+        };
+        Ok(RowWriter {
+            apply: &mut self.session,
+            control: self.owner.control(),
+            sql: &self.tables.get(table)?.sql,
+            tables: self.tables.folding(),
+            policy: ConflictPolicy { on_conflict, ..policy },
+        })
     }
 
     /// With the policy `pause` the transaction ends here: everything is rolled back, the conflicts are recorded, and the first of them is
@@ -182,8 +282,7 @@ impl TransactionWriter {
         transaction: SourceTransaction<'_>,
         outcome: Result<(), Error>,
     ) -> Result<RowConflicts, Error> {
-        let is_pause = conflicts.is_stuck || self.tables.policy().on_conflict == OnConflict::Pause;
-        let first = conflicts.kept.front().filter(|_| is_pause);
+        let first = conflicts.kept.front().filter(|_| conflicts.is_paused);
         let reported = first.map(|first| first.error(transaction.gtid, conflicts.count - 1));
         let Some(reported) = reported else {
             return outcome.map(|()| conflicts);
@@ -208,38 +307,32 @@ impl TransactionWriter {
         next: NextProgress,
         commit_us: u64,
     ) -> Result<Seq, Error> {
-        let mut recorded = self.progress.conflicts().clone();
-        if !conflicts.is_empty() {
-            self.write_records(&mut recorded, conflicts, transaction, next.seq).await?;
-        }
-        let (inside, recorded) = self.progress.statements(&self.owner, recorded, &next);
-        let progress = self.owner.progress_statement(&self.progress.row(&next, commit_us));
-        match self.session.commit_open(&inside, &progress).await {
-            Ok(()) => Ok(self.progress.commit(next, recorded)),
+        let recorded = self.write_records(conflicts, transaction, next.seq).await?;
+        match self.commit_open(recorded, next, commit_us).await {
+            Ok(seq) => Ok(seq),
             Err(failure) => Err(self.owner.explain(failure, &[]).await),
         }
     }
 
     async fn write_records(
         &mut self,
-        recorded: &mut RecordedConflicts,
         conflicts: RowConflicts,
         transaction: SourceTransaction<'_>,
         seq: Seq,
-    ) -> Result<(), Error> {
+    ) -> Result<RecordedConflicts, Error> {
+        let mut recorded = conflicts.recorded.unwrap_or_else(|| self.progress.conflicts().clone());
+        if conflicts.count == 0 {
+            return Ok(recorded);
+        }
         let (meta, job) = (self.owner.meta(), self.owner.job());
         let session = self.session.session();
-        let decision = match conflicts.is_stuck {
-            true => conflict_store::PAUSED,
-            false => self.tables.policy().on_conflict.decision(),
-        };
         if let Some(at) = recorded.paused.iter().position(|(gtid, _)| gtid == transaction.gtid) {
             let sql = conflict_store::forget_paused_statement(meta, job, transaction.gtid);
             session.execute(sql).await?;
             // They are the last ones: nothing was committed since.
             recorded.last -= recorded.last.min(recorded.paused.remove(at).1);
         }
-        if decision == conflict_store::PAUSED {
+        if conflicts.is_paused {
             recorded
                 .paused
                 .push((transaction.gtid.to_owned(), conflicts.kept.len() as u64));
@@ -247,16 +340,22 @@ impl TransactionWriter {
         recorded.last += conflicts.count - conflicts.kept.len() as u64;
         for conflict in conflicts.kept {
             recorded.last += 1;
-            let record = record(conflict, recorded.last, transaction, decision);
+            let record = record(conflict, recorded.last, transaction);
             let sql = conflict_store::record_statement(meta, job, seq, &record);
             session.execute(sql).await?;
         }
-        let sql = conflict_store::prune_statement(meta, job, recorded.last);
-        session.execute(sql).await.map(drop)
+        let kept = if self.is_paired { PAIR_CONFLICTS_KEPT } else { CONFLICTS_KEPT };
+        // Pruning reads all records of the job, so it waits until a hundredth of them is new.
+        if recorded.last % (kept / 100) < conflicts.count {
+            session
+                .execute(conflict_store::prune_statement(meta, job, recorded.last, kept))
+                .await?;
+        }
+        Ok(recorded)
     }
 }
 
-fn record(conflict: RowConflict, number: u64, transaction: SourceTransaction<'_>, decision: &str) -> Conflict {
+fn record(conflict: RowConflict, number: u64, transaction: SourceTransaction<'_>) -> Conflict {
     Conflict {
         number,
         at: String::new(),
@@ -269,8 +368,8 @@ fn record(conflict: RowConflict, number: u64, transaction: SourceTransaction<'_>
         binlog_pos: transaction.position.offset,
         incoming: conflict.incoming,
         found: conflict.found,
-        decision: decision.into(),
+        decision: conflict.resolution.outcome.decision().into(),
         author: String::new(),
-        reason: String::new(),
+        reason: conflict.resolution.reason,
     }
 }

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 use mysql_common::binlog::events::Event;
 
 use crate::core::ddl::scope::Touch;
+use crate::core::ids::JobName;
 use crate::core::stream::change::{BinlogPosition, Change, memory_bytes};
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::origin::Origin;
@@ -60,6 +61,10 @@ pub(crate) struct Assembler {
     unconverted: Option<Statement<'static>>,
     /// The sink takes the origins of transactions.
     tells_origins: bool,
+    /// The meta schema and the name of the job whose progress is reported; `None` if there is none.
+    reverse_job: Option<(String, JobName)>,
+    /// See `only_observe`.
+    is_observing: bool,
 }
 
 /// What one event gives. `None` if it gives nothing yet.
@@ -78,12 +83,25 @@ impl Assembler {
             skips: GtidSet::default(),
             unconverted: None,
             tells_origins: false,
+            reverse_job: None,
+            is_observing: false,
         }
     }
 
     /// Tells from now on where transactions were before.
     pub fn tell_origins(&mut self) {
         self.tells_origins = true;
+    }
+
+    /// Reports from now on how far this job, which writes into the server, has come.
+    pub fn follow_job(&mut self, meta_schema: String, job: JobName) {
+        self.reverse_job = Some((meta_schema, job));
+    }
+
+    /// Makes it an assembler whose changes are applied nowhere. It leaves out what it would otherwise end with or refuse: statements, and rows
+    /// that do not fit the known definition.
+    pub fn only_observe(&mut self) {
+        (self.is_observing, self.tells_origins) = (true, true);
     }
 
     /// Reads no rows of these transactions from now on: they come without changes. Their schema changes still come, since the sink knows what
@@ -210,6 +228,10 @@ impl Assembler {
         match self.maps.learn(&self.scope, of, body) {
             Ok(()) => Ok(None),
             Err(MapError::Damaged(error)) => Err(self.damaged(error)),
+            Err(MapError::Mismatch { .. }) if self.is_observing => {
+                self.maps.ignore(table_id(body).map_err(|error| self.damaged(error))?);
+                Ok(None)
+            }
             Err(MapError::Mismatch { object, found, expected }) => Err(self.refused(
                 format!("{object}: {found}"),
                 expected,
@@ -228,11 +250,12 @@ impl Assembler {
         };
         let Some(table) = table else { return Ok(None) };
         if table.id == origin_mark::PROGRESS {
-            return Ok(self.note_origin(event_kind, body));
+            return Ok(self.note_progress(id, event_kind, body));
         }
         let name = &table.schema.name;
         let changes = match rows_event::changes(event_kind, body, table) {
             Ok(changes) => changes,
+            Err(RowsError::Incomplete(_)) if self.is_observing => return Ok(None),
             Err(RowsError::Incomplete(reason)) => {
                 let fix = "set binlog_row_image = FULL on the source for all sessions, then copy the tables again with a new job";
                 return Err(self.refused(format!("{name}: {reason}"), "binlog_row_image = FULL", fix));
@@ -243,8 +266,14 @@ impl Assembler {
     }
 
     /// Peer wrote the open transaction, and this row has its origin. A front mark is passed on at once, a progress row with the commit.
-    fn note_origin(&mut self, event_kind: u8, body: &[u8]) -> Option<ReaderEvent> {
+    fn note_progress(&mut self, table_id: u64, event_kind: u8, body: &[u8]) -> Option<ReaderEvent> {
         let changes = rows_event::changes(event_kind, body, &origin_mark::PROGRESS_TABLE).ok()?;
+        if let Some((schema, job)) = &self.reverse_job
+            && self.maps.is_in_schema(table_id, schema)
+        {
+            self.ready
+                .extend(origin_mark::progress_of(job, &changes).map(ReaderEvent::Acknowledged));
+        }
         let open = self.open.as_mut()?;
         open.origin = origin_mark::origin_of(&changes)?;
         let is_front_mark = matches!(changes[..], [Change::Insert { .. }]) && !open.origin.is_local();
@@ -291,7 +320,7 @@ impl Assembler {
         let Some(open) = &mut self.open else {
             return Err(self.broken(format!("a statement outside of a transaction: `{}`", query.excerpt())));
         };
-        let has_changes = open.has_changes;
+        let has_changes = open.has_changes && !self.is_observing;
         match Verb::of(query.text) {
             Verb::Begin => {
                 open.is_in_body = true;
@@ -307,6 +336,11 @@ impl Assembler {
                 "convert the tables this transaction wrote to InnoDB, then copy the replicated tables again",
             )),
             Verb::Xa => self.xa_statement(query, end),
+            Verb::Other if self.is_observing => {
+                // The rows of CREATE TABLE … SELECT follow in the same transaction.
+                open.is_in_body |= query.text.ends_with(b" START TRANSACTION");
+                if open.is_in_body { Ok(None) } else { self.commit(end) }
+            }
             Verb::Other if open.is_skipped && open.is_in_body => Ok(None),
             Verb::Other => {
                 let statement = Statement::new(query, seconds, end);
@@ -399,7 +433,7 @@ impl Assembler {
     fn xa_commit(&mut self, xid: &Xid, end: u64) -> Assembled {
         let is_skipped = self.is_skipping();
         let Some(prepared) = self.prepared.remove(xid) else {
-            if is_skipped || self.prepared.is_copied(&self.position(end)) {
+            if is_skipped || self.is_observing || self.prepared.is_copied(&self.position(end)) {
                 return self.commit(end);
             }
             return Err(self.refused(

@@ -77,6 +77,16 @@ impl DumpConnection {
 
     /// The next event. Cancel-safe: a dropped call loses nothing.
     pub async fn next(&mut self) -> Result<Delivered, Error> {
+        self.next_with(|_| ()).await
+    }
+
+    /// Returns how many of the received bytes lie behind the last event.
+    pub fn unread(&self) -> usize {
+        self.feed.unread()
+    }
+
+    /// As `next`, and `copy` gets all bytes as they are received.
+    pub async fn next_with(&mut self, mut copy: impl FnMut(&[u8])) -> Result<Delivered, Error> {
         loop {
             // The driver's parser panics on some damaged events; that must not end the task.
             let step = catch_unwind(AssertUnwindSafe(|| self.feed.step()));
@@ -85,10 +95,12 @@ impl DumpConnection {
                 return Ok(delivered);
             }
             let buffer = self.feed.buffer();
+            let known = buffer.len();
             buffer.reserve(READ_BYTES);
             if self.packets.read_into(buffer).await? == 0 {
                 return Err(self.packets.lost("the server closed the connection"));
             }
+            copy(&buffer[known..]);
             self.heard_at = Instant::now();
         }
     }

@@ -98,6 +98,11 @@ impl DumpFeed {
         &mut self.raw
     }
 
+    /// Returns how many of the bytes that were put in lie behind the last event.
+    pub fn unread(&self) -> usize {
+        self.raw.len()
+    }
+
     /// The next event. `None` if more bytes are needed.
     pub fn step(&mut self) -> Result<Option<Delivered>, FeedError> {
         loop {

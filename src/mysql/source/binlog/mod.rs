@@ -5,6 +5,7 @@ pub(crate) mod client_charset;
 pub(crate) mod dump_connection;
 pub(crate) mod dump_feed;
 pub(crate) mod event;
+pub mod extent;
 #[cfg(fuzzing)]
 pub mod fuzz_entry;
 pub mod heartbeat;
@@ -16,6 +17,7 @@ pub(crate) mod prepared;
 pub mod prepared_search;
 pub(crate) mod query_session;
 pub mod reader;
+pub(crate) mod recording;
 pub(crate) mod rows_event;
 pub(crate) mod scope;
 pub mod start_position;

@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use mysql_common::packets::{GnoInterval, Sid, Tag};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::core::ddl::schema_change::Ddl;
 use crate::core::ids::{ClusterId, JobId};
-use crate::core::job::spec::DatabaseSpec;
+use crate::core::job::spec::{DatabaseSpec, MysqlSink};
 use crate::core::sql::versioned_comment;
 use crate::core::stable_hash::{hash64, hex256};
 use crate::core::stream::change::BinlogPosition;
@@ -22,6 +23,7 @@ use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::client_charset;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
 use crate::mysql::source::binlog::dump_feed::Delivered;
+use crate::mysql::source::binlog::recording::Replayed;
 pub use crate::mysql::source::binlog::scope::Scope;
 use crate::mysql::source::binlog::system_zone;
 use crate::mysql::source::session;
@@ -51,10 +53,23 @@ pub struct ReaderOptions {
     pub heartbeat: Duration,
 }
 
+impl ReaderOptions {
+    /// The options of one of a job's readers of a server; `salt` tells several apart.
+    #[must_use]
+    pub fn of_job(cluster: &ClusterId, job: &JobId, salt: u64, from: GtidSet, heartbeat: Duration) -> Self {
+        Self {
+            server_id: server_id(cluster, job, salt),
+            replica_uuid: replica_uuid(cluster, job, salt),
+            from,
+            heartbeat,
+        }
+    }
+}
+
 /// The stream of transactions of one server.
 #[derive(Debug)]
 pub struct BinlogReader {
-    connection: DumpConnection,
+    input: Input,
     /// For sessions beside the dump, which ask the server how it reads a text or a time zone.
     database: DatabaseSpec,
     address: String,
@@ -69,9 +84,29 @@ pub struct BinlogReader {
     is_over: bool,
 }
 
+/// Where the events come from.
+#[derive(Debug)]
+enum Input {
+    Server(Box<DumpConnection>),
+    Relay(ReplayedEvents),
+}
+
+/// The events of a relay log, up to the connection on which the server goes on.
+pub(crate) type ReplayedEvents = mpsc::Receiver<Result<Replayed, Error>>;
+
 impl BinlogReader {
     /// Connects and asks for everything that is not in `from`. What the server says to that comes with the first `next`.
     pub async fn open(database: &DatabaseSpec, options: ReaderOptions, scope: Scope) -> Result<Self, Error> {
+        Self::open_with(database, options, scope, None).await
+    }
+
+    /// The same, with the events of `replay` first if there is one.
+    pub(crate) async fn open_with(
+        database: &DatabaseSpec,
+        options: ReaderOptions,
+        scope: Scope,
+        replay: Option<ReplayedEvents>,
+    ) -> Result<Self, Error> {
         let mut session = session::connect(database).await?;
         let folding: Option<u32> = session.first("SELECT @@GLOBAL.lower_case_table_names").await?;
         let version: Option<String> = session.first("SELECT VERSION()").await?;
@@ -79,24 +114,12 @@ impl BinlogReader {
         let scope = scope.on_server(folding.unwrap_or(0) != 0, version);
         let (address, server_uuid) = (session.address().to_owned(), session.server_uuid().to_owned());
         session.close().await;
-        let opening = async {
-            let mut connection = DumpConnection::connect(database).await?;
-            connection.execute(&session_variables(&options)).await?;
-            connection.dump(options.server_id, sids(&options.from)).await?;
-            Ok(connection)
-        };
-        let connection = match timeout(FIRST_EVENT_LIMIT, opening).await {
-            Ok(connection) => connection.map_err(explain)?,
-            Err(_) => {
-                return Err(Error::TimedOut {
-                    address,
-                    operation: "the binlog dump",
-                    limit: FIRST_EVENT_LIMIT,
-                });
-            }
+        let input = match replay {
+            Some(events) => Input::Relay(events),
+            None => Input::Server(Box::new(open_dump(database, &options).await?)),
         };
         Ok(Self {
-            connection,
+            input,
             database: database.clone(),
             assembler: Assembler::new(address.clone(), scope),
             unzoned: None,
@@ -130,6 +153,22 @@ impl BinlogReader {
         if are_taken {
             self.assembler.tell_origins();
         }
+        self
+    }
+
+    /// The same reader, which also reports how far the sink's `reverse_job` has come, if it has one.
+    #[must_use]
+    pub fn with_reverse_job_of(mut self, sink: &MysqlSink) -> Self {
+        if let Some(job) = &sink.reverse_job {
+            self.assembler.follow_job(sink.meta_schema.clone(), job.clone());
+        }
+        self
+    }
+
+    /// The same reader for somebody who applies nothing: it leaves out statements, and rows that do not fit the known definitions.
+    #[must_use]
+    pub fn observing(mut self) -> Self {
+        self.assembler.only_observe();
         self
     }
 
@@ -187,13 +226,24 @@ impl BinlogReader {
 
     /// Ends the connection. Errors of that are ignored.
     pub async fn close(self) {
-        drop(timeout(Duration::from_secs(1), self.connection.close()).await);
+        if let Input::Server(connection) = self.input {
+            drop(timeout(Duration::from_secs(1), connection.close()).await);
+        }
     }
 
     async fn receive(&mut self) -> Result<Delivered, Error> {
         if self.is_over {
             return Err(self.lost("it ended before"));
         }
+        let connection = loop {
+            match &mut self.input {
+                Input::Server(connection) => break connection,
+                Input::Relay(events) => match events.recv().await.unwrap_or(Ok(Replayed::Event(Delivered::End)))? {
+                    Replayed::Event(delivered) => return Ok(delivered),
+                    Replayed::Live(connection) => self.input = Input::Server(connection),
+                },
+            }
+        };
         let limit = if self.has_events {
             self.event_limit
         } else {
@@ -201,8 +251,8 @@ impl BinlogReader {
         };
         let received = loop {
             let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + limit);
-            let received = timeout_at(deadline, self.connection.next()).await;
-            let heard_until = self.connection.heard_at() + limit;
+            let received = timeout_at(deadline, connection.next()).await;
+            let heard_until = connection.heard_at() + limit;
             if received.is_ok() || heard_until <= Instant::now() {
                 break received;
             }
@@ -227,6 +277,22 @@ impl BinlogReader {
             reason: format!("binlog stream: {reason}"),
         }
     }
+}
+
+/// Connects, and asks for everything that is not in `options.from`.
+pub(crate) async fn open_dump(database: &DatabaseSpec, options: &ReaderOptions) -> Result<DumpConnection, Error> {
+    let opening = async {
+        let mut connection = DumpConnection::connect(database).await?;
+        connection.execute(&session_variables(options)).await?;
+        connection.dump(options.server_id, sids(&options.from)).await?;
+        Ok(connection)
+    };
+    let late = |_| Error::TimedOut {
+        address: format!("{}:{}", database.host, database.port),
+        operation: "the binlog dump",
+        limit: FIRST_EVENT_LIMIT,
+    };
+    timeout(FIRST_EVENT_LIMIT, opening).await.map_err(late)?.map_err(explain)
 }
 
 /// A reader that was evicted by another with its id tries again (docs/algorithms/fenced-commit.md#identity); every other end of a dump needs an operator.

@@ -50,6 +50,23 @@ impl TableMaps {
         self.known.get(&id).map(|known| known.table.as_ref())
     }
 
+    /// Whether the table of an id is in this schema.
+    pub fn is_in_schema(&self, id: u64, schema: &str) -> bool {
+        let map = self.known.get(&id).and_then(|known| TableMapEvent::read_parts(&known.body));
+        map.is_some_and(|map| map.schema.eq_ignore_ascii_case(schema.as_bytes()))
+    }
+
+    /// Treats the table of an id as out of scope until the next map names it.
+    pub fn ignore(&mut self, id: u64) {
+        self.known.insert(
+            id,
+            Known {
+                body: Box::default(),
+                table: None,
+            },
+        );
+    }
+
     /// Forgets all ids: a server that restarted counts them anew.
     pub fn clear(&mut self) {
         self.known.clear();

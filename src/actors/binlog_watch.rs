@@ -1,0 +1,254 @@
+//! Looks after the binlog that jobs still need, also while they do not run: measures how long the source will keep it, and records relay logs.
+//!
+//! The peer that ran a job's source task last does so. It learns how far the target is from that task, so it needs nobody in the target's site.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::block_in_place;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
+
+use crate::actors::cluster_view::ClusterView;
+use crate::actors::handle::PeerHandle;
+use crate::core::cutover::state::Cutover;
+use crate::core::disposition::Disposition;
+use crate::core::ids::{JobId, NodeId};
+use crate::core::job::record::{HoldKind, JobRecord};
+use crate::core::job::spec::SourceSpec;
+use crate::core::placement::ranking::{Task, rank};
+use crate::core::stable_hash::hash64;
+use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::retention::BinlogReport;
+use crate::flow::error::FlowError;
+use crate::flow::relay;
+use crate::mysql::error::Error;
+use crate::mysql::source::binlog::extent;
+use crate::mysql::source::binlog::reader::ReaderOptions;
+use crate::mysql::source::replica_set::ReplicaSet;
+
+/// Time between two looks at the jobs, and between two heartbeats of a recorded dump.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A job that is less far behind counts as up to date.
+const LAG_MS_MIN: u64 = 5_000;
+/// Time between two questions to the source of a job that is behind.
+const MEASURE_EVERY: Duration = Duration::from_secs(60);
+/// Pause after a lost connection.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// Pause after a refusal: servers count wrong passwords, and may lock the account for them.
+const REFUSED_PAUSE: Duration = Duration::from_secs(600);
+
+/// Returns the peer that watches a job's binlog; `None` if the job needs none.
+#[must_use]
+pub fn watcher(record: &JobRecord, view: &ClusterView) -> Option<NodeId> {
+    let claim = record.claim.as_ref().filter(|_| needs_binlog(record))?;
+    let best = || {
+        rank(&record.job_spec()?, Task::Source, &view.roster)
+            .eligible
+            .into_iter()
+            .next()
+            .map(|(id, _)| id)
+    };
+    claim.source.clone().filter(|source| view.is_live(source)).or_else(best)
+}
+
+fn needs_binlog(record: &JobRecord) -> bool {
+    record.is_alive() && !Cutover::has_retired(record) && record.holds.values().all(|hold| hold.kind != HoldKind::Done)
+}
+
+/// Returns the lag that a job's sink publishes; `None` if none runs.
+fn published_lag_ms(record: &JobRecord, view: &ClusterView) -> Option<u64> {
+    view.sinks(&record.name).find_map(|(_, brief)| brief.lag_ms)
+}
+
+/// Watches this peer's jobs until `stop`.
+pub async fn run(peer: PeerHandle, stop: CancellationToken) {
+    let mut watched: BTreeMap<JobId, (SourceSpec, AbortOnDropHandle<()>)> = BTreeMap::new();
+    while stop.run_until_cancelled(sleep(LOOK_EVERY)).await.is_some() {
+        let (view, mut before, mut recorded) = (peer.view(), std::mem::take(&mut watched), peer.me.relays.jobs());
+        for record in peer
+            .jobs
+            .view()
+            .records()
+            .filter(|record| record.claim.is_some() && needs_binlog(record))
+        {
+            let job = JobId {
+                name: record.name.clone(),
+                incarnation: record.incarnation,
+            };
+            // A relay log stays until the job is seen to do without it.
+            let is_needed = || {
+                recorded.contains(&job)
+                    && !view
+                        .sinks(&job.name)
+                        .any(|(_, brief)| brief.error.is_none() && brief.lag_ms == Some(0))
+            };
+            let is_own = watcher(record, &view).as_ref() == Some(&peer.me.node) || is_needed();
+            let Some(source) = is_own.then(|| record.job_spec()).flatten().map(|spec| spec.source) else {
+                continue;
+            };
+            recorded.retain(|other| *other != job || source.relay_bytes.is_none());
+            let start = || {
+                (
+                    source.clone(),
+                    AbortOnDropHandle::new(tokio::spawn(WatchedJob::run(peer.clone(), job.clone(), source.clone()))),
+                )
+            };
+            let task = before
+                .remove(&job)
+                .filter(|(known, _)| *known == source)
+                .unwrap_or_else(start);
+            watched.insert(job, task);
+        }
+        drop(before);
+        for job in recorded {
+            if let Err(error) = block_in_place(|| peer.me.relays.of(&job).destroy()) {
+                warn!(%job, %error, "a relay log that is no longer needed was not deleted");
+            }
+        }
+    }
+}
+
+struct WatchedJob {
+    peer: PeerHandle,
+    job: JobId,
+    source: SourceSpec,
+    /// What the target has at least; `None` if that is not known.
+    durable: watch::Sender<Option<GtidSet>>,
+    report: watch::Sender<BinlogReport>,
+}
+
+impl WatchedJob {
+    async fn run(peer: PeerHandle, job: JobId, source: SourceSpec) {
+        let oldest = source
+            .relay_bytes
+            .and_then(|_| block_in_place(|| peer.me.relays.of(&job).segments()).into_iter().next());
+        let (durable, report) = (
+            watch::Sender::new(oldest.map(|segment| segment.from)),
+            peer.reports.binlog_report(&job.name),
+        );
+        let watched = Self {
+            peer,
+            job,
+            source,
+            durable,
+            report,
+        };
+        tokio::join!(watched.follow(), watched.record());
+    }
+
+    /// Keeps up with the job's position, and measures while it is behind.
+    async fn follow(&self) {
+        let (mut served_at, mut measure_at, mut holds) = (None, Instant::now(), BTreeMap::new());
+        while let Some(record) = self.peer.jobs.view().get(&self.job.name).cloned() {
+            let last = record.claim.as_ref().and_then(|claim| claim.last.as_ref());
+            let ended_at = last.and_then(|last| GtidSet::parse(&last.applied).ok()).unwrap_or_default();
+            let served = self
+                .peer
+                .reports
+                .ask(&self.job.name, &self.peer.me.node)
+                .await
+                .and_then(|report| report.source);
+            if let Some(served) = served.filter(|served| served.durable.seq > 0) {
+                served_at = Some(Instant::now());
+                self.durable.send_replace(GtidSet::parse(&served.durable.executed).ok());
+            } else if self.durable.borrow().is_none() && !ended_at.is_empty() {
+                self.durable.send_replace(Some(ended_at.clone()));
+            }
+            let standing_ms = last
+                .filter(|_| !record.holds.is_empty() || served_at.is_none())
+                .map(|last| last.lag_ms(self.peer.me.clock.wall_ms()));
+            let lag_ms = published_lag_ms(&record, &self.peer.view())
+                .or(standing_ms)
+                .or(served_at.map(|at| at.elapsed().as_secs() * 1000))
+                .unwrap_or(0);
+            let is_recorded = self.source.relay_bytes.is_some() && self.report.borrow().relay_fault.is_none();
+            if lag_ms < LAG_MS_MIN || is_recorded {
+                measure_at = Instant::now();
+                self.report.send_modify(|report| report.time_left_ms = None);
+            } else if Instant::now() >= measure_at || holds != record.holds {
+                // A job that has just failed may have met a purge.
+                holds.clone_from(&record.holds);
+                let is_refused = self
+                    .measure(ended_at, lag_ms)
+                    .await
+                    .is_err_and(|error| !error.is_connection_gone());
+                measure_at = Instant::now() + if is_refused { REFUSED_PAUSE } else { MEASURE_EVERY };
+            }
+            let relay_bytes = self
+                .source
+                .relay_bytes
+                .map(|limit| (block_in_place(|| self.peer.me.relays.of(&self.job).disk_bytes()), limit));
+            self.report.send_modify(|report| report.relay_bytes = relay_bytes);
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn measure(&self, mut applied: GtidSet, lag_ms: u64) -> Result<(), Error> {
+        let Some(durable) = self.durable.borrow().clone() else {
+            return Ok(());
+        };
+        applied.union(&durable);
+        let extent = extent::read(&ReplicaSet::of(&self.source).choose().await?).await?;
+        let kept = relay::reach(&self.peer.me.relays.of(&self.job), &extent.server_uuid, &applied);
+        let was_warned = self.report.borrow().warning_ms(lag_ms).is_some();
+        self.report
+            .send_modify(|report| report.time_left_ms = extent.time_left_ms(&kept, lag_ms));
+        if let Some(time_left_ms) = self.report.borrow().warning_ms(lag_ms).filter(|_| !was_warned) {
+            warn!(job = %self.job, time_left_ms, "the source may soon purge binlog that the job still needs");
+        }
+        Ok(())
+    }
+
+    /// Records one segment after the other, if the job has a relay log.
+    async fn record(&self) {
+        let Some(bytes_max) = self.source.relay_bytes else { return };
+        let mut durable = self.durable.subscribe();
+        while let Some(from) = durable.wait_for(Option::is_some).await.ok().and_then(|from| from.clone()) {
+            let mut recording = std::pin::pin!(self.record_segment(bytes_max, from.clone()));
+            let recorded = match timeout(2 * RETRY_PAUSE, &mut recording).await {
+                Ok(recorded) => recorded,
+                Err(_) => {
+                    self.set_fault(None);
+                    recording.await
+                }
+            };
+            let (fault, pause) = match recorded {
+                Ok(true) => {
+                    self.set_fault(None);
+                    continue;
+                }
+                Ok(false) => ("it is full".to_owned(), REFUSED_PAUSE),
+                Err(FlowError::Database(error)) if error.is_connection_gone() || error.disposition() == Disposition::Retry => {
+                    (error.to_string(), Duration::ZERO)
+                }
+                Err(error) => (error.to_string(), REFUSED_PAUSE),
+            };
+            self.set_fault(Some(fault));
+            sleep(RETRY_PAUSE).await;
+            // A job that gets on makes room, and shows that its login works.
+            drop(timeout(pause, durable.wait_for(|now| now.as_ref() != Some(&from))).await);
+        }
+    }
+
+    async fn record_segment(&self, bytes_max: u64, from: GtidSet) -> Result<bool, FlowError> {
+        let (me, mut servers) = (&self.peer.me, ReplicaSet::of(&self.source));
+        let (server, log) = (servers.choose().await?, me.relays.of(&self.job));
+        // Two peers may record for a while, and must not evict each other.
+        let options = ReaderOptions::of_job(&me.cluster_id, &self.job, hash64(&[me.node.0.as_bytes()]), from, LOOK_EVERY);
+        tokio::select! {
+            recorded = relay::record(&log, bytes_max, &server, options) => recorded,
+            reason = servers.superseded(&server) => Err(reason.into()),
+        }
+    }
+
+    fn set_fault(&self, fault: Option<String>) {
+        if let Some(reason) = fault.as_ref().filter(|_| self.report.borrow().relay_fault != fault) {
+            warn!(job = %self.job, %reason, "the relay log does not follow the source");
+        }
+        self.report.send_modify(|report| report.relay_fault = fault);
+    }
+}

@@ -1,0 +1,173 @@
+//! Elections that a majority of the peers decides: proposes the steps of candidates, and votes on those of other peers.
+//!
+//! The rules are in `core::election::paxos`. A peer keeps nothing for a candidate, which may therefore ask any peer.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep};
+
+use crate::actors::peer_context::PeerContext;
+use crate::actors::ports::Ports;
+use crate::core::election::paxos::{PaxosAcceptor, Proposal, Votes, is_accepted, next_value};
+use crate::core::election::queue::{CandidateStep, ElectionQueue};
+use crate::core::fault::Fault;
+use crate::core::ids::NodeId;
+use crate::core::member::MemberState;
+use crate::core::ownership::first_sync::FirstSync;
+use crate::store::{Store, election_store};
+use crate::wire::json::Json;
+use crate::wire::message::{Request, Response};
+
+/// How long a voter may take, and how long a step is proposed again and again.
+const VOTE_TIME_MAX: Duration = Duration::from_secs(2);
+/// The shortest span from which the pause after a lost round is drawn.
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+
+/// This peer's part in elections. Clones share it.
+#[derive(Clone)]
+pub struct Elections {
+    me: PeerContext,
+    ports: Ports,
+    store: Arc<Store>,
+    /// The latest round of any election that this peer has heard of.
+    round: Arc<AtomicU64>,
+}
+
+impl Elections {
+    /// Votes are kept in `store`.
+    #[must_use]
+    pub fn new(me: PeerContext, ports: Ports, store: Arc<Store>) -> Self {
+        Self {
+            me,
+            ports,
+            store,
+            round: Arc::default(),
+        }
+    }
+
+    /// Applies a step, and returns the queue that a majority has accepted.
+    ///
+    /// # Errors
+    /// No majority did so in time. The step may still take effect.
+    pub async fn apply(&self, election: &str, step: &CandidateStep) -> Result<ElectionQueue, Fault> {
+        let began = Instant::now();
+        while began.elapsed() < VOTE_TIME_MAX {
+            if let Some(queue) = self.propose(election, step).await {
+                return Ok(queue);
+            }
+            sleep(
+                began
+                    .elapsed()
+                    .max(BACKOFF_MIN)
+                    .mul_f64(((self.ports.random)() % 100) as f64 / 100.0),
+            )
+            .await;
+        }
+        let expected = "more than half of the peers, and all of them when a name is used for the first time";
+        Err(Fault::new(
+            "PEER1750",
+            format!("election {election}"),
+            "too few peers have voted",
+            expected,
+            "start the peers that `peer members` shows as dead; if they are gone for good, `peer forget` them and use a new name",
+        ))
+    }
+
+    /// Answers a proposer.
+    pub async fn answer(&self, election: String, proposal: Proposal) -> Response {
+        self.round.fetch_max(proposal.ballot.0, Ordering::Relaxed);
+        let store = Arc::clone(&self.store);
+        match spawn_blocking(move || election_store::vote(&store, &election, proposal))
+            .await
+            .expect("voting does not panic, and nobody cancels it")
+        {
+            Ok(acceptor) => Response::Voted {
+                voter: self.me.node.clone(),
+                acceptor: Json::new(acceptor),
+            },
+            Err(error) => Response::Refused {
+                fault: Json::new(error.fault()),
+            },
+        }
+    }
+
+    async fn propose(&self, election: &str, step: &CandidateStep) -> Option<ElectionQueue> {
+        let roster = self.me.roster().borrow().clone();
+        let members: BTreeSet<NodeId> = roster
+            .iter()
+            .filter(|member| member.state != MemberState::Left)
+            .map(|member| member.id.clone())
+            .collect();
+        // A peer that has started without hearing from the others knows too few of them.
+        let may_create = *self.me.first_sync.borrow() == FirstSync::Done;
+        let ballot = (self.round.fetch_add(1, Ordering::Relaxed) + 1, (self.ports.random)());
+        let value = self
+            .poll(election, Proposal { ballot, value: None }, |votes| {
+                next_value(ballot, votes, &members, may_create, step)
+            })
+            .await?;
+        self.poll(
+            election,
+            Proposal {
+                ballot,
+                value: Some(value.clone()),
+            },
+            |votes| is_accepted(ballot, votes, &value).then_some(()),
+        )
+        .await?;
+        Some(value.into_queue())
+    }
+
+    /// Asks all live peers until their votes give a result; `None` if they give none, or a later proposal is under way.
+    async fn poll<T>(&self, election: &str, proposal: Proposal, result: impl Fn(&Votes) -> Option<T>) -> Option<T> {
+        let roster = self.me.roster().borrow().clone();
+        // Tasks of their own, so that slow voters get the proposal too. Each ends within `VOTE_TIME_MAX`.
+        let ask = |voter: &NodeId| tokio::spawn(self.clone().ask(voter.clone(), election.to_owned(), proposal.clone()));
+        let mut asked: FuturesUnordered<_> = roster
+            .iter()
+            .filter(|member| member.is_live())
+            .map(|member| ask(&member.id))
+            .collect();
+        let mut votes = Votes::new();
+        while let Some(answer) = asked.next().await {
+            let Ok(Some((voter, vote))) = answer else { continue };
+            let promised = vote.promised();
+            self.round.fetch_max(promised.0, Ordering::Relaxed);
+            votes.insert(voter, vote);
+            let result = result(&votes);
+            if result.is_some() || promised > proposal.ballot {
+                return result;
+            }
+        }
+        None
+    }
+
+    async fn ask(self, voter: NodeId, election: String, proposal: Proposal) -> Option<(NodeId, PaxosAcceptor)> {
+        let response = match voter == self.me.node {
+            true => self.answer(election, proposal).await,
+            false => {
+                self.me
+                    .ask(
+                        &voter,
+                        &Request::Vote {
+                            election,
+                            proposal: Json::new(proposal),
+                        },
+                        VOTE_TIME_MAX,
+                    )
+                    .await?
+            }
+        };
+        // The address of a dead voter may be that of another peer by now, whose vote must not count twice.
+        let Response::Voted { voter, acceptor } = response else {
+            return None;
+        };
+        Some((voter, acceptor.into_inner()))
+    }
+}

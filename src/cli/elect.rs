@@ -1,0 +1,386 @@
+//! The loops of `peer elect`: a candidate that runs its COMMAND while it leads, and an observer.
+//!
+//! Others evict a leader a whole time to live after they saw its last renewal. The leader counts from before it sent that renewal, and has ended
+//! its COMMAND after nine tenths of the time.
+
+use std::os::unix::process::ExitStatusExt;
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt;
+use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::cli::client::Client;
+use crate::cli::runtime::command_runtime;
+use crate::commands::AnswerText;
+use crate::commands::elect::{Elect, check_candidate};
+use crate::commands::error::{CommandError, CommandErrorKind};
+use crate::commands::text::WIDTH_DEFAULT;
+use crate::config::job_endpoint::host_and_port;
+use crate::config::secrets::fingerprint;
+use crate::core::disposition::Disposition;
+use crate::core::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue, SilenceWatch};
+use crate::core::fault::Fault;
+use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode};
+use crate::core::printable::one_line;
+use crate::mysql::election_table;
+use crate::mysql::error::Error;
+use crate::telemetry::terminal;
+
+/// Runs beside COMMAND in its process group. A line on its input ends the group gently, and the end of its input kills it, which also happens when
+/// this process is killed. Processes that have left the group, as `timeout` does, are found by the mark `$0` in their environment.
+const WATCHDOG: &str = r#"trap '' TERM HUP
+signal() { kill -$1 $(grep -lsF "PEER_CANDIDATE=$0" /proc/[0-9]*/environ | cut -d/ -f3) 0 2>/dev/null; return 0; }
+read line && signal TERM && read line
+signal KILL"#;
+/// Ctrl-Z, which is ignored: it would stop the renewals, and not COMMAND.
+const SIGTSTP: i32 = 20;
+
+/// Runs `peer elect`, and returns its exit code.
+///
+/// # Errors
+/// The arguments or the caller are refused, COMMAND cannot be started, or the lead was lost.
+pub fn run(client: &Client, elect: &Elect, is_json: bool) -> Result<u8, CommandError> {
+    let database = elect
+        .database
+        .as_deref()
+        .map(|text| database(text, elect.certificate.as_deref()))
+        .transpose()?;
+    let mut election = Election {
+        client,
+        elect,
+        database,
+        began: Instant::now(),
+        silence: SilenceWatch::default(),
+        expired: Vec::new(),
+        is_cut_off: false,
+    };
+    let runtime = command_runtime()?;
+    let ended = runtime.block_on(async {
+        if elect.observe {
+            return election.observe(is_json).await;
+        }
+        if !elect.command.is_empty() {
+            return election.campaign().await;
+        }
+        let queue = election.send(CandidateStep::Observe).await?;
+        terminal::put(&if is_json {
+            format!("{}\n", serde_json::json!(queue))
+        } else {
+            queue.text(WIDTH_DEFAULT)
+        });
+        Ok(0)
+    });
+    // A request that hangs must not keep the process.
+    runtime.shutdown_background();
+    ended
+}
+
+/// Reads `--database` as a login and a schema.
+fn database(text: &str, certificate: Option<&str>) -> Result<(DatabaseSpec, String), CommandError> {
+    let parts = text.rsplit_once('@').and_then(|(user, rest)| {
+        rest.split_once('/')
+            .and_then(|(address, schema)| Some((user, host_and_port(address)?, schema)))
+    });
+    let (user, (host, port), schema) = parts.filter(|(user, ..)| !user.contains(':')).ok_or_else(|| {
+        CommandError::usage(
+            "--database",
+            "another form",
+            "USER@HOST:PORT/SCHEMA, without a password",
+            "--database app@db1:3306/shop",
+        )
+    })?;
+    let unfit = || {
+        CommandError::usage(
+            "--certificate",
+            "another form",
+            "`sha256:` and 64 hexadecimal digits",
+            "take it from `peer check`",
+        )
+    };
+    let tls_certificate = certificate.map(|text| fingerprint(text).ok_or_else(unfit)).transpose()?;
+    let tls = if certificate.is_some() {
+        TlsMode::Required
+    } else {
+        TlsMode::Preferred
+    };
+    let password = Secret::Text(std::env::var("PEER_ELECT_PASSWORD").unwrap_or_default());
+    Ok((
+        DatabaseSpec {
+            host,
+            port,
+            user: user.to_owned(),
+            password,
+            tls,
+            tls_ca: None,
+            tls_certificate,
+        },
+        schema.to_owned(),
+    ))
+}
+
+/// One election as this process sees it.
+struct Election<'a> {
+    client: &'a Client,
+    elect: &'a Elect,
+    /// `None` if the peers keep it.
+    database: Option<(DatabaseSpec, String)>,
+    began: Instant,
+    silence: SilenceWatch,
+    /// The candidates that were silent for too long at the last answer.
+    expired: Vec<ElectionCandidate>,
+    /// The last step failed, and that was said.
+    is_cut_off: bool,
+}
+
+impl Election<'_> {
+    async fn observe(&mut self, is_json: bool) -> Result<u8, CommandError> {
+        let mut shown = None;
+        loop {
+            if let Some(queue) = self.try_step(CandidateStep::Observe).await? {
+                let leader = queue.candidates().first().filter(|leader| !self.expired.contains(leader));
+                let token = leader.map(|leader| leader.token);
+                if shown.replace(token) != Some(token) {
+                    terminal::line(&match leader {
+                        _ if is_json => {
+                            serde_json::json!({"token": token, "leader": leader.map(|leader| &leader.value)}).to_string()
+                        }
+                        Some(leader) => format!("{} leads with token {}", one_line(&leader.value), leader.token),
+                        None => "nobody leads".to_owned(),
+                    });
+                }
+            }
+            sleep(self.pause()).await;
+        }
+    }
+
+    async fn campaign(&mut self) -> Result<u8, CommandError> {
+        let host = || std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        let me = ElectionCandidate {
+            id: format!("{:032x}", rand::random::<u128>()),
+            value: self
+                .elect
+                .value
+                .clone()
+                .unwrap_or_else(|| format!("{}:{}", host().trim(), std::process::id())),
+            ttl_ms: u64::try_from(self.elect.ttl.as_millis()).unwrap_or(u64::MAX),
+            ..ElectionCandidate::default()
+        };
+        check_candidate(&me)?;
+        let _ignored = signal(SignalKind::from_raw(SIGTSTP)).map_err(not_started)?;
+        let (mut interrupt, mut terminate) = (
+            signal(SignalKind::interrupt()).map_err(not_started)?,
+            signal(SignalKind::terminate()).map_err(not_started)?,
+        );
+        let mut signalled = std::pin::pin!(async {
+            tokio::select! { _ = interrupt.recv() => (), _ = terminate.recv() => () }
+        });
+        let won = tokio::select! { () = &mut signalled => None, won = self.await_lead(&me) => Some(won?) };
+        let ended = match won {
+            Some((token, renewed_at)) => self.lead(&me, token, renewed_at, signalled).await,
+            None => Ok(CommandErrorKind::Interrupted.exit_code()),
+        };
+        // If this fails, the next candidate waits for the time to live.
+        drop(timeout(self.elect.ttl / 3, self.send(CandidateStep::Resign(me.id))).await);
+        ended
+    }
+
+    /// Returns the token once this candidate leads, and when the renewal that says so was sent.
+    async fn await_lead(&mut self, me: &ElectionCandidate) -> Result<(u64, Instant), CommandError> {
+        let mut shown = None;
+        loop {
+            let sent_at = Instant::now();
+            match self.renew(me).await? {
+                Some(leader) if leader.id == me.id && sent_at.elapsed() < self.elect.ttl / 3 => {
+                    return Ok((leader.token, sent_at));
+                }
+                Some(leader) if shown.replace(leader.token) != Some(leader.token) => {
+                    terminal::talk_line(&format!("waiting: {} leads", one_line(&leader.value)))
+                }
+                _ => {}
+            }
+            sleep(self.pause()).await;
+        }
+    }
+
+    /// Runs COMMAND until it ends or the lead is lost. After a signal it may take its time, and the lead is renewed meanwhile.
+    async fn lead(
+        &mut self,
+        me: &ElectionCandidate,
+        token: u64,
+        renewed_at: Instant,
+        signalled: impl Future<Output = ()>,
+    ) -> Result<u8, CommandError> {
+        terminal::talk_line(&format!("leading {} with token {token}", self.elect.name));
+        let mut program = Program::start(self.elect, &me.id, token).map_err(not_started)?;
+        let running = async {
+            tokio::select! { code = program.exit_code() => return code, () = signalled => {} }
+            program.terminate().await
+        };
+        let ended =
+            tokio::select! { code = running => Ok(code), renewed_at = self.keep_lead(me, token, renewed_at) => Err(renewed_at) };
+        if let Err(renewed_at) = ended {
+            drop(timeout_at(renewed_at + self.elect.ttl * 9 / 10, program.terminate()).await);
+        }
+        program.kill().await;
+        let found = "the lead was not renewed in time, and the program was ended";
+        ended.map_err(|_| {
+            CommandError::failed(Fault::new(
+                "PEER2213",
+                format!("election {}", self.elect.name),
+                found,
+                "a renewal within the time to live",
+                "start it again, to be a new candidate",
+            ))
+        })
+    }
+
+    /// Renews until that has failed for too long, and returns when the last successful renewal was sent.
+    async fn keep_lead(&mut self, me: &ElectionCandidate, token: u64, mut renewed_at: Instant) -> Instant {
+        loop {
+            let deadline = renewed_at + self.elect.ttl * 7 / 10;
+            let renewal = async {
+                sleep(self.pause()).await;
+                (Instant::now(), self.renew(me).await)
+            };
+            match timeout_at(deadline, renewal).await {
+                Ok((sent_at, Ok(Some(leader)))) if leader.token == token && leader.id == me.id => renewed_at = sent_at,
+                Ok((_, Ok(None))) => {}
+                _ => return renewed_at,
+            }
+        }
+    }
+
+    /// Returns the leader; `None` if there was no answer.
+    async fn renew(&mut self, me: &ElectionCandidate) -> Result<Option<ElectionCandidate>, CommandError> {
+        let step = CandidateStep::Renew {
+            candidate: Box::new(me.clone()),
+            expired: self.expired.clone(),
+        };
+        Ok(self
+            .try_step(step)
+            .await?
+            .and_then(|queue| queue.candidates().first().cloned()))
+    }
+
+    /// Returns `None` after a failure that may pass.
+    async fn try_step(&mut self, step: CandidateStep) -> Result<Option<ElectionQueue>, CommandError> {
+        match self.send(step).await {
+            Ok(queue) => {
+                (self.expired, self.is_cut_off) = (self.silence.expired(&queue, self.began.elapsed()), false);
+                Ok(Some(queue))
+            }
+            Err(error) if error.kind.may_pass() => {
+                if !std::mem::replace(&mut self.is_cut_off, true) {
+                    terminal::talk_line(&format!("trying again: {error}"));
+                }
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn send(&self, step: CandidateStep) -> Result<ElectionQueue, CommandError> {
+        let Some((database, schema)) = &self.database else {
+            let (client, command) = (
+                self.client.clone(),
+                Elect {
+                    step,
+                    ..self.elect.clone()
+                },
+            );
+            return spawn_blocking(move || client.run(&command))
+                .await
+                .expect("asking does not panic");
+        };
+        election_table::apply(database, schema, &self.elect.name.0, &step)
+            .await
+            .map_err(|error| {
+                if matches!(error, Error::UnprovenServer { .. }) {
+                    let mut fault = error.fault();
+                    fault.fix = fault
+                        .fix
+                        .replace("certificate = ", "add --certificate ")
+                        .replace("\nbeside `host` in the job", "");
+                    return CommandError::failed(fault);
+                }
+                let may_pass = error.disposition() == Disposition::Retry || error.is_connection_gone();
+                CommandError::new(
+                    if may_pass {
+                        CommandErrorKind::NotReady
+                    } else {
+                        CommandErrorKind::Failed
+                    },
+                    error.fault(),
+                )
+            })
+    }
+
+    /// Time between two steps: several renewals may fail before the lead is lost.
+    fn pause(&self) -> Duration {
+        (self.elect.ttl / 10).max(Duration::from_millis(300))
+    }
+}
+
+/// COMMAND with everything that it starts.
+struct Program {
+    child: Child,
+    watchdog: Child,
+}
+
+impl Program {
+    fn start(elect: &Elect, id: &str, token: u64) -> std::io::Result<Self> {
+        let watchdog = Command::new("/bin/sh")
+            .args(["-c", WATCHDOG, id])
+            .stdin(Stdio::piped())
+            .process_group(0)
+            .spawn()?;
+        let group = watchdog.id().expect("nobody has waited for it yet").cast_signed();
+        let mut command = Command::new(&elect.command[0]);
+        command
+            .args(&elect.command[1..])
+            .env_remove("PEER_ELECT_PASSWORD")
+            .env_remove("PEER_TOKEN")
+            .env("PEER_CANDIDATE", id)
+            .env("PEER_ELECTION", &elect.name.0)
+            .env("PEER_FENCING_TOKEN", token.to_string());
+        // Outside the terminal's process group, a read from the terminal would stop it.
+        Ok(Self {
+            child: command.stdin(Stdio::null()).process_group(group).spawn()?,
+            watchdog,
+        })
+    }
+
+    /// Waits for its end, and returns its exit code as a shell does.
+    async fn exit_code(&mut self) -> u8 {
+        let status = self.child.wait().await.ok();
+        status
+            .and_then(|status| u8::try_from(status.code().or(status.signal().map(|signal| 128 + signal))?).ok())
+            .unwrap_or(1)
+    }
+
+    async fn terminate(&mut self) -> u8 {
+        if let Some(input) = &mut self.watchdog.stdin {
+            drop(input.write_all(b"\n").await);
+        }
+        self.exit_code().await
+    }
+
+    /// Waiting for the watchdog closes its input. COMMAND is killed by itself too, in case it has left the group.
+    async fn kill(mut self) {
+        drop(self.child.kill().await);
+        drop(self.watchdog.wait().await);
+    }
+}
+
+fn not_started(error: std::io::Error) -> CommandError {
+    CommandError::local(
+        "COMMAND of `elect`",
+        &error.to_string(),
+        "a program that can be started",
+        "check its path and its permissions",
+    )
+}

@@ -1,0 +1,211 @@
+//! Which of two changes stays when both sites of a pair have changed one row at once (docs/algorithms/two-way.md#concurrent-changes).
+//!
+//! `mysql::sink::local_writes` finds such changes. Each site decides by itself, with the roles exchanged, so every rule here must give the
+//! opposite answer when its two arguments change places.
+
+use std::cmp::Ordering;
+
+use crate::core::apply::conflict::OnConflict;
+use crate::core::apply::group::GroupTable;
+use crate::core::row::key::{compare_values, is_ordered_here, key_of};
+use crate::core::row::layout::RowError;
+use crate::core::stream::change::{Change, Key, Row};
+use crate::core::stream::gtid_set::Gtid;
+use crate::core::table::schema::{Column, SchemaId};
+
+/// What a change does under one key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyChange {
+    /// The key.
+    pub key: Key,
+    /// The row before the change; `None` if there was none.
+    pub before: Option<Row>,
+    /// The row after it; `None` if there is none.
+    pub after: Option<Row>,
+    /// The images have all columns, and no cascade went with the change. Only then can another change take its place.
+    pub is_whole: bool,
+}
+
+impl KeyChange {
+    /// Returns two of them if the key changes, and none if the table has no key.
+    ///
+    /// # Errors
+    /// A row does not fit the table.
+    pub fn all_of(table: &GroupTable, change: &Change) -> Result<Vec<Self>, RowError> {
+        let is_whole = !matches!(change, Change::Partial { .. } | Change::Cascade(_));
+        let (before, after) = change.images();
+        let key = |row: Option<&Row>| row.map_or(Ok(None), |row| key_of(&table.schema, &table.layout, row));
+        let old = key(before)?;
+        let new = match key(after) {
+            // A minimal image leaves out a key that stays.
+            Err(_) if !is_whole => old.clone(),
+            new => new?,
+        };
+        let parts = if old == new {
+            vec![(old, before, after)]
+        } else {
+            vec![(old, before, None), (new, None, after)]
+        };
+        let parts = parts.into_iter();
+        Ok(parts
+            .filter_map(|(key, before, after)| {
+                Some(Self {
+                    key: key?,
+                    before: before.cloned(),
+                    after: after.cloned(),
+                    is_whole,
+                })
+            })
+            .collect())
+    }
+
+    /// Returns it as a change of its own in this table.
+    #[must_use]
+    pub fn to_change(&self, table: SchemaId) -> Change {
+        let row = self.row().clone();
+        match (self.before.clone(), &self.after) {
+            (None, _) => Change::Insert { table, after: row },
+            (Some(before), None) => Change::Delete { table, before },
+            (Some(before), Some(_)) => Change::Update {
+                table,
+                before,
+                after: row,
+            },
+        }
+    }
+
+    /// Returns a row that has the key.
+    #[must_use]
+    pub fn row(&self) -> &Row {
+        self.after
+            .as_ref()
+            .or(self.before.as_ref())
+            .expect("the key was read from one of them")
+    }
+}
+
+/// A row as one transaction left it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RowVersion {
+    /// The transaction.
+    pub gtid: Gtid,
+    /// When its server committed it, in microseconds since 1970.
+    pub commit_us: u64,
+    /// The row; `None` if the transaction deleted it.
+    pub row: Option<Row>,
+    /// See [`KeyChange::is_whole`].
+    pub is_whole: bool,
+}
+
+/// How a conflict was decided.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Resolution {
+    /// `SourceWins`, `TargetWins` or `Pause`.
+    pub outcome: OnConflict,
+    /// Why, for the record.
+    pub reason: String,
+}
+
+/// Decides between the source's version of a row and the target's own. `newest_column` is that of the job.
+#[must_use]
+pub fn resolve(
+    policy: OnConflict,
+    newest_column: Option<&str>,
+    table: &GroupTable,
+    source: &RowVersion,
+    target: &RowVersion,
+) -> Resolution {
+    let decided = |outcome, how: &str| Resolution {
+        outcome,
+        reason: format!("the target changed the row too, in {}; {how}", target.gtid),
+    };
+    if !source.is_whole || !target.is_whole {
+        return decided(OnConflict::Pause, "one of the changes cascades or lacks columns");
+    }
+    if policy != OnConflict::Newest {
+        return decided(policy, "`on_conflict` decided");
+    }
+    let by_column = newest_column.and_then(|name| compare_column(table, name, source.row.as_ref()?, target.row.as_ref()?));
+    let (order, how) = match (by_column, source.commit_us.cmp(&target.commit_us)) {
+        (Some(order @ (Ordering::Less | Ordering::Greater)), _) => (order, "the greater value in `newest_column` stays"),
+        (_, Ordering::Equal) => (
+            source.gtid.source.cmp(&target.gtid.source),
+            "at equal times the greater server_uuid wins",
+        ),
+        (_, order) => (order, "the later commit stays"),
+    };
+    decided(
+        if order.is_gt() {
+            OnConflict::SourceWins
+        } else {
+            OnConflict::TargetWins
+        },
+        how,
+    )
+}
+
+/// Whether this is the column that `newest_column` names, and its values have an order that no collation decides.
+#[must_use]
+pub fn is_newest_column(column: &Column, name: &str) -> bool {
+    column.name.eq_ignore_ascii_case(name) && is_ordered_here(&column.kind)
+}
+
+/// `None` if the table has no such column, or a value is NULL.
+fn compare_column(table: &GroupTable, name: &str, left: &Row, right: &Row) -> Option<Ordering> {
+    let at = table
+        .schema
+        .columns
+        .iter()
+        .position(|column| is_newest_column(column, name))?;
+    let (mut lefts, mut rights) = (Vec::new(), Vec::new());
+    table.layout.split(&left.0, &mut lefts).ok()?;
+    table.layout.split(&right.0, &mut rights).ok()?;
+    Some(compare_values(&table.schema.columns[at].kind, lefts[at]?, rights[at]?))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
+
+    fn winner(source: &RowVersion, target: &RowVersion) -> OnConflict {
+        let column = Column::new(
+            "stamp",
+            ColumnKind::Int {
+                bytes: 1,
+                unsigned: true,
+            },
+        );
+        let table = GroupTable::new(TableSchema::new(TableName::new("s", "t"), vec![column], 0));
+        resolve(OnConflict::Newest, Some("Stamp"), &table, source, target).outcome
+    }
+
+    fn version(site: u8, commit_us: u64, stamp: Option<u8>) -> RowVersion {
+        let gtid = Gtid::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa942956{site}:1")).expect("a GTID");
+        RowVersion {
+            gtid,
+            commit_us,
+            row: stamp.map(|stamp| Row(vec![0, stamp].into())),
+            is_whole: true,
+        }
+    }
+
+    #[test]
+    fn the_column_decides_before_the_time_unless_a_row_was_deleted() {
+        assert_eq!(
+            winner(&version(1, 5, Some(9)), &version(2, 6, Some(8))),
+            OnConflict::SourceWins
+        );
+        assert_eq!(winner(&version(2, 5, Some(9)), &version(1, 6, None)), OnConflict::TargetWins);
+    }
+
+    proptest! {
+        #[test]
+        fn both_sites_keep_the_same_version(times in [0..2u64, 0..2u64], stamps in [prop::option::of(0..2u8), prop::option::of(0..2u8)]) {
+            let (one, other) = (version(1, times[0], stamps[0]), version(2, times[1], stamps[1]));
+            prop_assert_ne!(winner(&one, &other), winner(&other, &one));
+        }
+    }
+}

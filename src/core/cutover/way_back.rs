@@ -1,0 +1,40 @@
+//! The way back: the job that keeps the old source up to date after a cut-over, so that applications can return to it.
+
+use std::collections::BTreeMap;
+use std::mem::swap;
+
+use crate::core::ids::JobName;
+use crate::core::job::spec::{ExistingTable, JobSpec, StartPoint};
+
+const SUFFIX: &str = "-back";
+
+/// Returns the job with its two ends exchanged, each with its account and its placement. The way back of `orders` is `orders-back`, and the
+/// other way round.
+#[must_use]
+pub fn way_back(spec: &JobSpec, start: StartPoint) -> JobSpec {
+    let name = spec
+        .name
+        .0
+        .strip_suffix(SUFFIX)
+        .map_or_else(|| format!("{:.59}{SUFFIX}", spec.name.0), str::to_owned);
+    let mut back = JobSpec {
+        name: JobName(name),
+        resyncs: BTreeMap::new(),
+        first_scope: None,
+        ..spec.clone()
+    };
+    swap(&mut back.source.endpoint, &mut back.sink.mysql_mut().endpoint);
+    swap(&mut back.source.constraints, &mut back.sink.constraints);
+    swap(&mut back.source.preferences, &mut back.sink.preferences);
+    (back.source.start, back.source.standbys) = (start, Vec::new());
+    back.sink.mysql_mut().existing_table = ExistingTable::Empty;
+    back
+}
+
+/// Whether the target has the source's tables with their names, all their columns, and exactly their rows.
+#[must_use]
+pub fn is_reversible(spec: &JobSpec) -> bool {
+    let mut rules = spec.selection.rules.iter();
+    spec.selection.skip.is_empty()
+        && rules.all(|rule| rule.filter.is_none() && rule.columns.is_empty() && rule.to.is_empty() && !rule.merge)
+}

@@ -1,0 +1,162 @@
+//! A register that a majority of the peers keeps: CASPaxos (Rystsov 2018), with joint consensus when the voters change.
+//!
+//! Gossip cannot say who the voters are, since the two sides of a partition would say differently. So they are part of the value, and change only
+//! with a majority of both the old and the new ones. `actors::requests::elections` sends the messages.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::election::queue::{CandidateStep, ElectionQueue};
+use crate::core::ids::NodeId;
+
+/// Orders proposals: a round, and a random number that tells those of one round apart.
+pub type Ballot = (u64, u64);
+
+/// The value of the register.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PaxosValue {
+    /// One set of voters, or the old and the new one while they change. Empty before the first value.
+    voters: Vec<BTreeSet<NodeId>>,
+    queue: ElectionQueue,
+}
+
+impl PaxosValue {
+    /// Returns the candidates.
+    #[must_use]
+    pub fn into_queue(self) -> ElectionQueue {
+        self.queue
+    }
+
+    fn has_majority(&self, agrees: impl Fn(&NodeId) -> bool) -> bool {
+        self.voters
+            .iter()
+            .all(|voters| 2 * voters.iter().filter(|voter| agrees(voter)).count() > voters.len())
+    }
+}
+
+/// A request for a promise, or with a value the request to accept it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proposal {
+    /// Its place among all proposals.
+    pub ballot: Ballot,
+    /// `None` in the first phase.
+    pub value: Option<PaxosValue>,
+}
+
+/// What one peer keeps on its disk, and answers with.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PaxosAcceptor {
+    promised: Ballot,
+    accepted: Ballot,
+    value: PaxosValue,
+}
+
+impl PaxosAcceptor {
+    /// Follows a proposal, unless it has promised a later one.
+    pub fn vote(&mut self, Proposal { ballot, value }: Proposal) {
+        if ballot >= self.promised {
+            self.promised = ballot;
+            if let Some(value) = value {
+                (self.accepted, self.value) = (ballot, value);
+            }
+        }
+    }
+
+    /// Returns the latest ballot that it knows of.
+    #[must_use]
+    pub fn promised(&self) -> Ballot {
+        self.promised
+    }
+}
+
+/// The answers to one proposal so far.
+pub type Votes = BTreeMap<NodeId, PaxosAcceptor>;
+
+/// Returns the value to propose after the promises for `ballot`; `None` if they are not enough. `members` are the peers that should vote, and
+/// `may_create` says that they are all peers there are: the first value needs the word of each that there is none yet.
+#[must_use]
+pub fn next_value(
+    ballot: Ballot,
+    votes: &Votes,
+    members: &BTreeSet<NodeId>,
+    may_create: bool,
+    step: &CandidateStep,
+) -> Option<PaxosValue> {
+    let promise = |voter: &NodeId| votes.get(voter).filter(|vote| vote.promised == ballot);
+    let latest = votes.keys().filter_map(promise).max_by_key(|vote| vote.accepted)?;
+    let has_promised = |voter: &NodeId| promise(voter).is_some();
+    // The voters change only from a value that a majority is known to have, so that nobody can go on with older voters unaware.
+    let is_chosen = latest
+        .value
+        .has_majority(|voter| promise(voter).is_some_and(|vote| vote.accepted == latest.accepted));
+    let mut value = latest.value.clone();
+    let voters = match &value.voters[..] {
+        [] if may_create && members.iter().all(has_promised) => vec![members.clone()],
+        [] => return None,
+        [old]
+            if is_chosen
+                && old != members
+                && 2 * members.iter().filter(|member| has_promised(member)).count() > members.len() =>
+        {
+            vec![old.clone(), members.clone()]
+        }
+        [_, new] if is_chosen => vec![new.clone()],
+        unchanged => unchanged.to_vec(),
+    };
+    value.voters = voters;
+    value.queue.apply(step);
+    latest.value.has_majority(has_promised).then_some(value)
+}
+
+/// Whether enough voters have accepted `value` under this ballot.
+#[must_use]
+pub fn is_accepted(ballot: Ballot, votes: &Votes, value: &PaxosValue) -> bool {
+    value.has_majority(|voter| votes.get(voter).is_some_and(|vote| vote.accepted == ballot))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::core::election::queue::ElectionCandidate;
+
+    fn nodes(mask: u8) -> BTreeSet<NodeId> {
+        (0..5)
+            .filter(|bit| mask >> bit & 1 == 1)
+            .map(|bit| NodeId(bit.to_string()))
+            .collect()
+    }
+
+    fn send(acceptors: &mut Votes, reached: u8, proposal: &Proposal) -> Votes {
+        nodes(reached)
+            .into_iter()
+            .map(|node| {
+                let acceptor = acceptors.entry(node.clone()).or_default();
+                acceptor.vote(proposal.clone());
+                (node, acceptor.clone())
+            })
+            .collect()
+    }
+
+    proptest! {
+        /// Each proposer has its own idea of the members, reaches only some, and may send its second phase after that of the next one.
+        #[test]
+        fn no_token_is_given_out_twice(rounds in prop::collection::vec((1..32u8, 1..32u8, 1..32u8, any::<bool>()), 30)) {
+            let (mut acceptors, mut pending, mut tokens) = (Votes::new(), Vec::new(), BTreeSet::new());
+            for (number, (members, promising, accepting, is_late)) in (1..).zip([(7, 31, 31, false)].into_iter().chain(rounds)) {
+                let (ballot, candidate) = ((number, 0), ElectionCandidate { id: number.to_string(), ..ElectionCandidate::default() });
+                let votes = send(&mut acceptors, promising | members, &Proposal { ballot, value: None });
+                let step = CandidateStep::Renew { candidate: Box::new(candidate), expired: vec![] };
+                pending.extend(next_value(ballot, &votes, &nodes(members), number == 1, &step).map(|value| (ballot, value, accepting)));
+                while let Some((ballot, value, accepting)) = pending.pop_if(|_| !is_late) {
+                    if is_accepted(ballot, &send(&mut acceptors, accepting, &Proposal { ballot, value: Some(value.clone()) }), &value) {
+                        prop_assert!(tokens.insert(value.queue.candidates().last().map(|joined| joined.token)));
+                    }
+                }
+            }
+            prop_assert!(tokens.contains(&Some(1)));
+        }
+    }
+}

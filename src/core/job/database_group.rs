@@ -1,0 +1,62 @@
+//! A database group: a name for a primary and its replicas, which jobs use in place of a host (docs/groups.md).
+//!
+//! It is a register in the job table, under a name that no job can have. `commands::group` writes it, `mysql::group_primaries` resolves it.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::fault::Fault;
+use crate::core::ids::JobName;
+use crate::core::job::register::Register;
+
+/// Stands before a group's name, in `host` and in the job table.
+pub const GROUP_PREFIX: &str = "group:";
+
+/// One group. A removed one has no members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseGroup {
+    /// Its name.
+    pub name: String,
+    /// Host and port of each member, by its name.
+    pub members: BTreeMap<String, (String, u16)>,
+    /// The member that jobs connect to.
+    pub primary: String,
+    /// When it was written, in milliseconds since 1970, and greater than that of the value before.
+    pub version: u64,
+}
+
+impl DatabaseGroup {
+    /// Returns the name of the record that holds a group.
+    #[must_use]
+    pub fn record_name(name: &str) -> JobName {
+        JobName(format!("{GROUP_PREFIX}{name}"))
+    }
+
+    /// Returns host and port of the primary; `None` if the group was removed.
+    #[must_use]
+    pub fn primary_address(&self) -> Option<&(String, u16)> {
+        self.members.get(&self.primary)
+    }
+}
+
+impl Register for DatabaseGroup {
+    const FIELD: &'static str = "group";
+
+    fn version(&self) -> u64 {
+        self.version
+    }
+}
+
+/// Returns the refusal of a name that no group has.
+#[must_use]
+pub fn unknown_group(name: &str) -> Fault {
+    let fix = format!("peer group set {name} --members m1=HOST:PORT,m2=HOST:PORT --primary m1");
+    Fault::new(
+        "PEER2070",
+        format!("group {name}"),
+        "no such group",
+        "one that `peer group list` shows",
+        fix,
+    )
+}

@@ -1,0 +1,78 @@
+//! Last-writer-wins registers in the records of the job table: database groups, and the state of a cut-over.
+//!
+//! A register is one of a record's unknown fields, of which every version of peer keeps the one with the greater text. Its text begins with its
+//! version, so peers that do not know it still merge it correctly and pass it on.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::core::ids::{Incarnation, JobName};
+use crate::core::job::merge::merge_extra;
+use crate::core::job::record::{Extra, JobRecord};
+
+/// A value that is kept in a register.
+pub trait Register: Serialize + DeserializeOwned {
+    /// The field of the record.
+    const FIELD: &'static str;
+
+    /// Of two values, the one with the greater version stays.
+    fn version(&self) -> u64;
+
+    /// Returns the value that a record has; `None` if it has none.
+    fn of(record: &JobRecord) -> Option<Self> {
+        Self::deserialize(record.extra.get(Self::FIELD)?.get(1)?).ok()
+    }
+
+    /// Returns the change that offers this value to a record of this incarnation.
+    fn write(&self, incarnation: Incarnation) -> RegisterWrite {
+        let value = json!([format!("{:020}", self.version()), self]);
+        RegisterWrite {
+            incarnation,
+            field: Extra::from_iter([(Self::FIELD.to_owned(), value)]),
+        }
+    }
+}
+
+/// A value on its way into a record.
+#[derive(Clone, Debug)]
+pub struct RegisterWrite {
+    incarnation: Incarnation,
+    field: Extra,
+}
+
+impl RegisterWrite {
+    /// Returns the record with this value or a newer one; `None` if it is of another incarnation. A new name has incarnation 0, which is no job.
+    #[must_use]
+    pub fn apply(&self, name: &JobName, old: Option<&JobRecord>) -> Option<JobRecord> {
+        let mut record = old.cloned().unwrap_or_else(|| JobRecord {
+            name: name.clone(),
+            ..JobRecord::default()
+        });
+        record.extra = merge_extra(&record.extra, &self.field);
+        (record.incarnation == self.incarnation).then_some(record)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::job::database_group::DatabaseGroup;
+    use crate::core::job::merge::merge;
+
+    #[test]
+    fn after_a_partition_both_sides_have_the_later_value() {
+        let [early, late] = [(9, "z"), (10, "a")].map(|(version, primary)| {
+            let group = DatabaseGroup {
+                version,
+                primary: primary.into(),
+                ..DatabaseGroup::default()
+            };
+            group
+                .write(Incarnation(0))
+                .apply(&JobName("group:g".into()), None)
+                .expect("a new name")
+        });
+        assert_eq!([merge(&early, &late), merge(&late, &early)], [late.clone(), late]);
+    }
+}

@@ -1,0 +1,29 @@
+//! This peer's votes in elections. A vote counts only once it is on the disk, and is never forgotten: tokens would repeat.
+
+use redb::{ReadableTable, ReadableTableMetadata, TableDefinition};
+
+use crate::core::election::paxos::{PaxosAcceptor, Proposal};
+use crate::store::{Store, StoreError};
+
+/// The name of an election to JSON.
+const ELECTIONS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("elections");
+/// The most elections of a cluster, so that callers cannot fill its disks (guess).
+const ELECTIONS_MAX: u64 = 10_000;
+
+/// Votes on a proposal, and returns the durable result.
+pub fn vote(store: &Store, election: &str, proposal: Proposal) -> Result<PaxosAcceptor, StoreError> {
+    store.write(|txn| {
+        let mut table = txn.open_table(ELECTIONS)?;
+        let mut acceptor: PaxosAcceptor = match table.get(election)? {
+            Some(json) => serde_json::from_slice(json.value()).map_err(std::io::Error::other)?,
+            None if table.len()? < ELECTIONS_MAX => PaxosAcceptor::default(),
+            None => return Err(std::io::Error::other(format!("it has {ELECTIONS_MAX} elections already")).into()),
+        };
+        acceptor.vote(proposal);
+        table.insert(
+            election,
+            serde_json::to_vec(&acceptor).expect("a vote has no maps").as_slice(),
+        )?;
+        Ok(acceptor)
+    })
+}

@@ -1,0 +1,229 @@
+//! `data_dir/relay`: for each job with `relay`, the bytes of its source's binlog that its target may still need (docs/failover.md#relay).
+//!
+//! A segment is a file of frames, each sealed with ChaCha20-Poly1305 and bound to its place, and an index that says how far it is whole. The key is in
+//! `peer.redb`. Every call here waits for the disk.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, Nonce, UnboundKey};
+use serde::{Deserialize, Serialize};
+
+use crate::core::ids::{Incarnation, JobId, JobName};
+use crate::core::stream::gtid_set::GtidSet;
+use crate::store::database::{failed, make_folder, sync_folder};
+use crate::store::{Store, StoreError};
+
+/// The most bytes of binlog in one frame.
+pub const FRAME_BYTES: usize = 256 << 10;
+/// Where the key is among the texts of the store.
+const KEY: &str = "relay_key";
+
+/// The relay logs of a peer.
+#[derive(Clone, Debug)]
+pub struct RelayFolder {
+    path: PathBuf,
+    key: Arc<LessSafeKey>,
+}
+
+impl RelayFolder {
+    /// Reads the key, or makes one. The folder is made when a job needs it.
+    pub fn open(data_dir: &Path, store: &Store) -> Result<Self, StoreError> {
+        let known: Option<[u8; 32]> = store.document(KEY)?;
+        let bytes = known.unwrap_or_else(rand::random);
+        if known.is_none() {
+            store.set_document(KEY, &bytes)?;
+        }
+        let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes).expect("the key has 32 bytes");
+        Ok(Self {
+            path: data_dir.join("relay"),
+            key: Arc::new(LessSafeKey::new(key)),
+        })
+    }
+
+    /// Returns the log of a job, which may be empty.
+    #[must_use]
+    pub fn of(&self, job: &JobId) -> RelayLog {
+        RelayLog {
+            path: self
+                .path
+                .join(format!("{}.{}", job.name.0.replace('/', "_"), job.incarnation)),
+            key: Arc::clone(&self.key),
+        }
+    }
+
+    /// Returns the jobs that have a log here.
+    #[must_use]
+    pub fn jobs(&self) -> Vec<JobId> {
+        let job = |file: &str| {
+            file.rsplit_once('.').and_then(|(name, number)| {
+                Some(JobId {
+                    name: JobName(name.to_owned()),
+                    incarnation: Incarnation(number.parse().ok()?),
+                })
+            })
+        };
+        files(&self.path).filter_map(|file| job(file.file_name().to_str()?)).collect()
+    }
+}
+
+/// The index of one segment, which holds one dump from its first byte.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RelaySegment {
+    /// Later segments have greater numbers.
+    pub number: u64,
+    /// The server that was read.
+    pub server_uuid: String,
+    /// The transactions that the dump left out.
+    pub from: GtidSet,
+    /// The transactions that it holds whole.
+    pub gtids: GtidSet,
+    /// Bytes of the dump up to the end of the last of them.
+    pub bytes: u64,
+}
+
+/// The relay log of one job.
+#[derive(Clone, Debug)]
+pub struct RelayLog {
+    path: PathBuf,
+    key: Arc<LessSafeKey>,
+}
+
+impl RelayLog {
+    /// Returns the segments, oldest first. One whose index cannot be read counts as missing.
+    #[must_use]
+    pub fn segments(&self) -> Vec<RelaySegment> {
+        let indexes = files(&self.path)
+            .map(|file| file.path())
+            .filter(|path| path.extension().is_some_and(|end| end == "json"));
+        let mut segments: Vec<RelaySegment> = indexes
+            .filter_map(|path| serde_json::from_slice(&fs::read(path).ok()?).ok())
+            .collect();
+        segments.sort_by_key(|segment| segment.number);
+        segments
+    }
+
+    /// Returns the bytes of all its files.
+    #[must_use]
+    pub fn disk_bytes(&self) -> u64 {
+        files(&self.path)
+            .filter_map(|file| file.metadata().ok())
+            .map(|file| file.len())
+            .sum()
+    }
+
+    /// Begins a segment, in place of whatever a crash left under its number.
+    pub fn create(&self, segment: &RelaySegment) -> Result<SegmentFile, StoreError> {
+        make_folder(&self.path)?;
+        let file = self.file(segment, |path| File::create(path))?;
+        file.commit(segment)?;
+        Ok(file)
+    }
+
+    /// Opens a segment for reading.
+    pub fn open(&self, segment: &RelaySegment) -> Result<SegmentFile, StoreError> {
+        self.file(segment, |path| File::open(path))
+    }
+
+    /// Deletes a segment. What cannot be deleted still counts against the limit.
+    pub fn remove(&self, segment: &RelaySegment) {
+        let path = self.path.join(segment.number.to_string());
+        drop((fs::remove_file(&path), fs::remove_file(path.with_extension("json"))));
+    }
+
+    /// Deletes the whole log.
+    pub fn destroy(&self) -> Result<(), StoreError> {
+        fs::remove_dir_all(&self.path).map_err(|error| failed("remove", &self.path, &error))
+    }
+
+    fn file(&self, segment: &RelaySegment, open: impl Fn(&Path) -> io::Result<File>) -> Result<SegmentFile, StoreError> {
+        let path = self.path.join(segment.number.to_string());
+        let file = open(&path).map_err(|error| failed("open", &path, &error))?;
+        Ok(SegmentFile {
+            file,
+            path,
+            key: Arc::clone(&self.key),
+            label: format!("{} {}", segment.server_uuid, segment.from),
+            offset: 0,
+        })
+    }
+}
+
+fn files(folder: &Path) -> impl Iterator<Item = fs::DirEntry> {
+    fs::read_dir(folder).into_iter().flatten().flatten()
+}
+
+/// A segment that is being written or read. Each frame is its length, a random nonce, and the sealed bytes.
+#[derive(Debug)]
+pub struct SegmentFile {
+    file: File,
+    path: PathBuf,
+    key: Arc<LessSafeKey>,
+    /// Names the dump, so that a frame of another one does not open here.
+    label: String,
+    /// Bytes of the dump that were written or read.
+    offset: u64,
+}
+
+impl SegmentFile {
+    /// Appends bytes of the dump.
+    pub fn append(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        for piece in bytes.chunks(FRAME_BYTES) {
+            let (nonce, mut sealed) = (rand::random::<[u8; NONCE_LEN]>(), piece.to_vec());
+            self.key
+                .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), self.place(), &mut sealed)
+                .expect("a frame is small");
+            let frame = [&(piece.len() as u32).to_be_bytes()[..], &nonce, &sealed].concat();
+            self.file
+                .write_all(&frame)
+                .map_err(|error| failed("write", &self.path, &error))?;
+            self.offset += piece.len() as u64;
+        }
+        Ok(())
+    }
+
+    /// Makes what was appended durable, and then the index.
+    pub fn commit(&self, segment: &RelaySegment) -> Result<(), StoreError> {
+        let (draft, index) = (self.path.with_extension("new"), self.path.with_extension("json"));
+        let write = || {
+            self.file.sync_data()?;
+            fs::write(&draft, serde_json::to_vec(segment)?)?;
+            File::open(&draft)?.sync_data()?;
+            fs::rename(&draft, &index)
+        };
+        write().map_err(|error| failed("write", &index, &error))?;
+        sync_folder(&index)
+    }
+
+    /// Returns the next bytes of the dump; `None` behind the last whole transaction of `segment`.
+    pub fn read(&mut self, segment: &RelaySegment) -> Result<Option<Vec<u8>>, StoreError> {
+        let left = usize::try_from(segment.bytes.saturating_sub(self.offset)).unwrap_or(usize::MAX);
+        if left == 0 {
+            return Ok(None);
+        }
+        let mut bytes = self.read_frame().map_err(|error| failed("read", &self.path, &error))?;
+        bytes.truncate(left);
+        Ok(Some(bytes))
+    }
+
+    fn read_frame(&mut self) -> io::Result<Vec<u8>> {
+        let (mut length, mut nonce) = ([0; 4], [0; NONCE_LEN]);
+        self.file.read_exact(&mut length)?;
+        self.file.read_exact(&mut nonce)?;
+        let length = (u32::from_be_bytes(length) as usize).min(FRAME_BYTES);
+        let mut bytes = vec![0; length + MAX_TAG_LEN];
+        self.file.read_exact(&mut bytes)?;
+        self.key
+            .open_in_place(Nonce::assume_unique_for_key(nonce), self.place(), &mut bytes)
+            .map_err(|_| io::Error::other("it is damaged, or another peer wrote it"))?;
+        bytes.truncate(length);
+        self.offset += length as u64;
+        Ok(bytes)
+    }
+
+    fn place(&self) -> Aad<String> {
+        Aad::from(format!("{} {}", self.label, self.offset))
+    }
+}

@@ -1,0 +1,104 @@
+//! A map of bytes that moves to a spill file when it outgrows its share of memory. It ends with its process.
+
+use std::collections::HashMap;
+
+use redb::backends::FileBackend;
+use redb::{Builder, Database, ReadableDatabase, TableDefinition};
+
+use crate::store::StoreError;
+use crate::store::spill::SpillFolder;
+
+/// Bytes of entries in memory, and as many again for the pages of the file (guess: a second of a busy site).
+const MEMORY_BYTES: usize = 4 << 20;
+/// What an entry costs in memory beside its bytes.
+const ENTRY_BYTES: usize = 96;
+const ENTRIES: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("entries");
+
+/// The newest value of each key.
+#[derive(Debug)]
+pub struct SpillMap {
+    folder: SpillFolder,
+    recent: HashMap<Vec<u8>, Vec<u8>>,
+    recent_bytes: usize,
+    /// `None` as long as everything has fitted in memory.
+    spilled: Option<Database>,
+}
+
+impl SpillMap {
+    /// Makes an empty map, which has no file yet.
+    #[must_use]
+    pub fn new(folder: SpillFolder) -> Self {
+        Self {
+            folder,
+            recent: HashMap::new(),
+            recent_bytes: 0,
+            spilled: None,
+        }
+    }
+
+    /// Sets the value of a key. It may wait for the disk.
+    pub fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), StoreError> {
+        self.recent_bytes += key.len() + value.len() + ENTRY_BYTES;
+        self.recent.insert(key, value);
+        if self.recent_bytes < MEMORY_BYTES {
+            return Ok(());
+        }
+        self.recent_bytes = 0;
+        self.spill()
+            .map_err(|error| self.folder.explain("write", &std::io::Error::other(error)))
+    }
+
+    /// Returns the value of a key; `None` if it has none.
+    pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let read = |database: &Database| -> Result<_, redb::Error> {
+            Ok(database
+                .begin_read()?
+                .open_table(ENTRIES)?
+                .get(key)?
+                .map(|value| value.value().to_vec()))
+        };
+        match (self.recent.get(key), &self.spilled) {
+            (None, Some(database)) => read(database).map_err(|error| self.folder.explain("read", &std::io::Error::other(error))),
+            (value, _) => Ok(value.cloned()),
+        }
+    }
+
+    fn spill(&mut self) -> Result<(), redb::Error> {
+        let database = match &mut self.spilled {
+            Some(database) => database,
+            none => none.insert(
+                Builder::new()
+                    .set_cache_size(MEMORY_BYTES)
+                    .create_with_backend(FileBackend::new(self.folder.file().map_err(std::io::Error::other)?)?)?,
+            ),
+        };
+        let txn = database.begin_write()?;
+        let mut table = txn.open_table(ENTRIES)?;
+        for (key, value) in &self.recent {
+            table.insert(key.as_slice(), value.as_slice())?;
+        }
+        drop(table);
+        txn.commit()?;
+        self.recent.clear();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_value_is_found_in_memory_and_on_disk() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let mut map = SpillMap::new(SpillFolder::open(dir.path()).expect("a folder"));
+        for (key, value) in [(1, vec![1]), (2, vec![2]), (3, vec![3; MEMORY_BYTES]), (2, vec![4])] {
+            map.insert(vec![key], value).expect("written");
+        }
+        assert_eq!(map.recent.len(), 1);
+        assert_eq!(
+            [1, 2, 4].map(|key| map.get(&[key]).expect("read")),
+            [Some(vec![1]), Some(vec![4]), None]
+        );
+    }
+}

@@ -1,0 +1,136 @@
+//! A site with a MySQL replica: as a database group that jobs read and write, and inside a ring.
+
+use std::time::{Duration, Instant};
+
+use crate::support::servers::{self, Role, Server, servers};
+use crate::support::sites::Sites;
+use crate::support::wait::until;
+use crate::whole_servers::Turn;
+
+/// Sites 0 and 1, and a read-only replica of site 0 as number 2, which ends with them.
+struct WithReplica(Sites);
+
+impl WithReplica {
+    fn new(word: &str) -> Self {
+        let replica = servers::start_as(Role::Source, word, &[]);
+        tokio::runtime::Runtime::new().unwrap().block_on(async {
+            let earlier = format!(
+                "SET GLOBAL gtid_purged = '+{}'",
+                servers().source.executed().await.subtract(&replica.executed().await)
+            );
+            replica.run(&[&earlier, "SET GLOBAL super_read_only = ON"]).await;
+        });
+        let sites = Sites::new(word, Some(replica));
+        sites.bed.replicate(replica, sites.servers[0]);
+        Self(sites)
+    }
+}
+
+impl Drop for WithReplica {
+    fn drop(&mut self) {
+        self.0.servers[2].kill();
+        self.0.write(0, &["SET GLOBAL read_only = OFF"]);
+    }
+}
+
+#[test]
+fn p3_jobs_that_read_and_write_a_group_follow_its_switch_once_the_new_primary_is_fit() {
+    let _turn = Turn::take();
+    let sites = &WithReplica::new("group").0;
+    let [first, other, second] = [0, 1, 2].map(|site| sites.servers[site]);
+    sites.write(
+        1,
+        &[
+            "CREATE DATABASE IF NOT EXISTS {}",
+            "CREATE TABLE {}.marks (id INT PRIMARY KEY, v TEXT)",
+        ],
+    );
+    sites.write(0, &["DROP TABLE {}.marks"]);
+    let files = [(0, 1, "t"), (1, 0, "marks")].map(|(from, to, table)| {
+        let file = sites.file_with((from, ""), (to, ""), &format!("table = \"{table}\""));
+        sites.as_root(&file);
+        std::fs::write(
+            &file,
+            std::fs::read_to_string(&file)
+                .unwrap()
+                .replace(&format!("\"127.0.0.1\"\nport = {}", first.port), "\"group:db\""),
+        )
+        .unwrap();
+        file
+    });
+    assert!(sites.refusal(&["submit", &files[0]]).contains("PEER2070"));
+    let member = |name, server: Server| format!("{name}=127.0.0.1:{}", server.port);
+    sites.ask(&[
+        "group",
+        "set",
+        "db",
+        "--members",
+        &[member("m1", first), member("m2", second), member("wrong", other)].join(","),
+        "--primary",
+        "m1",
+    ]);
+    files.iter().for_each(|file| sites.start(file));
+
+    // A job that names the primary by its address is known to use the same server.
+    let direct = sites.file_with((0, ""), (1, ""), "table = \"bag\"");
+    sites.as_root(&direct);
+    std::fs::write(
+        &direct,
+        std::fs::read_to_string(&direct).unwrap().replace("\"0-1\"", "\"direct\""),
+    )
+    .unwrap();
+    sites.start(&direct);
+    assert!(
+        sites
+            .refusal(&["switch", "direct", "--check"])
+            .contains("job 0-1 has the same source and target")
+    );
+
+    let refusal = |member| sites.refusal(&["group", "switch", "db", member]);
+    assert!(refusal("m2").contains("m1 still takes writes"));
+    sites.write(2, &["STOP REPLICA"]);
+    sites.write(0, &["INSERT INTO {}.t VALUES (1, 'a')", "SET GLOBAL super_read_only = ON"]);
+    assert!(refusal("m2").contains("m2 lacks") && refusal("wrong").contains("wrong lacks"));
+    sites.bed.replicate(second, first);
+    assert!(refusal("m2").contains("m2 is read-only"));
+    assert!(sites.refusal(&["group", "remove", "db"]).contains("uses it"));
+    sites.write(
+        2,
+        &[
+            "STOP REPLICA",
+            "SET GLOBAL read_only = OFF",
+            "INSERT INTO {}.t VALUES (2, 'b')",
+        ],
+    );
+    sites.write(1, &["INSERT INTO {}.marks VALUES (1, 'c')"]);
+
+    let began = Instant::now();
+    sites.ask(&["group", "switch", "db", "m2"]);
+    let arrived = || sites.text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t") + &sites.text(2, "SELECT v FROM {}.marks");
+    until("rows flow both ways through the new primary", Duration::from_secs(60), || {
+        (arrived() == "a,bc").then_some(())
+    });
+    println!("rows flowed {} ms after the command began", began.elapsed().as_millis());
+}
+
+#[test]
+fn p1_a_native_replica_between_two_members_does_not_break_the_loop_guard() {
+    let _turn = Turn::take();
+    let sites = &WithReplica::new("native").0;
+    for (from, to, start) in [(2, 1, "snapshot"), (1, 0, "now")] {
+        let file = sites.file(from, to, start, "");
+        sites.as_root(&file);
+        sites.start(&file);
+    }
+    for (site, statement) in [
+        (0, "INSERT INTO {}.bag VALUES (0, 'one')"),
+        (1, "INSERT INTO {}.bag VALUES (1, 'one')"),
+        (1, "ALTER TABLE {}.t ADD n INT"),
+        (0, "ALTER TABLE {}.t ADD m INT"),
+        (1, "INSERT INTO {}.marks VALUES (1, '')"),
+    ] {
+        sites.write(site, &[statement]);
+        sites.await_equal(&sites.servers[1]);
+    }
+    assert_eq!(sites.text(0, "SELECT COUNT(*) FROM {}.bag"), "2");
+}

@@ -1,0 +1,100 @@
+//! A source that purges its binlog under a job that stands: the warning before, and the relay log that lets the job go on.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use peer::store::relay_log::RelaySegment;
+
+use crate::support::sites::{MANY_ROWS, Sites};
+use crate::support::wait::until;
+use crate::whole_servers::Turn;
+
+const LIMIT: Duration = Duration::from_secs(90);
+
+/// The server keeps a file for as long as a dump reads it.
+fn purge(sites: &Sites) {
+    until("the binlog is purged", LIMIT, || {
+        sites.write(
+            0,
+            &[
+                "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS",
+                "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY",
+            ],
+        );
+        (sites.text(0, "SELECT GTID_SUBSET(@@gtid_executed, @@gtid_purged)") == "1").then_some(())
+    });
+}
+
+fn contents(folder: &Path) -> Vec<Vec<u8>> {
+    fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .filter_map(|file| fs::read(file.ok()?.path()).ok())
+        .collect()
+}
+
+fn await_recorded(sites: &Sites) -> PathBuf {
+    let folder = sites.bed.cluster.any().run_file().with_file_name("relay/0-1.1");
+    let executed = sites.bed.runtime.block_on(sites.servers[0].executed());
+    let has_all = |index: &Vec<u8>| {
+        serde_json::from_slice::<RelaySegment>(index)
+            .is_ok_and(|segment| executed.subtract(&segment.from).is_subset_of(&segment.gtids))
+    };
+    until("the relay log has it all", LIMIT, || {
+        contents(&folder).iter().any(has_all).then_some(())
+    });
+    folder
+}
+
+#[test]
+fn p3_a_stopped_job_goes_on_from_its_encrypted_relay_log_which_stays_within_its_limit() {
+    let _turn = Turn::take();
+    let mut sites = Sites::new("relay", None);
+    sites.start(&sites.file_with((0, "relay = \"5 MiB\""), (1, ""), ""));
+    sites.write(0, &["INSERT INTO {}.bag VALUES (0, 'applied')"]);
+    sites.await_equal(&sites.servers[1]);
+    await_recorded(&sites);
+    sites.ask(&["stop", "0-1", "--fence"]);
+    sites.write(
+        0,
+        &[
+            "XA START 'r'",
+            "INSERT INTO {}.t VALUES (1, 'confidential')",
+            "XA END 'r'",
+            "XA PREPARE 'r'",
+        ],
+    );
+    sites.write(0, &[MANY_ROWS]);
+    sites.bed.cluster.restart_all();
+    sites.write(
+        0,
+        &[
+            "XA COMMIT 'r'",
+            "ALTER TABLE {}.t ADD n INT",
+            "SET binlog_transaction_compression = ON",
+            "UPDATE {}.t SET n = 1",
+        ],
+    );
+    let folder = await_recorded(&sites);
+    assert!(
+        contents(&folder)
+            .iter()
+            .all(|bytes| !String::from_utf8_lossy(bytes).contains("confidential"))
+    );
+    purge(&sites);
+    sites.write(0, &["INSERT INTO {}.bag VALUES (0, 'live')"]);
+    sites.ask(&["resume", "0-1"]);
+    sites.await_equal(&sites.servers[1]);
+
+    sites.ask(&["pause", "0-1"]);
+    sites.bed.await_other("0-1", "paused");
+    sites.write(0, &[MANY_ROWS, MANY_ROWS]);
+    let warned = until("the status warns", LIMIT, || {
+        Some(sites.ask(&["status", "0-1"])).filter(|status| status["headline"].to_string().contains("may purge binlog"))
+    });
+    assert_eq!(warned["binlog"]["relay_fault"], "it is full");
+    assert!(contents(&folder).concat().len() <= 5 << 20);
+    sites.ask(&["purge", "0-1", "--yes"]);
+    until("the relay log is deleted", LIMIT, || (!folder.exists()).then_some(()));
+}

@@ -1,0 +1,258 @@
+//! Two sites that change the same rows at once end with equal rows, under every policy that decides.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+
+use crate::support::random::Random;
+use crate::support::servers::Server;
+use crate::support::sites::Sites;
+use crate::support::wait::until;
+
+const JOBS: [&str; 2] = ["0-1", "1-0"];
+
+/// Starts both jobs; they pause at a conflict.
+fn pair(sites: &Sites) {
+    for (from, start) in [(0, "snapshot"), (1, "now")] {
+        let sink = format!(
+            "loop = \"guard\"\nreverse_job = \"{}\"\nnewest_column = \"stamp\"",
+            JOBS[1 - from]
+        );
+        sites.start(&sites.file_with((from, &format!("start = \"{start}\"")), (1 - from, &sink), ""));
+    }
+}
+
+fn set_policies(sites: &Sites, policies: [&str; 2]) {
+    for (job, policy) in [(JOBS[1], "pause"), (JOBS[0], policies[0]), (JOBS[1], policies[1])] {
+        sites.ask(&["set", job, &format!("sink.on_conflict={policy}")]);
+    }
+}
+
+/// Writes on both sites, so that neither knows of the other's changes.
+fn at_once(sites: &Sites, first: &[&str], second: &[&str]) {
+    JOBS.iter().for_each(|job| drop(sites.ask(&["stop", job, "--fence"])));
+    sites.write(0, first);
+    sites.write(1, second);
+    JOBS.iter().for_each(|job| drop(sites.ask(&["resume", job])));
+}
+
+fn conflicts(sites: &Sites) -> u64 {
+    JOBS.iter()
+        .map(|job| sites.ask(&["conflicts", job])["total"].as_u64().unwrap())
+        .sum()
+}
+
+/// Four writers on each site. They move on to new keys all the time, so that no later write hides a difference, and they have so few values that a
+/// row often returns to what it was.
+#[derive(Default)]
+struct Writers {
+    commits: AtomicU64,
+    is_over: AtomicBool,
+}
+
+impl Writers {
+    async fn write(self: Arc<Self>, server: Server, schema: String, mut random: Random) {
+        let mut conn = server.conn().await;
+        while !self.is_over.load(Ordering::Relaxed) {
+            let first_key = self.commits.load(Ordering::Relaxed) / 8;
+            let mut statement = || {
+                let (table, column) = [("stamped", "stamp"), ("t", "v")][random.below(2) as usize];
+                let (key, other, value) = (first_key + random.below(3), first_key + random.below(3), random.below(3));
+                match random.below(6) {
+                    0 | 1 => format!("DELETE FROM {schema}.{table} WHERE id = {key}"),
+                    2 => format!("UPDATE IGNORE {schema}.{table} SET id = {other} WHERE id = {key}"),
+                    _ => format!("REPLACE INTO {schema}.{table} (id, {column}) VALUES ({key}, {value})"),
+                }
+            };
+            match conn
+                .query_drop(format!("BEGIN; {}; {}; COMMIT", statement(), statement()))
+                .await
+            {
+                Ok(()) => drop(self.commits.fetch_add(1, Ordering::Relaxed)),
+                Err(mysql_async::Error::Server(error)) if error.code == 1213 => {}
+                Err(error) => panic!("{error}"),
+            }
+            tokio::time::sleep(Duration::from_millis(random.below(100))).await;
+        }
+    }
+
+    fn await_commits(&self, more: u64) {
+        let wanted = self.commits.load(Ordering::Relaxed) + more;
+        until("the writers get on", Duration::from_secs(120), || {
+            (self.commits.load(Ordering::Relaxed) >= wanted).then_some(())
+        });
+    }
+}
+
+/// `newest` goes by the column in table `stamped`, and by commit times in table `t`. `CONVERGENCE_COMMITS` makes each stretch of the run longer.
+#[test]
+fn p3_sites_that_write_the_same_keys_end_equal_under_each_policy_through_cut_links_and_kills() {
+    let stretch = std::env::var("CONVERGENCE_COMMITS").map_or(40, |text| text.parse().unwrap());
+    let mut sites = Sites::apart("converge");
+    sites.write(0, &["CREATE TABLE {}.stamped (id INT PRIMARY KEY, stamp INT)"]);
+    pair(&sites);
+    let writers = Arc::new(Writers::default());
+    for (round, policies) in [
+        ["newest", "newest"],
+        ["source-wins", "target-wins"],
+        ["target-wins", "source-wins"],
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        set_policies(&sites, policies);
+        for fault in ["none", "cut", "kill"] {
+            let (commits_before, conflicts_before) = (writers.commits.load(Ordering::Relaxed), conflicts(&sites));
+            writers.is_over.store(false, Ordering::Relaxed);
+            let writer = |number: u64| {
+                writers.clone().write(
+                    sites.servers[number as usize % 2],
+                    sites.bed.schema.base.clone(),
+                    Random(commits_before * 8 + number + 1),
+                )
+            };
+            let running: Vec<_> = (0..8).map(|number| sites.bed.runtime.spawn(writer(number))).collect();
+            sites.set_cut(fault == "cut");
+            writers.await_commits(stretch);
+            sites.set_cut(false);
+            if fault == "kill" {
+                sites.bed.cluster.peers[round % 2].restart(None);
+            }
+            writers.await_commits(stretch);
+            writers.is_over.store(true, Ordering::Relaxed);
+            running
+                .into_iter()
+                .for_each(|writer| sites.bed.runtime.block_on(writer).unwrap());
+            sites.settle();
+            let (commits, conflicts) = (
+                writers.commits.load(Ordering::Relaxed) - commits_before,
+                conflicts(&sites) - conflicts_before,
+            );
+            println!("{policies:?}, fault {fault}: {commits} transactions, {conflicts} decisions, equal");
+            assert!(conflicts > 0 || fault != "cut");
+        }
+    }
+}
+
+#[test]
+fn the_newest_change_wins_on_both_sites_and_both_record_the_two_rows() {
+    let sites = Sites::new("newest", None);
+    sites.write(
+        0,
+        &[
+            "CREATE TABLE {}.stamped (id INT PRIMARY KEY, stamp INT, mail INT UNIQUE)",
+            "INSERT INTO {}.t VALUES (1, 'a'), (2, 'a'), (3, 'a'), (4, 'a')",
+        ],
+    );
+    pair(&sites);
+    assert!(
+        sites
+            .ask(&["check", &sites.file(0, 1, "now", "")])
+            .to_string()
+            .contains("unique keys that both sites may take")
+    );
+    at_once(
+        &sites,
+        &[
+            "UPDATE {}.t SET v = 'early' WHERE id < 4",
+            "DELETE FROM {}.t WHERE id = 4",
+            "INSERT INTO {}.stamped VALUES (1, 9, NULL)",
+        ],
+        &[
+            "UPDATE {}.t SET v = 'late'",
+            "DELETE FROM {}.t WHERE id = 2",
+            "UPDATE {}.t SET v = 'a' WHERE id = 3",
+            "INSERT INTO {}.stamped VALUES (1, 8, NULL)",
+        ],
+    );
+    JOBS.iter()
+        .for_each(|job| assert_eq!(sites.bed.await_other(job, "paused")["reason"], "conflict"));
+    set_policies(&sites, ["newest", "newest"]);
+    assert!(
+        sites
+            .refusal(&["set", "0-1", "sink.on_conflict=source-wins"])
+            .contains("PEER2068")
+    );
+    JOBS.iter().for_each(|job| drop(sites.ask(&["resume", job])));
+    sites.settle();
+    sites.bed.await_rows(sites.servers[0], "1late,3a,4late");
+    for (job, expected) in JOBS.into_iter().zip([r#""source-wins" 9 8"#, r#""target-wins" 8 9"#]) {
+        let last = &sites.ask(&["conflicts", job])["conflicts"][0];
+        assert_eq!(
+            format!(
+                "{} {} {}",
+                last["decision"], last["after"]["stamp"], last["found"][0]["stamp"]
+            ),
+            expected
+        );
+    }
+
+    // A transaction in several parts, with more conflicts than are kept in memory, behind a schema change.
+    sites.write(1, &["ALTER TABLE {}.t MODIFY v MEDIUMTEXT"]);
+    sites.settle();
+    sites.ask(&["set", "0-1", "apply.group_bytes=64KiB"]);
+    let many = |value| {
+        format!(
+            "INSERT INTO {{}}.t SELECT n + 10, {value} FROM JSON_TABLE(CONCAT('[0', REPEAT(',0', 119), ']'), '$[*]' COLUMNS (n FOR ORDINALITY)) j"
+        )
+    };
+    at_once(&sites, &[&many("REPEAT('x', 20000)")], &[&many("'late'")]);
+    sites.settle();
+    assert_eq!(sites.text(1, "SELECT COUNT(*) FROM {}.t WHERE v = 'late'"), "122");
+    assert_eq!(
+        sites.text(1, &format!("SELECT COUNT(*) FROM {}.conflict", sites.bed.schema.meta)),
+        "125"
+    );
+
+    at_once(
+        &sites,
+        &["INSERT INTO {}.stamped VALUES (2, 0, 7)"],
+        &["INSERT INTO {}.stamped VALUES (3, 0, 7)"],
+    );
+    JOBS.iter()
+        .for_each(|job| assert_eq!(sites.bed.await_other(job, "paused")["reason"], "conflict"));
+}
+
+#[test]
+fn a_row_that_was_changed_under_another_spelling_of_its_key_is_not_overwritten() {
+    let sites = Sites::new("collation", None);
+    sites.write(
+        0,
+        &[
+            "ALTER TABLE {}.t MODIFY id VARCHAR(9) COLLATE utf8mb4_general_ci",
+            "INSERT INTO {}.t VALUES ('bob', '')",
+        ],
+    );
+    pair(&sites);
+    set_policies(&sites, ["newest", "newest"]);
+    assert!(sites.refusal(&["purge", "1-0", "--yes"]).contains("PEER2068"));
+    at_once(&sites, &["DELETE FROM {}.t"], &["UPDATE {}.t SET id = 'Bob'"]);
+    sites.bed.await_other("0-1", "paused");
+    assert_eq!(sites.text(1, "SELECT id FROM {}.t"), "Bob");
+}
+
+#[test]
+fn a_row_that_a_cascade_has_deleted_is_not_brought_back() {
+    let sites = Sites::new("cascaded", None);
+    sites.write(
+        0,
+        &[
+            "CREATE TABLE {}.child (id INT PRIMARY KEY, stamp INT, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)",
+            "INSERT INTO {}.t VALUES (1, '')",
+            "INSERT INTO {}.child VALUES (1, 0)",
+        ],
+    );
+    pair(&sites);
+    set_policies(&sites, ["source-wins", "target-wins"]);
+    at_once(
+        &sites,
+        &["UPDATE {}.child SET stamp = 2", "DELETE FROM {}.t"],
+        &["UPDATE {}.child SET stamp = 1"],
+    );
+    until("the conflict is met", Duration::from_secs(60), || {
+        (sites.ask(&["conflicts", "1-0"])["total"] != 0).then_some(())
+    });
+    assert_eq!(sites.text(0, "SELECT COUNT(*) FROM {}.child"), "0");
+}

@@ -1,0 +1,103 @@
+//! `peer elect`: one program at a time, the oldest candidate first, each with a greater token.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use crate::support::guard;
+use crate::support::job_bed::JobBed;
+use crate::support::peers::{TestCluster, peer_command};
+use crate::support::wait::until;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// A run of `peer elect` with its output in a file; killed when dropped.
+struct Run(Child, PathBuf);
+
+impl Run {
+    fn start(command: &mut Command, name: &str) -> Self {
+        let path = guard::folder().join(format!("elect-{name}"));
+        let file = File::create(&path).unwrap();
+        Self(command.stdout(file.try_clone().unwrap()).stderr(file).spawn().unwrap(), path)
+    }
+
+    /// Returns when the candidate is in the queue. Its program runs only if that of no other one still has the lock.
+    fn candidate(mut command: Command, lock: &str, name: &str) -> Self {
+        command
+            .args(["--ttl", "6s", "--value", name, "--", "flock", "-n"])
+            .arg(guard::folder().join(lock));
+        let run = Self::start(
+            command.args(["sh", "-c", "echo runs with $PEER_FENCING_TOKEN; timeout 600 sleep 600; true"]),
+            name,
+        );
+        run.await_words("lead");
+        run
+    }
+
+    fn await_words(&self, words: &str) {
+        until(words, LIMIT, || {
+            fs::read_to_string(&self.1).unwrap().contains(words).then_some(())
+        });
+    }
+
+    fn await_exit_code(&mut self) -> Option<i32> {
+        until("it ends", LIMIT, || self.0.try_wait().unwrap()).code()
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        drop((self.0.kill(), self.0.wait()));
+    }
+}
+
+#[test]
+fn the_oldest_live_candidate_leads_for_as_long_as_a_majority_of_the_peers_lives() {
+    let mut cluster = TestCluster::two_sites("elect");
+    let candidate = |at: usize, name| Run::candidate(cluster.peers[at].command(&["elect", "cron"]), "by-peers", name);
+    let (first, mut second, mut third) = (candidate(0, "first"), candidate(1, "second"), candidate(2, "third"));
+    let observer = Run::start(&mut cluster.peers[2].command(&["elect", "cron", "--observe"]), "observer");
+    observer.await_words("first leads with token 1");
+    first.await_words("runs with 1");
+    drop(first);
+    second.await_words("runs with 2");
+    cluster.peers[1].kill();
+    third.await_words("runs with 3");
+    assert_eq!(second.await_exit_code(), Some(1));
+    observer.await_words("third leads with token 3");
+    cluster.peers[0].kill();
+    assert_eq!(third.await_exit_code(), Some(1));
+    cluster.restart_all();
+    let last = cluster
+        .any()
+        .cli(&["elect", "cron", "--", "sh", "-c", "exit $PEER_FENCING_TOKEN"]);
+    assert_eq!(last.status.code(), Some(4));
+}
+
+#[test]
+fn in_a_database_the_token_of_the_leader_is_there_for_transactions_to_check() {
+    let bed = JobBed::new("elect_table", &[]);
+    let candidate = |name| {
+        let mut command = peer_command();
+        command.args([
+            "elect",
+            "cron",
+            "--database",
+            &format!("root@127.0.0.1:{}/{}", bed.source.port, bed.schema.base),
+        ]);
+        Run::candidate(command, "by-table", name)
+    };
+    let (mut old, new) = (candidate("old"), candidate("new"));
+    old.await_words("runs with 1");
+    Command::new("sh")
+        .args(["-c", &format!("kill {}", old.0.id())])
+        .status()
+        .unwrap();
+    assert_eq!(old.await_exit_code(), Some(143));
+    new.await_words("runs with 2");
+    assert_eq!(
+        bed.text(&bed.source, "SELECT CONCAT(token, value) FROM {}.peer_leader"),
+        "2new"
+    );
+}

@@ -1,0 +1,64 @@
+//! Moves that close no server: a task to another peer, and applications to a target into which two shards were merged.
+
+use std::time::Duration;
+
+use crate::support::job_bed::JobBed;
+use crate::support::sites::Sites;
+
+#[test]
+fn a_task_moves_to_the_named_peer_and_still_outlives_it() {
+    let mut bed = JobBed::streaming("move", &["t"]);
+    bed.cluster.add("other", "dc1", &[]);
+    bed.cluster.await_members(2);
+    for task in ["source", "sink"] {
+        bed.cluster
+            .any()
+            .json(&["move", "move", &format!("--{task}"), "other"])
+            .unwrap();
+        bed.await_status("it has moved", |status| {
+            status[task]["peer"] == "other" && status["source"]["peer"] == "other"
+        });
+    }
+    bed.cluster.peer_mut("other").kill();
+    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    bed.await_equal(Duration::from_secs(90));
+    assert!(
+        bed.cluster
+            .any()
+            .json(&["move", "move", "--sink", "other"])
+            .unwrap_err()
+            .contains("PEER1748")
+    );
+}
+
+#[test]
+fn shards_are_merged_and_the_switch_waits_until_they_are_quiet() {
+    let sites = Sites::new("shards", None);
+    sites.write(
+        0,
+        &[
+            "CREATE TABLE {}.orders_1 LIKE {}.t",
+            "CREATE TABLE {}.orders_2 LIKE {}.t",
+            "INSERT INTO {}.orders_1 VALUES (1, 'a')",
+        ],
+    );
+    let file = sites.file_with(
+        (0, ""),
+        (1, ""),
+        "table = '/orders_\\d+/'\nto = { table = 't' }\nmerge = true",
+    );
+    sites.as_root(&file);
+    sites.start(&file);
+    assert!(
+        sites
+            .refusal(&["switch", "0-1", "--wait-for-quiet"])
+            .contains("--no-way-back")
+    );
+    sites.write(0, &["INSERT INTO {}.orders_2 VALUES (2, 'b')"]);
+    assert_eq!(
+        sites.ask(&["switch", "0-1", "--wait-for-quiet", "--no-way-back", "--timeout", "2m"])["phase"],
+        "done"
+    );
+    assert_eq!(sites.text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t"), "a,b");
+    assert_eq!(sites.ask(&["status", "0-1"])["state"], "stopped");
+}
