@@ -40,7 +40,7 @@ pub type Skips = BTreeMap<String, Skip>;
 pub fn merge(a: &Skips, b: &Skips) -> Skips {
     let text = |skip: &Skip| canonical_json(&serde_json::to_value(skip).expect("an order holds only JSON values"));
     let mut all: Vec<(String, Skip)> = a.iter().chain(b).map(|(gtid, skip)| (gtid.clone(), skip.clone())).collect();
-    all.sort_by(|(x_gtid, x), (y_gtid, y)| (&y.at, y_gtid, text(y)).cmp(&(&x.at, x_gtid, text(x))));
+    all.sort_by(|(x_gtid, x), (y_gtid, y)| (&y.at, y_gtid).cmp(&(&x.at, x_gtid)).then_with(|| text(y).cmp(&text(x))));
     let mut joined = Skips::new();
     for (gtid, skip) in all {
         if joined.len() < SKIPS_MAX {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     proptest! {
-        // Each case compares some hundred orders as JSON, which takes half a second in a build for tests.
+        // Each case merges some hundred orders eight times.
         #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 8))]
         #[test]
         fn orders_of_several_peers_join_in_any_order(a in some_skips(), b in some_skips(), c in some_skips()) {

@@ -53,6 +53,8 @@ fn answers(stderr: Stdio, after: impl FnOnce(&mut Child)) -> Result<(), String> 
         .into();
     for n in 1..=100 {
         let answer = agent.get(format!("http://{http}/v1/members")).call();
+        // An answer that was read to its end leaves the connection for the next question.
+        let answer = answer.and_then(|answer| answer.into_body().read_to_string());
         let ended = peer.0.try_wait().unwrap();
         if let (Err(error), _) | (Ok(_), Some(error)) =
             (answer.map_err(|error| error.to_string()), ended.map(|it| it.to_string()))
