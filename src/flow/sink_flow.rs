@@ -23,6 +23,7 @@ use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
 use crate::core::ownership::crash_backoff::hold_after;
 use crate::core::ownership::fence::AcquireRequest;
+use crate::core::ownership::nomination::PROTECTION;
 use crate::flow::byte_channel::ChannelClosed;
 use crate::flow::error::FlowError;
 use crate::flow::prerequisites;
@@ -298,6 +299,7 @@ fn request(args: &SinkArgs) -> AcquireRequest {
         owner_name: args.owner_name.clone(),
         generation: args.generation,
         epoch_seen: args.epoch_seen,
+        protection: PROTECTION,
     }
 }
 

@@ -30,6 +30,29 @@ async fn the_epoch_grows_with_every_owner_and_beyond_any_seen() {
 }
 
 #[tokio::test]
+async fn the_loser_of_a_race_leaves_the_fence_to_the_winner() {
+    let bed = Bed::new("race").await;
+    let acquire = |peer, seen| {
+        let mut request = bed.request(peer);
+        (request.epoch_seen, request.protection) = (Epoch(seen), Duration::from_secs(600));
+        Target::acquire(&bed.sink, request)
+    };
+    let mut winner = bed.started("a").await;
+    let lost = acquire("b", 0).await.map(drop).expect_err("it came second");
+    assert_eq!(lost.disposition(), Disposition::Superseded);
+    winner
+        .apply_group(&bed.group(11, vec![insert(1, 1)]))
+        .await
+        .expect("it still owns the job");
+    acquire("a", 0).await.expect("the owner may connect again");
+    acquire("b", 2)
+        .await
+        .expect("a peer that knows of the owner takes over on purpose");
+    bed.meta("UPDATE META.fence SET since = since - INTERVAL 1 HOUR").await;
+    acquire("c", 0).await.expect("the protection ends");
+}
+
+#[tokio::test]
 async fn a_wrong_epoch_commits_nothing() {
     let bed = Bed::new("wrong_epoch").await;
     let mut target = bed.started("a").await;

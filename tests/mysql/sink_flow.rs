@@ -323,6 +323,7 @@ async fn a_newer_owner_ends_the_older_one_quietly() {
     let (newer_stop, (status, _watching)) = (CancellationToken::new(), watch::channel(SinkStatus::default()));
     let newer = SinkArgs {
         owner: NodeId("newer".into()),
+        epoch_seen: Epoch(1),
         status,
         ..bench.args.clone()
     };

@@ -420,6 +420,7 @@ async fn another_kind_of_sink_ends_when_it_is_fenced_out() {
         owner_name: "other".into(),
         generation: Generation(1),
         epoch_seen: Epoch(0),
+        protection: std::time::Duration::ZERO,
     };
     let files = Files::of(&bench.args.spec.sink.kind);
     let ended = files.fence_out(&request).await.unwrap().expect("an owner");

@@ -65,6 +65,7 @@ impl Bed {
             owner_name: format!("{owner}.example"),
             generation: Generation(1),
             epoch_seen: Epoch(0),
+            protection: Duration::ZERO,
         }
     }
 

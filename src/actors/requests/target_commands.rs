@@ -114,6 +114,7 @@ fn acquire_request(me: &PeerContext, job: JobId, instance: JobInstanceId) -> Acq
         owner_name: me.name.clone(),
         generation: me.generation,
         epoch_seen: Epoch(0),
+        protection: Duration::ZERO,
     }
 }
 

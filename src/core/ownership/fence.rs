@@ -24,6 +24,8 @@ pub struct AcquireRequest {
     pub generation: Generation,
     /// The largest epoch it has seen in any claim.
     pub epoch_seen: Epoch,
+    /// Another peer that took the fence less than this ago, with an epoch that was not seen, has won a race and keeps it.
+    pub protection: Duration,
 }
 
 /// The fence of a job as it stands.

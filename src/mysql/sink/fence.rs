@@ -32,8 +32,8 @@ pub async fn prepare_control(session: &mut Session) -> Result<(), Error> {
     session.execute(CONTROL_SETTINGS).await.map(drop)
 }
 
-/// Makes this owner the newest one and ends the sessions of all older ones. A row that was fenced out (`shut`) takes only who
-/// has heard of that.
+/// Makes this owner the newest one and ends the sessions of all older ones. A row that was fenced out (`shut`), or that another peer
+/// has just taken, is given only to a peer that has heard of that.
 pub async fn acquire(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Epoch, Error> {
     ensure_row(session, meta, request).await?;
     let Some(epoch) = bump(session, meta, request).await? else {
@@ -105,6 +105,10 @@ async fn not_taken(session: &mut Session, meta: &Meta, request: &AcquireRequest)
             epoch: row.epoch,
             by: row.owner_name,
         },
+        Some(row) if row.instance == request.instance && row.epoch > request.epoch_seen => Error::FenceLost {
+            held: request.epoch_seen,
+            found: Some(row.epoch),
+        },
         _ => session.unexpected("no fence row of this instance", "the row read a moment ago"),
     })
 }
@@ -131,20 +135,23 @@ fn deaths_after_this_owner(meta: &Meta, request: &AcquireRequest) -> String {
 }
 
 async fn bump(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Option<Epoch>, Error> {
+    let (seen, owner) = (request.epoch_seen, quote::text(&request.owner.0));
+    let is_shut = "owner = '' AND owner_name <> ''";
+    let is_protected = format!(
+        "owner NOT IN ('', {owner}) AND ABS(TIMESTAMPDIFF(MICROSECOND, since, NOW(6))) < {}",
+        request.protection.as_micros()
+    );
     // MySQL sets the columns from left to right: `deaths` still sees the owner before.
     let sql = format!(
-        "UPDATE {} SET deaths = {}, epoch = LAST_INSERT_ID(GREATEST(epoch, {}) + 1), owner = {}, owner_name = {}, boot = {}, since = NOW(6) \
-         WHERE {} AND cluster_id = {} AND life = {} AND (owner <> '' OR owner_name = '' OR epoch <= {})",
+        "UPDATE {} SET deaths = {}, epoch = LAST_INSERT_ID(GREATEST(epoch, {seen}) + 1), owner = {owner}, owner_name = {}, boot = {}, since = NOW(6) \
+         WHERE {} AND cluster_id = {} AND life = {} AND (epoch <= {seen} OR NOT ({is_shut} OR {is_protected}))",
         meta.table("fence"),
         deaths_after_this_owner(meta, request),
-        request.epoch_seen,
-        quote::text(&request.owner.0),
         quote::text(&request.owner_name),
         request.generation,
         of_job(&request.job),
         quote::text(&request.cluster_id.0),
         quote::text(&request.instance.0),
-        request.epoch_seen
     );
     bump_with(session, meta, &request.job, &sql).await
 }
