@@ -9,6 +9,7 @@ pub mod config;
 pub mod core;
 pub mod flow;
 pub mod gossip;
+pub mod kafka;
 pub mod mysql;
 pub mod node;
 pub mod store;

@@ -11,11 +11,13 @@ mod known_peers;
 mod own_address;
 mod parts;
 mod socket;
+mod systemd;
 
 use std::process;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use nix::sys::resource::{Resource, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -30,7 +32,8 @@ use crate::mysql::credentials;
 use crate::node::flags::NodeFlags;
 use crate::node::parts::{Listeners, Parts};
 use crate::store::run_file::RunFile;
-use crate::telemetry::log::{self, LogFormat};
+use crate::telemetry::log;
+use crate::telemetry::log_format::LogFormat;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::terminal;
 use crate::transport::error::own_revocation;
@@ -70,13 +73,17 @@ const LISTENERS_TIME_MAX: Duration = Duration::from_secs(3);
 /// # Errors
 /// Everything that keeps it from starting, and a core part that died while it ran.
 pub fn run(options: NodeOptions) -> Result<(), CommandError> {
-    start_log()?;
+    start_log(options.flags.log)?;
+    std::panic::set_hook(Box::new(log_panic));
+    if let Err(error) = disable_core_dumps() {
+        warn!(%error, "core dumps were not fully turned off");
+    }
     let config = parts::read_config(&options)?;
     credentials::keep_in(config.secrets.clone());
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| CommandError::local("runtime", &error.to_string(), "threads for the peer", "free some resources"))?;
-    let ended = runtime.block_on(run_config(config, &options.mode));
+    let ended = runtime.block_on(run_config(config, &options));
     log::flush();
     ended
 }
@@ -92,8 +99,25 @@ pub fn read_config(flags: &NodeFlags) -> Result<Config, CommandError> {
     })
 }
 
-fn start_log() -> Result<(), CommandError> {
-    let variable = |name: &str| std::env::var(name).unwrap_or_default();
+/// A message that was put together at run time may quote a row, so only a constant one is logged.
+fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
+    let place = panic.location().map(ToString::to_string);
+    tracing::error!(
+        reason = place,
+        error = panic.payload().downcast_ref::<&str>(),
+        "a thread panicked"
+    );
+    log::flush();
+}
+
+/// Keeps passwords, keys and rows out of core files.
+fn disable_core_dumps() -> std::io::Result<()> {
+    setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
+    // Linux ignores the limit where it pipes dumps to a program. With this filter such a dump holds no memory (core(5)).
+    std::fs::write("/proc/self/coredump_filter", "0")
+}
+
+fn start_log(format: LogFormat) -> Result<(), CommandError> {
     let refused = |error: log::LogError| {
         CommandError::local(
             "PEER_LOG",
@@ -102,8 +126,7 @@ fn start_log() -> Result<(), CommandError> {
             "correct or unset it",
         )
     };
-    let format = LogFormat::parse(&variable("PEER_LOG_FORMAT")).map_err(refused)?;
-    log::init(Some(&variable("PEER_LOG")), format).map_err(refused)
+    log::init(std::env::var("PEER_LOG").ok().as_deref(), format).map_err(refused)
 }
 
 fn ports() -> Ports {
@@ -113,8 +136,8 @@ fn ports() -> Ports {
     }
 }
 
-async fn run_config(config: Config, mode: &Mode) -> Result<(), CommandError> {
-    let ports = ports();
+async fn run_config(config: Config, options: &NodeOptions) -> Result<(), CommandError> {
+    let (ports, mode) = (ports(), &options.mode);
     let metrics =
         Metrics::install().map_err(|error| CommandError::local("metrics", &error.to_string(), "one recorder", "report this"))?;
     let listeners = Listeners::bind(&config).await?;
@@ -127,19 +150,24 @@ async fn run_config(config: Config, mode: &Mode) -> Result<(), CommandError> {
     let run_file = listeners.run_file(&parts);
     listeners.serve(&parts, &config, metrics, &stop, &served).await?;
     write_run_file(&config, &run_file)?;
-    terminal::talk_line(&format!(
-        "peer {} ready peer={} admin={} http={}",
-        config.name, run_file.peer, run_file.admin, run_file.http
-    ));
+    match options.flags.log {
+        LogFormat::Json => info!(peer = %config.name, address = %run_file.peer, "ready"),
+        LogFormat::Text => terminal::talk_line(&format!(
+            "peer {} ready peer={} admin={} http={}",
+            config.name, run_file.peer, run_file.admin, run_file.http
+        )),
+    }
 
+    systemd::notify(systemd::READY);
     let outcome = wait_for_end(&parts).await;
+    systemd::notify(systemd::STOPPING);
     let leaving = match &outcome {
         Ok(End::Restart) => Leaving::Restart,
-        Ok(End::HandOver(limit)) => {
+        Ok(End::HandOver(limit, leaving)) => {
             parts.hand_over(*limit).await;
-            Leaving::ForGood
+            *leaving
         }
-        Err(_) => Leaving::ForGood,
+        Err(_) => parts.leaving_unasked(),
     };
     leave(parts, &config, stop, served, leaving).await;
     outcome.map(drop)
@@ -154,7 +182,7 @@ fn write_run_file(config: &Config, run_file: &RunFile) -> Result<(), CommandErro
 /// How a peer ends.
 enum End {
     /// Give the tasks away; they may take this long to move.
-    HandOver(Duration),
+    HandOver(Duration, Leaving),
     /// Stop them; they wait for the next start.
     Restart,
 }
@@ -165,10 +193,10 @@ async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
     let end = tokio::select! {
-        _ = terminate.recv() => End::HandOver(END_HAND_OVER_MAX),
-        _ = interrupt.recv() => End::HandOver(END_HAND_OVER_MAX),
+        _ = terminate.recv() => End::HandOver(END_HAND_OVER_MAX, parts.leaving_unasked()),
+        _ = interrupt.recv() => End::HandOver(END_HAND_OVER_MAX, parts.leaving_unasked()),
         leaving = parts.leave_asked() => match leaving {
-            Leaving::ForGood => End::HandOver(LEAVE_HAND_OVER_MAX),
+            Leaving::ForGood | Leaving::Unplanned => End::HandOver(LEAVE_HAND_OVER_MAX, leaving),
             Leaving::Restart => End::Restart,
         },
         // Else it would go on alone with the jobs whose two databases it reaches.

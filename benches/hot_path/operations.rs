@@ -6,6 +6,9 @@ use std::sync::Arc;
 use peer::core::apply::conflict::RowCheck;
 use peer::core::apply::group::{Group, GroupLimits, GroupTable, Grouper};
 use peer::core::filter::row_filter::RowFilter;
+use peer::core::format::encoder::Encoder;
+use peer::core::format::record::RecordSource;
+use peer::core::format::spec::RecordSpec;
 use peer::core::job::spec::Compression;
 use peer::core::row::layout::RowLayout;
 use peer::core::row::minimal_image::MinimalImages;
@@ -52,6 +55,7 @@ pub fn all(transactions: u64) -> Vec<Operation> {
     let mut all = on_the_source(&table, &items, count);
     all.extend(on_the_wire(&items, count));
     all.extend(on_the_target(&table, &items, count));
+    all.push(for_kafka(&table, &items, count));
     all.extend(of_gtid_sets(transactions));
     all
 }
@@ -203,6 +207,27 @@ fn on_the_target(table: &TableSchema, items: &[Item], count: u64) -> Vec<Operati
             ));
         }),
     ]
+}
+
+fn for_kafka(table: &TableSchema, items: &[Item], count: u64) -> Operation {
+    let mut encoder = Encoder::new(&RecordSpec::new("shop"), std::slice::from_ref(table)).expect("its columns can be written");
+    let (items, mut records) = (items.to_vec(), Vec::new());
+    operation("write an update as Debezium JSON", count, move || {
+        for part in parts(&items) {
+            let source = RecordSource {
+                gtid: Some(&part.gtid),
+                commit_us: 1_709_210_096_789_012,
+                now_us: 1_709_210_096_799_012,
+                file: "binlog.000001",
+                ..RecordSource::default()
+            };
+            for change in &part.changes {
+                encoder.change(change, &source, &mut records).expect("a row of the table");
+            }
+            encoder.end_transaction(&source, &mut records).expect("no limit is set");
+            black_box(&mut records).clear();
+        }
+    })
 }
 
 fn of_gtid_sets(transactions: u64) -> Vec<Operation> {

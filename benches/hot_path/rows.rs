@@ -83,6 +83,7 @@ pub fn items(layout: &RowLayout, transactions: u64) -> Vec<Item> {
         });
         Item::Txn(TxnPart {
             acknowledged: None,
+            details: None,
             gtid: gtid(number + 1),
             is_first: true,
             is_last: true,

@@ -163,13 +163,14 @@ impl WatchedJob {
                 .map(|last| last.lag_ms(self.peer.me.clock.wall_ms()));
             let lag_ms = published_lag_ms(&record, &self.peer.view())
                 .or(standing_ms)
-                .or(served_at.map(|at| at.elapsed().as_secs() * 1000))
-                .unwrap_or(0);
+                .or(served_at.map(|at| at.elapsed().as_secs() * 1000));
             let is_recorded = self.source.relay_bytes.is_some() && self.report.borrow().relay_fault.is_none();
-            if lag_ms < LAG_MS_MIN || is_recorded {
+            if lag_ms.is_some_and(|ms| ms < LAG_MS_MIN) || is_recorded {
                 measure_at = Instant::now();
-                self.report.send_modify(|report| report.time_left_ms = None);
-            } else if Instant::now() >= measure_at || holds != record.holds {
+                self.report.send_modify(|report| report.set_time_left(None));
+            } else if let Some(lag_ms) = lag_ms
+                && (Instant::now() >= measure_at || holds != record.holds)
+            {
                 // A job that has just failed may have met a purge.
                 holds.clone_from(&record.holds);
                 let is_refused = self
@@ -196,7 +197,7 @@ impl WatchedJob {
         let kept = relay::reach(&self.peer.me.relays.of(&self.job), &extent.server_uuid, &applied);
         let was_warned = self.report.borrow().warning_ms(lag_ms).is_some();
         self.report
-            .send_modify(|report| report.time_left_ms = extent.time_left_ms(&kept, lag_ms));
+            .send_modify(|report| report.set_time_left(extent.time_left_ms(&kept, lag_ms)));
         if let Some(time_left_ms) = self.report.borrow().warning_ms(lag_ms).filter(|_| !was_warned) {
             warn!(job = %self.job, time_left_ms, "the source may soon purge binlog that the job still needs");
         }

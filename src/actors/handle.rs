@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ractor::ActorRef;
 use ractor::rpc::CallResult;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::actors::access::exchange::SharedAccess;
@@ -18,8 +19,10 @@ use crate::actors::requests::elections::Elections;
 use crate::actors::requests::job_report::JobReports;
 use crate::actors::requests::verification::Verifications;
 use crate::actors::tasks::message::TasksMsg;
+use crate::actors::timelines::Timelines;
 use crate::core::access::caller::Caller;
 use crate::core::access::token::TOKEN_PREFIX;
+use crate::core::alert::health::PeerHealth;
 use crate::core::ids::JobInstanceId;
 use crate::gossip::Leaving;
 
@@ -37,12 +40,16 @@ pub struct PeerHandle {
     pub jobs: JobTable,
     /// What peers know of running jobs.
     pub reports: JobReports,
+    /// The last hour of each job.
+    pub timelines: Timelines,
     /// Comparisons of jobs whose sinks run here.
     pub verifications: Verifications,
     /// Whether it gives its tasks away.
     pub drain: Drain,
     /// Elections for the programs of users.
     pub elections: Elections,
+    /// The state of its certificate and its alert receivers, which other peers ask for.
+    pub health: watch::Sender<PeerHealth>,
     /// Tokens and audit.
     pub access: SharedAccess,
     /// For whom it works: the peer itself, unless `for_caller` says otherwise.

@@ -14,7 +14,7 @@ use tracing::{debug, warn};
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement::better_placed::can_serve;
-use crate::actors::requests::{check, remote_server, table_plan, target_state};
+use crate::actors::requests::{check, health, remote_server, table_plan, target_state};
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, NodeId};
@@ -198,6 +198,9 @@ async fn answer(request: Request, own: &PeerHandle) -> Response {
         Request::ShareRevocations { list } => own.access.answer_revocations(list.into_inner()).await,
         Request::OrderServer { servers, order } => remote_server::answer(servers.into_inner(), &order).await,
         Request::Vote { election, proposal } => own.elections.answer(election, proposal.into_inner()).await,
+        Request::Health => Response::Health {
+            health: Json::new(health::own(own)),
+        },
         Request::Drain { is_draining } => own.drain.answer(is_draining).await,
         Request::Leave { is_restart } => Response::Leaves {
             is_changed: own.drain.leave(Leaving::of(is_restart)),

@@ -21,6 +21,7 @@ use crate::actors::requests::job_report::JobReports;
 use crate::actors::requests::verification::Verifications;
 use crate::actors::tasks::message::TasksMsg;
 use crate::actors::tasks::tasks_actor::{Tasks, TasksArgs};
+use crate::actors::timelines::Timelines;
 use crate::core::access::caller::Caller;
 use crate::gossip::Leaving;
 use crate::store::database::Store;
@@ -108,7 +109,9 @@ impl Actor for Peer {
         tasks.cast(TasksMsg::Placement(placement.clone()))?;
         let handle = PeerHandle {
             reports: JobReports::new(me.clone(), tasks.clone(), placement.clone()),
+            timelines: Timelines::default(),
             verifications: Verifications::default(),
+            health: Default::default(),
             me,
             jobs,
             drain,

@@ -71,7 +71,7 @@ pub enum CliCommand {
         /// The shell it is for
         shell: Shell,
     },
-    /// This text, or a command with its flags
+    /// A command's flags; all take --json, --address, --reason
     Help {
         /// One command
         command: Option<String>,

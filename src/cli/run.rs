@@ -8,11 +8,11 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{CommandFactory, FromArgMatches};
-use serde::Serialize;
 
 use crate::cli::args::{Cli, CliCommand};
 use crate::cli::client::Client;
-use crate::cli::{elect, secret, watch, watch_job, watch_switch, watch_verification};
+use crate::cli::output::print_view;
+use crate::cli::{elect, secret, snapshot, watch, watch_job, watch_switch, watch_verification};
 use crate::commands::arguments::{JOB_TEXT_BYTES_MAX, JobText};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::explain::ExplainView;
@@ -31,13 +31,11 @@ const LOCAL_GROUPS: &[(&str, &[&str])] = &[
 
 /// What `help` prints above the commands.
 const HELP_FIRST: &str = "\
-peer moves MySQL changes between sites. One binary, no coordinator.
-To begin: `peer start --name sh-1`, then `peer submit orders.toml --wait`.
+peer replicates MySQL. To begin: `peer start`, `peer submit orders.toml --wait`.
 ";
 
 /// What `help` prints below them.
 const HELP_MORE: &str = "\
-Any command: --json, --address HOST:PORT|FOLDER, --reason TEXT (for the audit).
 Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 no peer answered.
 ";
 
@@ -71,10 +69,11 @@ fn failed(error: &CommandError, is_json: bool) -> ExitCode {
 /// Runs a command and returns the exit code.
 fn run(cli: &Cli) -> Result<u8, CommandError> {
     match &cli.command {
-        CliCommand::Peer(Command::Version(_)) => print_here(&VersionView::of_this_program(), cli.json),
-        CliCommand::Peer(Command::Explain(explain)) => print_here(&ExplainView::of(&explain.code)?, cli.json),
+        CliCommand::Peer(Command::Version(_)) => print_view(&VersionView::of_this_program(), cli.json),
+        CliCommand::Peer(Command::Explain(explain)) => print_view(&ExplainView::of(&explain.code)?, cli.json),
         CliCommand::Watch { job } => return watch_job::follow(&Client::new(&cli.peer)?, job, cli.json),
         CliCommand::Peer(Command::Elect(election)) => return elect::run(&Client::new(&cli.peer)?, election, cli.json),
+        CliCommand::Peer(Command::Snapshot(command)) => snapshot::run(&Client::new(&cli.peer)?, command, cli.json)?,
         CliCommand::Peer(command) => return ask(&Client::new(&cli.peer)?, command.clone(), cli.json),
         CliCommand::Shell(shell) => shell.run(&Client::new(&cli.peer)?)?,
         CliCommand::Secret { command } => secret::run(command, cli.json)?,
@@ -105,16 +104,10 @@ fn run(cli: &Cli) -> Result<u8, CommandError> {
 fn overview() -> String {
     let mut groups = [GROUPS, LOCAL_GROUPS].concat();
     groups.sort_by_key(|(title, _)| *title);
-    format!("{HELP_FIRST}{}{HELP_MORE}", help::overview(&Cli::command(), &groups, "FILE"))
-}
-
-/// Prints what this program knows without a peer. The version of a peer is in `peer members`.
-fn print_here(view: &(impl AnswerText + Serialize), is_json: bool) {
-    if is_json {
-        terminal::line(&serde_json::to_string(view).expect("strings always serialize"));
-    } else {
-        terminal::put(&view.text(WIDTH_DEFAULT));
-    }
+    format!(
+        "{HELP_FIRST}{}{HELP_MORE}",
+        help::overview(&Cli::command(), &groups, "FILE", help::HelpTitles::InMargin)
+    )
 }
 
 /// Lets a peer run a command and prints the answer.
@@ -143,7 +136,7 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
     {
         let ended = watch_switch::follow(client, switch, begun.clone(), is_json)?;
         if is_json {
-            print_here(&ended, is_json);
+            print_view(&ended, is_json);
         }
         return Ok(exit_code(&ended));
     }
@@ -230,7 +223,10 @@ fn confirm(command: &Command) -> Result<(), CommandError> {
         }
         Command::Resync(resync) if !resync.yes => {
             let tables: Vec<String> = resync.tables.iter().map(ToString::to_string).collect();
-            let question = format!("replace the target's rows of {} by those of the source?", tables.join(", "));
+            let question = format!(
+                "replace the target's rows of {} by those of the source (in Kafka: write them all again)?",
+                tables.join(", ")
+            );
             ("resync", &resync.job, question)
         }
         _ => return Ok(()),

@@ -88,7 +88,9 @@ pub fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandError> {
                 None => NewPassword::Text(read_password(name)?),
             };
             let certificates = match certificates.as_slice() {
-                [] => shown_by(&endpoints, name)?,
+                [] => Some(shown_by(&endpoints, name)?)
+                    .filter(|shown| !shown.is_empty())
+                    .unwrap_or_else(|| trusted_before(&store, name, &endpoints)),
                 given => given.iter().map(|text| certificate(text)).collect::<Result<_, _>>()?,
             };
             let written = store.set(name, &endpoints, &certificates, password);
@@ -138,6 +140,13 @@ fn tell(name: &str, endpoints: &[String], certificates: &[String], file: &Path, 
     ));
 }
 
+/// Returns the certificates that a secret for the same endpoints has. They stay if no server shows one, as a Kafka broker never does here.
+fn trusted_before(store: &SecretStore, name: &str, endpoints: &[String]) -> Vec<String> {
+    let mut secrets = store.list().into_iter().flatten();
+    let known = secrets.find(|secret| secret.name == name && secret.endpoints == endpoints);
+    known.map(|secret| secret.certificates).unwrap_or_default()
+}
+
 /// The certificates that these databases show now. Whoever runs the command compares them, as with the first `ssh` to a machine.
 fn shown_by(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandError> {
     let runtime = command_runtime()?;
@@ -155,7 +164,9 @@ fn shown_by(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandErro
                 format!("{endpoint} has no TLS: it can log accounts in only as long as it remembers them (docs/secrets.md)")
             }
             Err(error) => {
-                format!("{error}\n  what proves this server is not known yet: `peer secret trust {name}` when it answers")
+                format!(
+                    "{error}\n  what proves this server is not known yet: `peer secret trust {name}` when it answers\n  a Kafka broker never answers this, and need not (docs/kafka.md)"
+                )
             }
         });
         certificates.extend(shown.ok().flatten());

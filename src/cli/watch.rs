@@ -195,7 +195,13 @@ fn stuck(view: &StatusView) -> Faults {
             code: error.code.clone(),
             object: what,
             found: format!("{state}: {}", error.text),
-            expected: "streaming".to_owned(),
+            expected: match view.state {
+                JobPhase::Failed => format!(
+                    "streaming; also after an update, only `peer restart {}` tries again",
+                    view.name
+                ),
+                _ => "streaming".to_owned(),
+            },
             fix: error.fix.clone(),
         });
     }

@@ -23,10 +23,9 @@ const SHOWN_CHARS_MAX: usize = 80;
 /// # Errors
 /// No job can be called so; the error has the rule.
 pub fn job_name(name: &str) -> Result<JobName, CommandError> {
-    let is_start = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let is_fit = name.len() <= 64 && name.starts_with(is_start) && name.chars().all(|c| is_start(c) || c == '_' || c == '-');
-    if is_fit {
-        return Ok(JobName(name.to_owned()));
+    let job = JobName(name.to_owned());
+    if job.is_valid() {
+        return Ok(job);
     }
     let shown: String = name.chars().take(SHOWN_CHARS_MAX).collect();
     Err(CommandError::usage(
@@ -102,7 +101,7 @@ impl JobText {
 
     /// Lets the job have the databases of this one, whose passwords the caller need not know.
     pub fn take_databases_of(&mut self, spec: &JobSpec) {
-        self.databases = Some(Box::new((spec.source.endpoint.clone(), spec.sink.mysql().endpoint.clone())));
+        self.databases = Some(Box::new((spec.source.endpoint.clone(), spec.sink.endpoint().clone())));
     }
 
     /// The line that ends the text in the shell: `EOF` for `<<EOF`. `None` if the text is not typed there.
@@ -129,7 +128,7 @@ impl JobText {
         let read = read.expect("reading does not panic, and nobody cancels it");
         let mut spec = read.map_err(CommandError::invalid)?;
         if let Some(databases) = self.databases {
-            (spec.source.endpoint, spec.sink.mysql_mut().endpoint) = *databases;
+            (spec.source.endpoint, *spec.sink.endpoint_mut()) = *databases;
         }
         Ok(spec)
     }

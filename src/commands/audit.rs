@@ -65,7 +65,11 @@ impl PeerCommand for Audit {
         let reached = peer.access.exchange_with_all().await;
         let (caller, job) = (peer.caller.clone(), self.job);
         let is_wanted = move |entry: &AuditEntry| entry.is_for(&caller) && (job.is_none() || entry.job == job);
-        let entries = peer.access.audit.newest(self.limit.min(LIMIT_MAX), is_wanted).await;
+        let entries = peer
+            .access
+            .audit
+            .newest((self.limit.min(LIMIT_MAX), usize::MAX), is_wanted)
+            .await;
         Ok(AuditView {
             entries: entries.map_err(|error| CommandError::new(CommandErrorKind::NotReady, error.fault()))?,
             silent: reached.silent,

@@ -169,14 +169,6 @@ impl CommandError {
         Self::new(CommandErrorKind::Usage, Fault::new("PEER1053", what, found, expected, fix))
     }
 
-    /// A command that a later version will have.
-    #[must_use]
-    pub fn not_yet(what: &str) -> Self {
-        let fix = "use a later version; `help` lists what this one does";
-        let fault = Fault::new("PEER1054", what, "not yet in this version", "a command of this version", fix);
-        Self::invalid(fault)
-    }
-
     /// Something on this machine failed: a file, a terminal.
     #[must_use]
     pub fn local(what: &str, found: &str, expected: &str, fix: &str) -> Self {

@@ -11,8 +11,14 @@ use crate::commands::arguments::peer_name;
 use crate::commands::drain::PeerChangeView;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job_change::table_error;
 use crate::core::access::role::Role;
+use crate::core::alert::incident::IncidentDismissal;
+use crate::core::alert::rule::AlertRule;
+use crate::core::alert::subject::AlertSubject;
 use crate::core::fault::Fault;
+use crate::core::ids::{Incarnation, NodeId};
+use crate::core::job::register::Register;
 use crate::core::member::Member;
 
 /// Take a dead peer off the list, on all peers
@@ -59,7 +65,12 @@ impl PeerCommand for ForgetPeer {
                 format!("`peer leave {name}` ends it; its tasks move away first"),
             )));
         }
+        let was_missed = dismiss_incident(peer, named.first().map_or(name, |first| &first.name)).await?;
         let Some(first) = named.first() else {
+            if was_missed {
+                // Gossip drops a dead peer after a day, and its id with it.
+                return Ok(PeerChangeView::new(name.clone(), NodeId::default(), "forget", true));
+            }
             let names = view.roster.iter().map(|member| member.name.as_str());
             return Err(CommandError::unknown_peer(name).or_meant(name, names));
         };
@@ -71,4 +82,21 @@ impl PeerCommand for ForgetPeer {
             .map_err(|error| CommandError::not_ready("this peer", &error.to_string()))?;
         Ok(PeerChangeView::new(first.name.clone(), first.id.clone(), "forget", true))
     }
+}
+
+/// Lets a peer's `peer_gone` end; returns whether it was open.
+async fn dismiss_incident(peer: &PeerHandle, name: &str) -> Result<bool, CommandError> {
+    let subject = AlertSubject::Peer(name.to_owned());
+    let open = peer
+        .jobs
+        .view()
+        .incidents()
+        .find(|incident| incident.is_open() && incident.rule == AlertRule::PeerGone && incident.subject == subject);
+    let Some(open) = open else { return Ok(false) };
+    let (record, dismissal) = (open.record_name(), IncidentDismissal::new(&open).write(Incarnation(0)));
+    peer.jobs
+        .publish(&record, dismissal)
+        .await
+        .map_err(|error| table_error(&record, error))?;
+    Ok(true)
 }

@@ -110,6 +110,7 @@ impl PeerCommand for PrintGrants {
             JobOrText::Name(name) => readable_spec(&*living_job(peer, &name)?)?,
         };
         if self.switch {
+            spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
             return Ok(GrantsView {
                 grants: JobGrants::of_switch(&spec),
                 name: spec.name.0,

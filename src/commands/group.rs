@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
 use crate::commands::access::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
@@ -364,12 +363,8 @@ async fn store(peer: &PeerHandle, mut group: DatabaseGroup) -> Result<GroupsView
         .and_then(|record| DatabaseGroup::of(record))
         .unwrap_or_default();
     group.version = peer.me.clock.wall_ms().max(before.version + 1);
-    let changed = peer
-        .jobs
-        .change(&name, JobTableChange::Register(group.write(Incarnation(0))))
-        .await;
-    let (record, _) = changed.map_err(|error| table_error(&name, error))?;
-    let seen_by = peer.jobs.broadcast(&record).await;
+    let published = peer.jobs.publish(&name, group.write(Incarnation(0))).await;
+    let seen_by = published.map_err(|error| table_error(&name, error))?;
     Ok(GroupsView::of(peer, [group].into_iter(), Some(seen_by)))
 }
 

@@ -207,9 +207,10 @@ fn held(view: &StatusView, now: &str) -> (String, String) {
             _ => (format!("{state}: {why}"), sentence(&failure.error.fix)),
         };
     }
-    let by = hold
-        .and_then(|hold| hold.by.as_deref())
-        .map(|by| format!(" by an operator on {by}"));
+    let by = hold.and_then(|hold| hold.by.as_deref()).map(|by| match by.rsplit_once('@') {
+        Some((who, peer)) => format!(" by {who} on {peer}"),
+        None => format!(" by an operator on {by}"),
+    });
     let why = hold.and_then(|hold| hold.reason.as_deref()).map(|why| format!(" ({why})"));
     (
         format!("{state}{}{}", by.unwrap_or_default(), why.unwrap_or_default()),

@@ -12,21 +12,34 @@ use crate::commands::error::CommandError;
 
 /// Columns of the left side of the overview.
 const FORM_WIDTH: usize = 20;
+/// Columns in front of a title in the margin.
+const TITLE_COLUMN: usize = 72;
 
-/// Words that other versions have as commands, and this one refuses by name.
-pub const NOT_YET: &[&str] = &["snapshot"];
+/// Where the overview puts the title of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HelpTitles {
+    /// On a line of its own.
+    Above,
+    /// Behind the group's first command, so that more commands fit on one screen.
+    InMargin,
+}
 
 /// The commands in groups, each with what it does. Names are those of `root`'s subcommands, in any case. `file` is how a job's text is named:
 /// `FILE`, or `<<EOF` in the shell.
 #[must_use]
-pub fn overview(root: &Command, groups: &[(&str, &[&str])], file: &str) -> String {
+pub fn overview(root: &Command, groups: &[(&str, &[&str])], file: &str, titles: HelpTitles) -> String {
     let mut text = String::new();
     for group in groups.chunk_by(|one, next| one.0 == next.0) {
-        let _ = writeln!(text, "{}", group[0].0);
+        let mut title = Some(group[0].0);
         for name in group.iter().flat_map(|(_, names)| *names) {
             let command = root.find_subcommand(name.to_lowercase()).expect("the groups name commands");
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            let _ = writeln!(text, "  {:<FORM_WIDTH$}  {about}", form(command, file));
+            let line = format!("  {:<FORM_WIDTH$}  {about}", form(command, file));
+            let _ = match title.take() {
+                Some(title) if titles == HelpTitles::Above => writeln!(text, "{title}\n{line}"),
+                Some(title) => writeln!(text, "{line:<TITLE_COLUMN$} [{title}]"),
+                None => writeln!(text, "{line}"),
+            };
         }
     }
     text
@@ -75,9 +88,6 @@ pub fn details(mut root: Command, name: &str) -> Result<String, CommandError> {
 #[must_use]
 pub fn no_such_command(name: &str, root: &Command) -> CommandError {
     let what = format!("`{name}`");
-    if NOT_YET.contains(&name) {
-        return CommandError::not_yet(&what);
-    }
     let error = CommandError::usage(&what, "no such command", "a command", "`help` lists the commands");
     error.or_meant(name, root.get_subcommands().map(Command::get_name))
 }

@@ -13,7 +13,7 @@ use crate::commands::access::{Access, AccessScope};
 use crate::commands::arguments::job_name;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
-use crate::commands::job_change::{ChangeView, change_job, living_job};
+use crate::commands::job_change::{ChangeView, change_job, living_job, refuse_after_switch};
 use crate::commands::job_summary::Desired;
 use crate::commands::target::{TargetView, endpoint, not_done, readable_spec};
 use crate::core::access::role::Role;
@@ -57,6 +57,8 @@ pub struct Resume {
     /// Name of the job
     #[arg(value_parser = job_name)]
     pub job: JobName,
+    #[arg(skip)]
+    precondition: Precondition,
 }
 
 impl PeerCommand for Resume {
@@ -73,11 +75,16 @@ impl PeerCommand for Resume {
     }
 
     fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        request.only_job().map(|job| Self { job })
+        Ok(Self {
+            job: request.job()?,
+            precondition: Precondition::of(request)?,
+        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
-        change_job(peer, &self.job, JobTableChange::Release, "resume", Some(Desired::Run)).await
+        refuse_after_switch(&*living_job(peer, &self.job)?)?;
+        let change = self.precondition.guard(JobTableChange::Release);
+        change_job(peer, &self.job, change, "resume", Some(Desired::Run)).await
     }
 }
 
@@ -87,6 +94,8 @@ pub struct Restart {
     /// Name of the job
     #[arg(value_parser = job_name)]
     pub job: JobName,
+    #[arg(skip)]
+    precondition: Precondition,
 }
 
 impl PeerCommand for Restart {
@@ -103,11 +112,35 @@ impl PeerCommand for Restart {
     }
 
     fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        request.only_job().map(|job| Self { job })
+        Ok(Self {
+            job: request.job()?,
+            precondition: Precondition::of(request)?,
+        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
-        change_job(peer, &self.job, JobTableChange::Restart, "restart", None).await
+        let change = self.precondition.guard(JobTableChange::Restart);
+        change_job(peer, &self.job, change, "restart", None).await
+    }
+}
+
+/// What an HTTP client saw when its user decided. Lifting a later hold could consent to a DROP, or undo a colleague's stop.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Precondition {
+    expect_holds: Option<String>,
+}
+
+impl Precondition {
+    fn of(request: &HttpRequest) -> Result<Self, CommandError> {
+        request.query("?expect_holds=DIGEST")
+    }
+
+    fn guard(self, change: JobTableChange) -> JobTableChange {
+        match self.expect_holds {
+            Some(seen) => JobTableChange::IfHolds(seen, Box::new(change)),
+            None => change,
+        }
     }
 }
 

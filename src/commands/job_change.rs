@@ -50,6 +50,22 @@ pub fn refuse_during_switch(record: &JobRecord) -> Result<(), CommandError> {
     )))
 }
 
+/// Refuses to resume a job after its cut-over.
+///
+/// # Errors
+/// The cut-over is committed.
+pub fn refuse_after_switch(record: &JobRecord) -> Result<(), CommandError> {
+    if Cutover::of(record).is_none_or(|cutover| cutover.phase < CutoverPhase::Committed) {
+        return Ok(());
+    }
+    Err(CommandError::exists(obstacle(
+        &record.name,
+        "the job was switched, and applications write to its target now",
+        "a job that stays stopped",
+        "return with `peer switch` of the way back, or purge this job",
+    )))
+}
+
 /// The error about a name that no job has, with the one that was probably meant.
 #[must_use]
 pub fn no_such_job(peer: &PeerHandle, name: &JobName) -> CommandError {
@@ -72,16 +88,6 @@ pub async fn change_job(
     desired: Option<Desired>,
 ) -> Result<ChangeView, CommandError> {
     let old = living_job(peer, name)?;
-    let is_switched = Cutover::of(&old).is_some_and(|cutover| cutover.phase >= CutoverPhase::Committed);
-    if is_switched && matches!(change, JobTableChange::Release) {
-        let found = "the job was switched, and applications write to its target now";
-        return Err(CommandError::exists(obstacle(
-            name,
-            found,
-            "a job that stays stopped",
-            "return with `peer switch` of the way back, or purge this job",
-        )));
-    }
     let changed = peer.jobs.change(name, change).await;
     let (record, changed) = changed.map_err(|error| table_error(name, error))?;
     peer.jobs.broadcast(&record).await;
@@ -118,8 +124,8 @@ pub fn table_error(name: &JobName, error: JobTableError) -> CommandError {
             "PEER1704",
             format!("job {name}"),
             error.to_string(),
-            "the version that was read",
-            format!("read `peer status {name}` and submit again"),
+            "the job as it was read",
+            format!("read `peer status {name}` and repeat the command if you still want it"),
         )),
         JobTableError::Store(error) => CommandError::new(CommandErrorKind::NotReady, error.fault()),
         JobTableError::Busy => CommandError::not_ready("job table", "too many changes are waiting for the disk"),

@@ -96,7 +96,7 @@ pub struct OwnerView {
 }
 
 impl JobLine {
-    fn of(seen: &JobSummary<'_>, now_ms: u64) -> Self {
+    pub(super) fn of(seen: &JobSummary<'_>, now_ms: u64) -> Self {
         let brief = seen.running();
         let held = match &seen.effective {
             Effective::Held(held) if !held.reason.is_empty() => Some(cause(seen).unwrap_or_else(|| held.reason.clone())),

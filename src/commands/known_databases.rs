@@ -16,7 +16,7 @@ use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret};
+use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret};
 use crate::core::table::overlap::Own;
 
 /// Refuses a text whose job or databases are not the caller's, and gives it the passwords that are known. `is_change`: it is to be run.
@@ -66,18 +66,31 @@ fn jobs_of(peer: &PeerHandle, first: &JobName) -> Vec<JobSpec> {
 
 /// Returns the job with the databases of the first that has the same two; `None` if none has.
 fn with_known_databases(spec: &JobSpec, known: &[JobSpec]) -> Option<JobSpec> {
-    let (source, sink) = (&spec.source.endpoint, spec.sink.mysql());
     let found = known.iter().find(|known| {
-        let target = known.sink.mysql();
-        is_same(source, &known.source.endpoint)
+        is_same(&spec.source.endpoint, &known.source.endpoint)
             && spec.source.standbys == known.source.standbys
-            && is_same(&sink.endpoint, &target.endpoint)
-            && sink.meta_schema == target.meta_schema
+            && is_same(spec.sink.endpoint(), known.sink.endpoint())
+            && has_same_names(spec, known)
     })?;
     let mut spec = spec.clone();
     spec.source.endpoint = found.source.endpoint.clone();
-    spec.sink.mysql_mut().endpoint = found.sink.mysql().endpoint.clone();
+    *spec.sink.endpoint_mut() = found.sink.endpoint().clone();
     Some(spec)
+}
+
+/// Whether a job stays within the names that were let in for `known`. Nearly every setting of a Kafka sink bears on which topics are written, so
+/// only an admin changes them, or gives them to another job.
+fn has_same_names(spec: &JobSpec, known: &JobSpec) -> bool {
+    if spec.sink.as_mysql().is_some() && known.sink.as_mysql().is_some() {
+        return spec.sink.meta_schema() == known.sink.meta_schema();
+    }
+    let mut sink = spec.sink.kind.clone();
+    sink.endpoint_mut().clone_from(known.sink.endpoint());
+    spec.name == known.name && sink == known.sink.kind
+}
+
+fn existing_table(spec: &JobSpec) -> ExistingTable {
+    spec.sink.as_mysql().map(|sink| sink.existing_table).unwrap_or_default()
 }
 
 /// Compares everything but two passwords that stand in the texts.
@@ -92,12 +105,11 @@ fn is_same(wanted: &DatabaseSpec, known: &DatabaseSpec) -> bool {
 
 /// The job is there already, and writes into the same tables in the same way.
 fn writes_the_same(spec: &JobSpec, old: &JobSpec) -> bool {
-    let (new_sink, old_sink) = (spec.sink.mysql(), old.sink.mysql());
     spec.name == old.name
         && spec.source.endpoint == old.source.endpoint
-        && new_sink.endpoint == old_sink.endpoint
-        && new_sink.meta_schema == old_sink.meta_schema
-        && new_sink.existing_table == old_sink.existing_table
+        && spec.sink.endpoint() == old.sink.endpoint()
+        && has_same_names(spec, old)
+        && existing_table(spec) == existing_table(old)
         && (&spec.tables, &spec.selection) == (&old.tables, &old.selection)
 }
 
@@ -105,8 +117,16 @@ fn writes_the_same(spec: &JobSpec, old: &JobSpec) -> bool {
 async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandError> {
     let caller = &peer.caller;
     let refuse = |found: String| Err(not_theirs(&spec.name, found, caller));
-    if !spec.sink.mysql().existing_table.is_default() {
+    if !existing_table(spec).is_default() {
         return refuse("`existing_table` lets it write over rows that are on the target".to_owned());
+    }
+    if let Some(records) = spec.sink.as_kafka().map(|sink| &sink.records)
+        && !records
+            .topic_prefixes()
+            .iter()
+            .all(|prefix| prefix.contains(&records.topic_prefix))
+    {
+        return refuse("its `topic` does not begin with `{prefix}`, so a table may lead to the topic of another job".to_owned());
     }
     if caller.jobs().is_everything() {
         return Ok(());
@@ -130,13 +150,16 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
 }
 
 fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {
-    let (source, sink) = (&spec.source.endpoint, spec.sink.mysql());
+    let (source, sink) = (&spec.source.endpoint, &spec.sink);
+    let names = match sink.as_mysql() {
+        Some(sink) => format!("meta_schema {}", sink.meta_schema),
+        None => "this job name and these settings of [sink]".to_owned(),
+    };
     let shown = |database: &DatabaseSpec| format!("{}:{} as {}", database.host, database.port, database.user);
     let found = format!(
-        "source {}, target {} with meta_schema {}, which no job has together yet; asked by {}",
+        "source {}, target {} with {names}, which no job has together yet; asked by {}",
         shown(source),
-        shown(&sink.endpoint),
-        sink.meta_schema,
+        shown(sink.endpoint()),
         caller.describe()
     );
     let fault = Fault::new(

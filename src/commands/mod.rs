@@ -4,6 +4,8 @@
 //! describes. A new command is a file that implements [`PeerCommand`] and a line in the list below. `listeners` are the ways in.
 
 pub mod access;
+pub mod alerting;
+pub mod alerts;
 pub mod arguments;
 pub mod audit;
 pub mod check;
@@ -25,17 +27,21 @@ pub mod job_summary;
 pub mod jobs;
 pub mod known_databases;
 pub mod listeners;
+pub mod log;
 pub mod members;
 pub mod moment;
 pub mod move_task;
+pub mod overview;
 pub mod placement;
 pub mod plan;
 pub mod purge;
 pub mod resync;
 pub mod revert;
 pub mod revoke;
+pub mod series;
 pub mod set;
 pub mod skip;
+pub mod snapshot;
 pub mod status;
 pub mod status_text;
 pub mod submit;
@@ -431,10 +437,13 @@ commands! {
         Move(move_task::MoveTask),
         Switch(switch::Switch),
         Group(group::GroupCommand),
+        Mute(alerts::MuteAlerts),
         Purge(purge::Purge);
     "Look":
+        Overview(overview::Overview),
         Jobs(jobs::Jobs),
         Status(status::Status),
+        Alerts(alerts::Alerts),
         Wait(wait::WaitForGtids),
         History(history::History),
         Verify(verify::Verify),
@@ -450,6 +459,8 @@ commands! {
         Forget(forget::ForgetPeer),
         Revoke(revoke::RevokePeer),
         Elect(elect::Elect),
+        Log(log::LogLevel),
+        Snapshot(snapshot::SnapshotCommand),
         Token(token::TokenCommand);
 }
 
@@ -472,6 +483,9 @@ mod tests {
         for line in [
             "members",
             "status orders",
+            "overview",
+            "overview --lags",
+            "overview --series orders",
             "submit - --update --expect-version 3 --adopt --no-check",
             "submit -",
             "set orders link.rate=0 apply.group_transactions=5",
@@ -496,6 +510,12 @@ mod tests {
             "explain 1314",
             "audit --job orders --limit 5",
             "audit",
+            "alerts",
+            "alerts test",
+            "alerts set profile:batch lag=1h paused=off",
+            "mute * 2h --rule lag",
+            "log",
+            "log info,peer=debug",
             "token list",
             "token add ci --role operator --jobs shop-* --ttl 30d",
             "token add ci --role admin",

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
+use crate::actors::requests::check::reach_target_through;
 use crate::actors::requests::remote_server::RemoteServer;
 use crate::commands::access::{Access, AccessScope};
 use crate::commands::arguments::{job_name, peer_name};
@@ -146,9 +147,15 @@ impl MoveView {
                 "choose a peer that `peer plan` shows as eligible",
             ));
         }
-        let reached = RemoteServer::new(own, &spec, self.task).inspect_through(&verdict.peer).await;
+        let reached = match (self.task, spec.sink.as_kafka()) {
+            (Task::Sink, Some(_)) => reach_target_through(&own.me, &verdict.peer, &spec).await,
+            _ => RemoteServer::new(own, &spec, self.task)
+                .inspect_through(&verdict.peer)
+                .await
+                .map(drop),
+        };
         reached
-            .map(|_| verdict.peer)
+            .map(|()| verdict.peer)
             .map_err(|fault| self.refusal(&fault.found, &fault.fix))
     }
 

@@ -477,7 +477,10 @@ fn effects(text: &mut String, tables: &[TablePlan], width: u16) {
 
 /// `shop.orders -> shop_dr.orders (id, total as amount) where id < 10`.
 fn way(table: &TablePlan) -> String {
-    let mut words = format!("{} -> {}", table.source, table.target);
+    let mut words = match &table.topic {
+        Some(topic) => format!("{} -> topic {topic}", table.source),
+        None => format!("{} -> {}", table.source, table.target),
+    };
     let column = |column: &ColumnPlan| match column.source == column.target {
         true => column.source.clone(),
         false => format!("{} as {}", column.source, column.target),
@@ -638,7 +641,7 @@ mod tests {
         let mut other_tables = spec("a", "0");
         other_tables.tables[0].table = "u".into();
         let mut other_target = spec("a", "0");
-        other_target.sink.mysql_mut().endpoint.port = 1;
+        other_target.sink.endpoint_mut().port = 1;
         let cases = [
             (spec("a", "3 MB/s"), None),
             (spec("c", "0"), Some("PEER1705")),
@@ -731,6 +734,7 @@ mod tests {
                 peers: 3,
             },
             tables: Some(vec![TablePlan {
+                topic: None,
                 source: "shop.orders".into(),
                 target: "dr.orders".into(),
                 columns: vec![

@@ -11,6 +11,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::job_change::living_job;
 use crate::commands::submit::{SubmitView, check_references, next_version};
+use crate::commands::target::readable_spec;
 use crate::config::job_set::parse_settings;
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
@@ -40,6 +41,17 @@ impl PeerCommand for Set {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
     }
 
+    /// A setting that is refused may be a password, and viewers read the audit.
+    fn typed(&self) -> Option<String> {
+        let keys = self
+            .settings
+            .iter()
+            .filter_map(|setting| Some(format!("{}=…", setting.split_once('=')?.0)));
+        parse_settings(&self.settings)
+            .is_err()
+            .then(|| Vec::from_iter(keys).join(" "))
+    }
+
     /// The body has one setting per line.
     fn to_request(&self) -> HttpRequest {
         HttpRequest::new(Self::ROUTES[0], &self.job.0).with_body(&self.settings.join("\n"))
@@ -60,7 +72,13 @@ impl PeerCommand for Set {
 
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
         let settings = parse_settings(&self.settings).map_err(CommandError::invalid)?;
-        if let Some((_, newest)) = living_job(peer, &self.job)?.newest_spec() {
+        let record = living_job(peer, &self.job)?;
+        if let Some(setting) = settings.iter().find(|setting| setting.is_about_conflicts()) {
+            readable_spec(&record)?
+                .require_mysql(&format!("`{setting}`"))
+                .map_err(CommandError::invalid)?;
+        }
+        if let Some((_, newest)) = record.newest_spec() {
             let mut next = newest.spec.clone();
             settings.iter().for_each(|setting| setting.put(&mut next));
             check_references(peer, &next)?;

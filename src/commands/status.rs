@@ -29,6 +29,7 @@ use crate::core::ids::JobName;
 use crate::core::job::merge::Effective;
 use crate::core::job::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
 use crate::core::job::register::Register;
+use crate::core::job::stages::JobStages;
 use crate::core::job::status::{
     Activity, CopyHeld, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkStatus, SourceStatus, TableProgress,
     TaskTotals,
@@ -126,6 +127,9 @@ pub struct StatusView {
     /// Rows written per second, lately; absent if nothing runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows_per_s: Option<f64>,
+    /// What waits in front of each stage, and the slowest one; absent while no rows can flow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stages: Option<JobStages>,
     /// XA transactions of the source that are prepared and wait for their end; absent while there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prepared: Option<PreparedStatus>,
@@ -199,7 +203,11 @@ impl StatusView {
             let read = report.source.as_ref().and_then(|source| source.server.clone());
             let all: Vec<String> = spec.source.servers().iter().map(address).collect();
             view.source.endpoint = Some(read.unwrap_or_else(|| all.join(" or ")));
-            view.sink.endpoint = Some(address(&spec.sink.mysql().endpoint));
+            let kind = spec
+                .sink
+                .as_kafka()
+                .map(|sink| format!(" (Kafka, {})", sink.records.format.as_str()));
+            view.sink.endpoint = Some(address(spec.sink.endpoint()) + &kind.unwrap_or_default());
         }
         view.sink.peer = seen.sink_peer();
         view.source.peer = seen.source_peer();
@@ -209,6 +217,7 @@ impl StatusView {
         }
         if let Some(sink) = &report.sink {
             view.absorb(sink);
+            view.stages = report.source.as_ref().and_then(|source| JobStages::of(source, sink));
             view.source.peer = sink.source.as_ref().map(|source| name_of(&seen.view.roster, source));
         }
         view.sink.state = view.sink.peer.as_ref().map(|_| view.state.as_str().to_owned());
@@ -283,6 +292,7 @@ impl StatusView {
             lag_ms: None,
             caught_up: false,
             rows_per_s: None,
+            stages: None,
             prepared: None,
             transaction: None,
             commits: None,

@@ -38,6 +38,9 @@ fn screen(view: &StatusView, width: u16) -> String {
     put_source(line, view, width);
     put_sink(line, view, width);
     put(line, "lag", &lag(view));
+    if let Some(slowest) = view.stages.and_then(|stages| stages.slowest) {
+        put(line, "slowest", slowest.text());
+    }
     put_troubles(line, view, width);
     if let Some(prepared) = &view.prepared {
         put_wrapped(line, "prepared", &waiting(prepared), width);

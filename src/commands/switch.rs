@@ -179,6 +179,7 @@ impl Switch {
 
     async fn begin(self, peer: &PeerHandle, record: &JobRecord, number: u16) -> Result<SwitchView, CommandError> {
         let spec = readable_spec(record)?;
+        spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
         let back = way_back(&spec, StartPoint::Now).name;
         let Self {
             wait_for_quiet,

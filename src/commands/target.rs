@@ -62,7 +62,7 @@ pub(super) fn readable_spec(record: &JobRecord) -> Result<JobSpec, CommandError>
 
 /// `host:port` of a target.
 pub(super) fn endpoint(sink: &SinkSpec) -> String {
-    format!("{}:{}", sink.mysql().endpoint.host, sink.mysql().endpoint.port)
+    format!("{}:{}", sink.endpoint().host, sink.endpoint().port)
 }
 
 /// The error when the target was not reached or refused: which state is left, and whom to ask next.
@@ -74,7 +74,7 @@ pub(super) fn not_done(
     error: OrderError,
 ) -> CommandError {
     let error = match error {
-        OrderError::Target(error) => error.fault(),
+        OrderError::Target(fault) => fault,
         OrderError::Table(error) => return table_error(job, error),
     };
     let about = if command == "submit" { "FILE" } else { &job.0 };
@@ -118,7 +118,7 @@ mod tests {
             address: "db:3306".into(),
             reason: "no route".into(),
         };
-        let error = OrderError::Target(unreachable);
+        let error = OrderError::Target(unreachable.fault());
         let refusal = not_done(
             &JobName("orders".into()),
             &sink,

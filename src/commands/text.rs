@@ -39,6 +39,12 @@ pub fn put_wrapped(text: &mut String, label: &str, words: &str, width: u16) {
     }
 }
 
+/// Adds a labelled list of names, or `none`.
+pub fn put_names<'a>(text: &mut String, label: &str, names: impl IntoIterator<Item = &'a String>, width: u16) {
+    let list = Vec::from_iter(names.into_iter().map(String::as_str)).join(", ");
+    put_wrapped(text, label, if list.is_empty() { "none" } else { &list }, width);
+}
+
 /// Breaks a text into rows of at most `room` characters, as far as its words allow. Returns at least one row.
 #[must_use]
 pub fn wrapped(text: &str, room: usize) -> Vec<String> {

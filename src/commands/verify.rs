@@ -178,7 +178,7 @@ fn require_way_back(peer: &PeerHandle, record: &JobRecord) -> Result<(), Command
     let Some(spec) = JobSummary::new(record, &view).spec().filter(|spec| spec.has_loop_guard()) else {
         return Ok(());
     };
-    let target = address(&spec.sink.mysql().endpoint);
+    let target = address(spec.sink.endpoint());
     let is_late = |other: &JobSummary<'_>| {
         let reads_target = other
             .spec()

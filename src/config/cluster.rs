@@ -13,6 +13,7 @@ use crate::config::document::{Found, Section, parse};
 use crate::config::fault_list::{CLUSTER, FaultList};
 use crate::config::flags::{Override, Overrides};
 use crate::config::link_limits::LinkLimits;
+use crate::config::receivers::{ReceiverConfig, receivers};
 use crate::config::secrets::SecretStore;
 use crate::core::access::role::Role;
 use crate::core::fault::{Fault, Faults};
@@ -65,6 +66,8 @@ pub struct Config {
     pub secrets: SecretStore,
     /// Who may use it from its own machine, and what it shows to others.
     pub access: AccessConfig,
+    /// Where it sends alerts.
+    pub receivers: Vec<ReceiverConfig>,
 }
 
 impl Config {
@@ -110,6 +113,7 @@ pub fn parse_cluster(text: &str, folder: Option<&Path>, overrides: &Overrides, h
             "link",
             "secrets",
             "access",
+            "receiver",
         ],
         &mut faults,
     );
@@ -163,6 +167,7 @@ impl Reader<'_> {
         let links = LinkLimits::read(root, &limits, &mut self.faults);
         let secrets = self.secrets(root, &data_dir);
         let access = self.access(root);
+        let receivers = receivers(root, self.folder.unwrap_or(Path::new("")), &mut self.faults);
         Some(Config {
             cluster_name: cluster_name?,
             seeds,
@@ -182,6 +187,7 @@ impl Reader<'_> {
             links,
             secrets,
             access,
+            receivers,
         })
     }
 

@@ -245,6 +245,15 @@ impl<'t, 'a> Section<'t, 'a> {
         None
     }
 
+    /// Reads one word of a list, and returns what it stands for.
+    pub(crate) fn choice<T: Copy>(&self, key: &str, choices: &[(&str, T)], faults: &mut FaultList) -> Option<T> {
+        let found = self.word(key, &Vec::from_iter(choices.iter().map(|(word, _)| *word)), faults)?;
+        choices
+            .iter()
+            .find(|(word, _)| *word == found.value)
+            .map(|(_, meaning)| *meaning)
+    }
+
     /// Reads true or false.
     pub(crate) fn flag(&self, key: &str, faults: &mut FaultList) -> Option<Found<bool>> {
         let node = self.node(key)?;

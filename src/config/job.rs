@@ -11,6 +11,7 @@ use crate::config::document::{Found, Section, parse};
 use crate::config::fault_list::{FaultList, JOB};
 use crate::config::job_ddl;
 use crate::config::job_endpoint::{ENDPOINT_KEYS, address, addresses, database, start};
+use crate::config::job_kafka;
 use crate::config::job_placement::{constraints, preferences};
 use crate::config::job_policy;
 use crate::config::job_tables::{self, check_identifier};
@@ -95,26 +96,29 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     let constraints = constraints(root, faults);
     let preferences = preferences(root, faults);
     let source = source(root, faults);
-    let mut sink = sink(root, faults);
+    let mut sink = match job_kafka::is_kafka(root) {
+        true => job_kafka::sink(root, name.as_ref().map_or("job", |name| &name.0), faults),
+        false => mysql_sink(root, faults),
+    };
     let (skip, skipped_ddl) = job_tables::skipped(root, faults);
-    if let Some(sink) = &mut sink {
-        job_ddl::skip(&mut sink.mysql_mut().on_ddl, skipped_ddl, faults);
+    let skips_ddl = !skipped_ddl.is_empty();
+    if let Some(sink) = sink.as_mut().and_then(|sink| sink.as_mysql_mut()) {
+        job_ddl::skip(&mut sink.on_ddl, skipped_ddl, faults);
     }
-    let meta_schema = sink
-        .as_ref()
-        .map_or(META_SCHEMA_DEFAULT, |sink| sink.mysql().meta_schema.as_str());
+    let mysql = sink.as_ref().and_then(|sink| sink.as_mysql());
+    let meta_schema = sink.as_ref().map_or(META_SCHEMA_DEFAULT, |sink| sink.meta_schema());
     let (tables, selection) = job_tables::choice(root, meta_schema, skip, faults);
     let link = link(root, faults);
-    let has_loop_guard = sink.as_ref().is_some_and(|sink| sink.mysql().has_loop_guard);
+    let has_loop_guard = mysql.is_some_and(|sink| sink.has_loop_guard);
     // Where both sides are written, a key alone does not show that somebody else changed the row.
     let apply = apply(root, if has_loop_guard { RowCheck::Image } else { RowCheck::Key }, faults);
     let restart = job_policy::restart(root, faults);
     let reschedule = job_policy::reschedule(root, faults);
     let verify = job_verify::verify(root, faults);
-    if let (Some(source), Some(sink)) = (&source, &sink) {
-        not_into_itself(root, source, sink.mysql(), faults);
+    if let (Some(source), Some(sink)) = (&source, mysql) {
+        not_into_itself(root, source, sink, faults);
         // After a failover the job back would write to another server than the one that the origins name.
-        if has_loop_guard && (source.may_fail_over() || sink.mysql().endpoint.group().is_some()) {
+        if has_loop_guard && (source.may_fail_over() || sink.endpoint.group().is_some()) {
             faults.later(
                 "sink.loop",
                 root.key_at("sink").unwrap_or_default(),
@@ -142,6 +146,7 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     };
     spec.constraints.extend(needed_features(&spec));
     reaches_its_own(root, &spec, faults);
+    fits_its_target(root, &spec, skips_ddl, faults);
     if let Some(fault) = pair::own_fault(&spec) {
         faults.elsewhere(root.key_at("sink").unwrap_or_default(), "sink", fault);
     }
@@ -153,7 +158,11 @@ fn needed_features(spec: &JobSpec) -> Vec<Constraint> {
     let features = [
         ("loop_guard", spec.has_loop_guard()),
         ("failover", !spec.source.standbys.is_empty()),
-        ("reverse_job", spec.sink.mysql().reverse_job.is_some()),
+        (
+            "reverse_job",
+            spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_some()),
+        ),
+        ("kafka", spec.sink.as_kafka().is_some()),
         ("groups", spec.groups().next().is_some()),
         ("relay", spec.source.relay_bytes.is_some()),
     ];
@@ -169,6 +178,20 @@ fn needed_features(spec: &JobSpec) -> Vec<Constraint> {
         .collect()
 }
 
+/// Refuses settings outside of `[sink]` that need a MySQL as the target.
+fn fits_its_target(root: &Section<'_, '_>, spec: &JobSpec, skips_ddl: bool, faults: &mut FaultList) {
+    let settings = [
+        ("verify", "[verify]", spec.verify.is_some()),
+        ("apply", "check = \"image\"", spec.apply.check == RowCheck::Image),
+        ("filter", "a schema change in `skip`", skips_ddl),
+    ];
+    for (key, what, is_used) in settings {
+        if is_used && let Err(fault) = spec.require_mysql(what) {
+            faults.elsewhere(root.key_at(key).unwrap_or_default(), key, fault);
+        }
+    }
+}
+
 /// A peer tries only databases that the job uses, so another one would keep it waiting for ever.
 fn reaches_its_own(root: &Section<'_, '_>, spec: &JobSpec, faults: &mut FaultList) {
     if let Some(foreign) = reach::foreign(spec) {
@@ -179,21 +202,14 @@ fn reaches_its_own(root: &Section<'_, '_>, spec: &JobSpec, faults: &mut FaultLis
             at: root.key_at("sink").unwrap_or_default(),
         };
         let expected = format!("the address of a database of this job: {}", own.join(" or "));
-        let fix = format!(
-            "attribute = \"${{attr.reach.{}}}\"",
-            reach::address(&spec.sink.mysql().endpoint)
-        );
+        let fix = format!("attribute = \"${{attr.reach.{}}}\"", reach::address(spec.sink.endpoint()));
         faults.value(&place, &format!("`${{attr.reach.{foreign}}}`"), &expected, &fix);
     }
 }
 
 fn name(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobName> {
     let name = root.required_text("name", "orders", faults)?;
-    let is_head = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let is_valid = name.value.len() <= 64
-        && name.value.starts_with(is_head)
-        && name.value.chars().all(|c| is_head(c) || c == '_' || c == '-');
-    if !is_valid {
+    if !JobName(name.value.clone()).is_valid() {
         let expected = "a-z, 0-9, _ and -, beginning with a letter or digit, at most 64 characters";
         faults.value(&name, &format!("`{}`", name.value), expected, "name = \"orders\"");
     }
@@ -233,7 +249,7 @@ fn snapshot(source: &Section<'_, '_>, faults: &mut FaultList) -> SnapshotSpec {
     }
 }
 
-fn sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTaskSpec> {
+fn mysql_sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTaskSpec> {
     let mut known = ENDPOINT_KEYS.to_vec();
     known.extend([
         "on_conflict",
@@ -253,9 +269,9 @@ fn sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTaskSpec> 
         _ => ExistingTable::Empty,
     };
     let on_ddl = job_ddl::on_ddl(&section, faults);
-    let policy = section.word("on_conflict", &OnConflict::WORDS.map(|(word, _)| word), faults);
-    let policy = policy.and_then(|found| OnConflict::WORDS.into_iter().find(|(word, _)| *word == found.value));
-    let on_conflict = policy.map_or(OnConflict::Pause, |(_, policy)| policy);
+    let on_conflict = section
+        .choice("on_conflict", &OnConflict::WORDS, faults)
+        .unwrap_or(OnConflict::Pause);
     let reverse_job = section
         .filled_text("reverse_job", "to-shanghai", faults)
         .map(|found| JobName(found.value));
@@ -326,7 +342,9 @@ fn link(root: &Section<'_, '_>, faults: &mut FaultList) -> LinkSpec {
 
 fn apply(root: &Section<'_, '_>, usual_check: RowCheck, faults: &mut FaultList) -> ApplySpec {
     let section = root.section("apply", &["group_transactions", "group_bytes", "check"], faults);
-    let transactions = section.number("group_transactions", GROUP_TRANSACTIONS, 1000, faults);
+    // A commit in Kafka takes as long as writing a thousand small transactions, and a large one locks nothing.
+    let usual = if job_kafka::is_kafka(root) { 10_000 } else { 1000 };
+    let transactions = section.number("group_transactions", GROUP_TRANSACTIONS, usual, faults);
     let bytes = bounded_size(&section, "group_bytes", GROUP_BYTES, "8 MiB", faults);
     let check = match section.word("check", &["key", "image"], faults) {
         Some(found) if found.value == "image" => RowCheck::Image,
@@ -334,7 +352,7 @@ fn apply(root: &Section<'_, '_>, usual_check: RowCheck, faults: &mut FaultList) 
         None => usual_check,
     };
     ApplySpec {
-        group_transactions: transactions.map_or(1000, |found| found.value),
+        group_transactions: transactions.map_or(usual, |found| found.value),
         group_bytes: bytes.unwrap_or(8 << 20),
         check,
     }

@@ -32,8 +32,8 @@ pub(crate) const ENDPOINT_KEYS: [&str; 12] = [
 const HOSTS_MAX: usize = 9;
 
 /// What begins each certificate in PEM text.
-const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
-const CA_EXAMPLE: &str = "-----BEGIN CERTIFICATE-----…";
+pub(crate) const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+pub(crate) const CA_EXAMPLE: &str = "-----BEGIN CERTIFICATE-----…";
 const CERTIFICATE_EXAMPLE: &str = "sha256:3f1c…";
 
 const TLS_MODES: [(&str, TlsMode); 5] = [
@@ -50,15 +50,35 @@ pub(crate) fn addresses(section: &Section<'_, '_>, faults: &mut FaultList) -> Ve
     let Some(node) = section.node("hosts") else {
         return address(section, faults).into_iter().collect();
     };
-    let (place, mut all) = (section.found("hosts", node, ()), Vec::new());
     if section.node("host").or(section.node("port")).is_some() {
-        faults.value(&place, "`hosts` beside `host` or `port`", "one of the two forms", FIX);
+        faults.value(
+            &section.found("hosts", node, ()),
+            "`hosts` beside `host` or `port`",
+            "one of the two forms",
+            FIX,
+        );
     }
-    let Some(texts) = section.texts("hosts", "db1:3306", faults) else {
-        return all;
+    address_list(section, "hosts", ["db1:3306", "db2:3306"], faults)
+}
+
+/// Reads a list of `HOST:PORT`, which is empty if the key is absent.
+pub(crate) fn address_list(
+    section: &Section<'_, '_>,
+    key: &str,
+    example: [&str; 2],
+    faults: &mut FaultList,
+) -> Vec<(String, u16)> {
+    let (Some(node), Some(texts)) = (section.node(key), section.texts(key, example[0], faults)) else {
+        return Vec::new();
     };
+    let (place, fix, mut all) = (section.found(key, node, ()), format!("{key} = {example:?}"), Vec::new());
     if !(1..=HOSTS_MAX).contains(&texts.len()) {
-        faults.value(&place, &format!("{} servers", texts.len()), &format!("1 to {HOSTS_MAX}"), FIX);
+        faults.value(
+            &place,
+            &format!("{} servers", texts.len()),
+            &format!("1 to {HOSTS_MAX}"),
+            &fix,
+        );
     }
     for text in &texts {
         match host_and_port(&text.value) {
@@ -67,7 +87,7 @@ pub(crate) fn addresses(section: &Section<'_, '_>, faults: &mut FaultList) -> Ve
                 text,
                 &format!("`{}`", text.value.escape_debug()),
                 "HOST:PORT, each server once",
-                FIX,
+                &fix,
             ),
         }
     }
@@ -119,11 +139,7 @@ pub(crate) fn database(
     address: Option<&(String, u16)>,
     faults: &mut FaultList,
 ) -> Option<DatabaseSpec> {
-    if let Some(kind) = section.word("kind", kinds, faults)
-        && kind.value != "mysql"
-    {
-        faults.later(&kind.key, kind.at, &format!("`{}`", kind.value), "`mysql`");
-    }
+    section.word("kind", kinds, faults);
     let user = section.required_text("user", "repl", faults);
     let endpoint = address.map_or_else(|| "HOST:PORT".to_owned(), |(host, port)| secrets::endpoint(host, *port));
     let password = password(section, &endpoint, faults);
@@ -141,7 +157,7 @@ pub(crate) fn database(
 }
 
 /// Reads the password: its text, or the name of a secret. `endpoint` is `HOST:PORT`, for the lines that replace an outdated form.
-fn password(section: &Section<'_, '_>, endpoint: &str, faults: &mut FaultList) -> Option<Secret> {
+pub(crate) fn password(section: &Section<'_, '_>, endpoint: &str, faults: &mut FaultList) -> Option<Secret> {
     const EXPECTED: &str = "a string or { secret = \"NAME\" }";
     const FIX: &str = "password = { secret = \"orders-src\" }";
     let Some(node) = section.node("password") else {
@@ -235,7 +251,8 @@ fn tls(section: &Section<'_, '_>, faults: &mut FaultList) -> Tls {
     }
 }
 
-fn ca_fix() -> String {
+/// Returns how a CA is written in a job.
+pub(crate) fn ca_fix() -> String {
     format!("ca = \"\"\"\n{PEM_BEGIN}\n…the text of the CA's file…\n-----END CERTIFICATE-----\"\"\"")
 }
 

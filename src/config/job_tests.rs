@@ -37,10 +37,10 @@ fn a_small_job_gets_the_defaults_of_the_contract() {
     assert_eq!(spec.source.start, StartPoint::Snapshot);
     assert_eq!(spec.source.endpoint.password, Secret::Named("src".into()));
     assert_eq!(
-        (spec.sink.mysql().endpoint.port, spec.sink.mysql().endpoint.tls),
+        (spec.sink.endpoint().port, spec.sink.endpoint().tls),
         (3306, TlsMode::Preferred)
     );
-    assert_eq!(spec.sink.mysql().meta_schema, "peer_meta");
+    assert_eq!(spec.sink.meta_schema(), "peer_meta");
     let link = LinkSpec {
         compression: Compression::Lz4,
         rate_bytes: 0,
@@ -161,10 +161,19 @@ fn an_empty_file_names_everything_that_is_missing() {
 }
 
 #[test]
-fn what_a_later_version_brings_is_refused_by_name() {
-    let found = faults(&SMALL.replace("[sink]", "[sink]\nkind = \"kafka\""));
-    assert!(found[0].starts_with("PEER1106 `sink.kind`"), "{found:?}");
-    assert!(found[0].contains("not yet in this version"), "{found:?}");
+fn a_kafka_sink_is_stored_as_it_was_read_and_refuses_what_needs_mysql() {
+    let job = "name = 'a'\n[source]\nhost = 'h'\nuser = 'u'\n[sink]\nkind = 'kafka'\nbrokers = ['k:1', 'l:2']\nuser = 'u'\n";
+    let spec = parse_job(job).unwrap();
+    assert_eq!(spec.sink.endpoint().tls, TlsMode::VerifyIdentity);
+    assert_eq!(serde_json::from_value::<JobSpec>(serde_json::json!(spec)).unwrap(), spec);
+    for (more, named) in [
+        ("on_conflict = 'pause'", "`sink.on_conflict`"),
+        ("[apply]\ncheck = 'image'", "PEER1111"),
+        ("meta_topic = 'a b'", "`sink.meta_topic`"),
+    ] {
+        let found = faults(&format!("{job}{more}"));
+        assert!(found.len() == 1 && found[0].contains(named), "{found:?}");
+    }
 }
 
 #[test]

@@ -411,7 +411,8 @@ fn give_to_owner_of(folder: &Path, made: &Path) -> std::io::Result<()> {
     if wanted.uid() == found.uid() {
         return Ok(());
     }
-    std::os::unix::fs::chown(made, Some(wanted.uid()), Some(wanted.gid()))
+    // That user may have put a symbolic link in its place, which root must not follow.
+    std::os::unix::fs::lchown(made, Some(wanted.uid()), Some(wanted.gid()))
 }
 
 /// The digits of a certificate's SHA-256 in lower case; `openssl x509 -fingerprint -sha256` puts colons between them.
@@ -420,25 +421,27 @@ pub(crate) fn fingerprint(text: &str) -> Option<String> {
     (digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(digits)
 }
 
+/// Reads a file that holds nothing but a password. It is refused if everybody can read it, or if others than its owner can change it.
+pub fn read_password_file(path: &Path) -> Result<String, SecretError> {
+    let found = fs::metadata(path).map_err(|error| unusable(path, &error.to_string(), "check the path, its owner and mode"))?;
+    if !found.is_file() {
+        return Err(unusable(
+            path,
+            "it is no ordinary file",
+            "name a file that holds the password",
+        ));
+    }
+    // What mounts secrets into a container makes links, and files that a group may read.
+    let (text, _) = read_text(path, 0o027)?;
+    let cut = text.strip_suffix('\n').unwrap_or(&text);
+    Ok(cut.strip_suffix('\r').unwrap_or(cut).to_owned())
+}
+
 /// The password that a secret's file holds or names.
 fn password_of(file: &Path, secret: SecretFile) -> Result<String, SecretError> {
     match (secret.password, secret.password_file) {
         (Some(password), None) => Ok(password),
-        (None, Some(path)) if path.is_absolute() => {
-            let found =
-                fs::metadata(&path).map_err(|error| unusable(&path, &error.to_string(), "check the path, its owner and mode"))?;
-            if !found.is_file() {
-                return Err(unusable(
-                    &path,
-                    "it is no ordinary file",
-                    "name a file that holds the password",
-                ));
-            }
-            // What mounts secrets into a container makes links, and files that a group may read.
-            let (text, _) = read_text(&path, 0o027)?;
-            let cut = text.strip_suffix('\n').unwrap_or(&text);
-            Ok(cut.strip_suffix('\r').unwrap_or(cut).to_owned())
-        }
+        (None, Some(path)) if path.is_absolute() => read_password_file(&path),
         (None, Some(_)) => Err(unusable(file, "`password_file` is a relative path", "name it from / on")),
         _ => Err(unusable(
             file,

@@ -1,6 +1,7 @@
 //! Layer 0: decisions, pure: no IO, clock, randomness, log or async.
 
 pub mod access;
+pub mod alert;
 pub mod apply;
 pub mod check;
 pub mod copy;
@@ -10,20 +11,25 @@ pub mod disposition;
 pub mod election;
 pub mod fault;
 pub mod filter;
+pub mod format;
 pub mod glob;
 pub mod ids;
 pub mod job;
 pub mod json;
+pub mod kafka;
 pub mod link;
 pub mod member;
 pub mod nearest_name;
 pub mod ownership;
 pub mod placement;
 pub mod printable;
+pub mod redaction;
 pub mod row;
 pub mod size;
+pub mod snapshot;
 pub mod sql;
 pub mod stable_hash;
 pub mod stream;
 pub mod table;
 pub mod verify;
+pub mod wall_time;

@@ -67,6 +67,12 @@ pub fn parse_time(text: &str) -> Option<Duration> {
     scale(number, *factor).map(Duration::from_millis)
 }
 
+/// Returns the milliseconds that `text` names.
+#[must_use]
+pub fn parse_time_ms(text: &str) -> Option<u64> {
+    u64::try_from(parse_time(text)?.as_millis()).ok()
+}
+
 /// Returns the largest binary unit that divides `bytes`, as `parse_size` reads it.
 #[must_use]
 pub fn show_size(bytes: u64) -> String {

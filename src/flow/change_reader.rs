@@ -121,6 +121,7 @@ mod tests {
             window_bytes: 1 << 30,
             rates: Vec::new(),
             totals: watch::Sender::default(),
+            meter: Default::default(),
             durable: watch::Sender::default(),
             copy_held: watch::Sender::default(),
             minimal: watch::Sender::default(),
@@ -129,6 +130,8 @@ mod tests {
         stages.spawn(sender::run(sending, CancellationToken::new()));
         let merger = Merger::new(&source, &[], &[], GtidSet::default().into());
         let merging = merge_stage::run(MergeArgs {
+            lookahead: None,
+            unfinished: Default::default(),
             tasks: ChunkTasks::new(source.clone(), String::new()),
             merger,
             projector: Projector::new(source, &[]).unwrap(),

@@ -23,14 +23,12 @@ const WAITS_MAX: u32 = 6;
 /// # Errors
 /// The source cannot be asked, is another server, or has the table in a form that cannot be replicated.
 pub async fn complete(ddl: &mut Ddl, spec: &JobSpec, source_uuid: &str) -> Result<(), Error> {
-    let is_to_look_up = |step: &DdlStep| matches!(step, DdlStep::Replace { .. });
+    let is_to_look_up = |step: &DdlStep| matches!(step, DdlStep::Replace { by: None, .. });
     let indexed = ddl.indexed_table().cloned();
     if !ddl.steps.iter().any(is_to_look_up) && ddl.schemas.is_empty() && indexed.is_none() {
         return Ok(());
     }
-    let mut session = session::connect(&spec.source.endpoint).await?;
-    check_server(session.address(), session.server_uuid(), source_uuid)?;
-    wait_until_visible(&mut session, &ddl.gtid.to_string()).await?;
+    let mut session = session_behind(ddl, spec, source_uuid).await?;
     let collations = tables::schema_collations(&mut session).await?;
     ddl.schemas = collations
         .into_iter()
@@ -42,7 +40,7 @@ pub async fn complete(ddl: &mut Ddl, spec: &JobSpec, source_uuid: &str) -> Resul
     }
     let found = ddl.excerpt();
     for step in &mut ddl.steps {
-        if let DdlStep::Replace { table, by } = step {
+        if let DdlStep::Replace { table, by: by @ None } = step {
             let looked_up = look_up(&mut session, spec, table).await;
             *by = looked_up
                 .map_err(|error| refused(error, &ddl.gtid.to_string(), &found))?
@@ -51,6 +49,14 @@ pub async fn complete(ddl: &mut Ddl, spec: &JobSpec, source_uuid: &str) -> Resul
     }
     session.close().await;
     Ok(())
+}
+
+/// Returns a session on the source that sees what a schema change did.
+pub(super) async fn session_behind(ddl: &Ddl, spec: &JobSpec, source_uuid: &str) -> Result<Session, Error> {
+    let mut session = session::connect(&spec.source.endpoint).await?;
+    check_server(session.address(), session.server_uuid(), source_uuid)?;
+    wait_until_visible(&mut session, &ddl.gtid.to_string()).await?;
+    Ok(session)
 }
 
 /// Waits until the server shows what these transactions did; the stream may have had them before.

@@ -19,12 +19,27 @@ use crate::store::StoreError;
 use crate::transport::error::TransportError;
 use crate::wire::error::WireError;
 
+/// The code of an item that stands where it must not.
+pub const OUT_OF_ORDER: &str = "PEER1405";
+/// What an operator can do when two peers do not understand each other.
+pub const BUG_ADVICE: &str = "this is a bug or a mix of versions: report it with `peer version` of both peers";
+
 /// An error of a flow. What was not committed in the target is read again from the progress row.
 #[derive(Debug, Error)]
 pub enum FlowError {
     /// A database failed.
     #[error(transparent)]
     Database(#[from] mysql::error::Error),
+    /// A target that is no MySQL failed, in the words of its sink.
+    #[error("{}: {}", .fault.object, .fault.found)]
+    Target {
+        /// What failed, and what an operator can do.
+        fault: Box<Fault>,
+        /// What the task must do.
+        disposition: Disposition,
+        /// A login or a right is refused, which may end without a change of the job.
+        is_denied: bool,
+    },
     /// The connection between the peers failed; the stream is gone.
     #[error(transparent)]
     Link(#[from] TransportError),
@@ -153,6 +168,7 @@ impl FlowError {
         let all = |faults: &[Fault]| faults.iter().all(|fault| is_mended_at_the_server(&fault.code));
         match self {
             Self::Database(error) => is_mended_at_the_server(error.code()),
+            Self::Target { is_denied, .. } => *is_denied,
             Self::Refused(faults) => all(&faults.0),
             Self::Reported { report, .. } if report.faults.is_empty() => is_mended_at_the_server(&report.code),
             Self::Reported { report, .. } => all(&report.faults),
@@ -168,6 +184,7 @@ impl FlowError {
             // Another peer may have what this one lacks, and whoever tries again reads the secret anew.
             error if error.is_mended_at_the_server() => Disposition::Replace,
             Self::Database(error) => error.disposition(),
+            Self::Target { disposition, .. } => *disposition,
             Self::Link(error) => error.disposition(),
             Self::Wire(error) => error.disposition(),
             Self::Reported { report, .. } => report.class,
@@ -187,14 +204,15 @@ impl FlowError {
         let code = match self {
             Self::FirstStart(error) => return error.code(),
             Self::Database(error) => error.code(),
+            Self::Target { fault, .. } => &fault.code,
             Self::Link(error) => return error.fault().code,
             Self::Reported { report, .. } => &report.code,
-            Self::Refused(faults) => faults.0.first().map_or("PEER1405", |fault| &fault.code),
+            Self::Refused(faults) => faults.0.first().map_or(OUT_OF_ORDER, |fault| &fault.code),
             Self::Wire(_) => crate::transport::error::BYTES,
             Self::Completed => COMPLETED,
             Self::Silent { .. } => "PEER1403",
             Self::Ended { .. } | Self::StageEnded(_) => "PEER1404",
-            Self::OutOfOrder { .. } => "PEER1405",
+            Self::OutOfOrder { .. } => OUT_OF_ORDER,
             Self::TooLarge { .. } => "PEER1406",
             Self::StopTimedOut { .. } => "PEER1407",
             Self::Died { .. } => "PEER1408",
@@ -213,13 +231,12 @@ impl FlowError {
             Self::Database(error) => error.fix(),
             Self::Reported { report, .. } => report.fix.clone(),
             Self::Refused(faults) => joined(faults, |fault| fault.fix.clone()),
+            Self::Target { fault, .. } => fault.fix.clone(),
             Self::Link(error) => error.fault().fix,
             Self::Silent { .. } | Self::Ended { .. } | Self::StageEnded(_) | Self::StopTimedOut { .. } => {
                 "No action needed: it will be retried. Check the network between the two peers if this persists.".into()
             }
-            Self::Wire(_) | Self::OutOfOrder { .. } | Self::Died { .. } => {
-                "this is a bug or a mix of versions: report it with `peer version` of both peers".into()
-            }
+            Self::Wire(_) | Self::OutOfOrder { .. } | Self::Died { .. } => BUG_ADVICE.into(),
             Self::Completed => {
                 "No action needed. `peer purge` forgets the job; another one with start = { gtid = … } goes on from here.".into()
             }

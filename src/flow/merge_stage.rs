@@ -21,6 +21,7 @@ use crate::core::table::schema::TableSchema;
 use crate::flow::byte_channel::{ByteReceiver, ByteSender};
 use crate::flow::chunk_tasks::ChunkTasks;
 use crate::flow::ddl_item;
+use crate::flow::ddl_resolution::DdlResolver;
 use crate::flow::error::FlowError;
 use crate::flow::merger::Merger;
 use crate::flow::minimal_cut::MinimalCut;
@@ -30,6 +31,7 @@ use crate::flow::sender::Outgoing;
 use crate::flow::source_series::CopySeries;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::heartbeat::SourceHeartbeat;
+use crate::mysql::source::binlog::reader::ReaderOptions;
 
 /// Where the stage is, at each heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,6 +77,10 @@ pub struct MergeArgs {
     /// No chunk opens before the stream is here: until then it may end transactions that were prepared before the start, whose rows every later
     /// view shows (docs/algorithms/xa.md#start). `None` if there were none.
     pub copy_from: Option<BinlogPosition>,
+    /// For reading ahead of a schema change; `None` if the sink executes schema changes itself.
+    pub lookahead: Option<ReaderOptions>,
+    /// As in `Progress`.
+    pub unfinished: GtidSet,
     /// The tables of the stream.
     pub tables: Vec<TableSchema>,
     /// What the job replicates by now: the stream ends with other tables. `None` if it never asked for others than those of `spec`.
@@ -117,7 +123,7 @@ impl MergeStage {
         let mut items = Vec::new();
         self.follow_scope(true);
         loop {
-            let waits = self.awaits_lookup && self.args.merger.is_between();
+            let waits = self.awaits_lookup && self.may_change_scope();
             let takes_events = !self.is_over && !waits;
             tokio::select! {
                 events = self.args.events.recv(), if takes_events => {
@@ -162,7 +168,29 @@ impl MergeStage {
         let Some(Item::Ddl(ddl)) = items.last_mut() else {
             return Ok(());
         };
-        ddl_item::complete(ddl, &self.args.spec, &self.args.source_uuid).await?;
+        let MergeArgs {
+            spec,
+            tables,
+            source_uuid,
+            ..
+        } = &self.args;
+        match self.args.lookahead.clone() {
+            None => ddl_item::complete(ddl, spec, source_uuid).await?,
+            Some(mut lookahead) => {
+                lookahead.from.union(self.args.merger.merged().gtids());
+                lookahead.from.add(&ddl.gtid);
+                Box::pin(
+                    DdlResolver {
+                        spec,
+                        tables,
+                        source_uuid,
+                        lookahead,
+                    }
+                    .resolve(ddl),
+                )
+                .await?;
+            }
+        }
         self.end();
         Ok(())
     }
@@ -190,7 +218,7 @@ impl MergeStage {
 
     /// Ends the stream with other tables of the job, once they were looked up and no transaction is open.
     async fn end_with_scope(&mut self, items: &mut Vec<Item>) -> Result<(), FlowError> {
-        if self.is_over || !self.args.merger.is_between() {
+        if self.is_over || self.found.is_none() || !self.may_change_scope() {
             return Ok(());
         }
         let Some(found) = self.found.take() else { return Ok(()) };
@@ -205,6 +233,10 @@ impl MergeStage {
         items.push(Item::Scope(Box::new(change)));
         self.end();
         Ok(())
+    }
+
+    fn may_change_scope(&self) -> bool {
+        self.args.merger.is_between() && self.args.unfinished.is_subset_of(self.args.merger.merged().gtids())
     }
 
     fn end(&mut self) {

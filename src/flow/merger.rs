@@ -4,6 +4,7 @@
 //! a change. Here transactions are put together, the server is asked for the order of keys, and chunks open and close between two transactions.
 //! Holds one part of a transaction, and the open chunks, whose bytes are bounded.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use crate::core::copy::copy_state::CopyState;
@@ -12,14 +13,16 @@ use crate::core::copy::table_copy::DiscardReason;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::job::status::PreparedWait;
 use crate::core::row::layout::RowError;
-use crate::core::stream::change::{BinlogPosition, Change, CopyRow, Item, Key, TxnPart, memory_bytes};
+use crate::core::stream::change::{BinlogPosition, Change, CopyRow, Item, Key, OldRows, TxnPart, memory_bytes};
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::log_details::{LogDetails, RowPlace};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::Position;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::chunk_errors;
 use crate::flow::error::FlowError;
+use crate::flow::source_start::schema_id;
 use crate::mysql::error::Error;
 use crate::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use crate::mysql::source::chunks::key_oracle::KeyOracle;
@@ -43,6 +46,23 @@ struct OpenTxn {
     /// The job has a loop guard, and the target has had this transaction.
     is_returning: bool,
     acknowledged: Option<Arc<GtidSet>>,
+    /// The details of the pending changes; `None` if the reader gives none.
+    details: Option<LogDetails>,
+    /// Where the next change stands, if there are details.
+    next_place: RowPlace,
+}
+
+impl OpenTxn {
+    /// Returns the places of the next `changes`; none if the reader gives no details.
+    fn next_places(&mut self, changes: usize) -> Vec<RowPlace> {
+        let count = if self.details.is_some() { changes } else { 0 };
+        let next = || {
+            let place = self.next_place.clone();
+            self.next_place.row = place.row.saturating_add(1);
+            place
+        };
+        std::iter::repeat_with(next).take(count).collect()
+    }
 }
 
 /// Bytes of changes after which a transaction goes on as a new part: a quarter of what the sender cuts at, so that a large
@@ -53,6 +73,8 @@ const PART_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub struct Merger {
     copy: CopyState,
+    /// Tables with [`OldRows::Published`].
+    published: HashSet<SchemaId>,
     oracle: KeyOracle,
     /// All transactions that were merged.
     merged: Position,
@@ -79,8 +101,11 @@ impl Merger {
     /// A merger for a stream that begins behind `from`; `copy` is what the target has of the tables to be copied.
     #[must_use]
     pub fn new(source: &DatabaseSpec, tables: &[TableSchema], copy: &[CopyRow], from: Position) -> Self {
+        let published = copy.iter().filter(|row| row.old_rows == OldRows::Published);
+        let id_of = |row: &CopyRow| tables.iter().position(|table| table.name == row.table).map(schema_id);
         Self {
             copy: CopyState::new(tables, copy),
+            published: published.filter_map(id_of).collect(),
             oracle: KeyOracle::new(source.clone()),
             merged: from,
             position: BinlogPosition::default(),
@@ -184,6 +209,8 @@ impl Merger {
                     origin: Origin::default(),
                     is_returning: false,
                     acknowledged: self.acknowledged.clone(),
+                    details: None,
+                    next_place: RowPlace::default(),
                 });
                 self.set_origin(Origin::default())
             }
@@ -195,22 +222,20 @@ impl Merger {
                     .for_each(|txn| txn.acknowledged.clone_from(&self.acknowledged));
                 Ok(())
             }
-            ReaderEvent::Changes { changes, bytes } => {
-                let (kept, kept_bytes) = self.route(changes, bytes).await?;
-                let txn = self
-                    .txn
-                    .as_mut()
-                    .ok_or_else(|| out_of_order("changes outside of a transaction"))?;
-                if txn.is_returning {
-                    return Ok(());
-                }
-                if txn.pending_bytes >= PART_BYTES && !kept.is_empty() {
-                    out.push(part(txn, &self.position, false));
-                }
-                txn.pending_bytes += kept_bytes;
-                txn.pending.extend(kept);
+            ReaderEvent::RowsAt(author, place) => {
+                let txn = open_txn(&mut self.txn)?;
+                txn.details.get_or_insert_default().author = author;
+                txn.next_place = place;
                 Ok(())
             }
+            ReaderEvent::Xid(xid) => {
+                open_txn(&mut self.txn)?
+                    .details
+                    .iter_mut()
+                    .for_each(|details| details.xid = Some(xid));
+                Ok(())
+            }
+            ReaderEvent::Changes { changes, bytes } => self.take_changes(changes, bytes, out).await,
             ReaderEvent::Held { .. } | ReaderEvent::Release { .. } => {
                 Err(out_of_order("rows of an XA transaction before its end"))
             }
@@ -282,25 +307,62 @@ impl Merger {
         Ok(())
     }
 
-    /// Folds changes into the chunks they belong to. Returns those that travel as changes, with their size in memory.
-    async fn route(&mut self, changes: Vec<Change>, bytes: u64) -> Result<(Vec<Change>, u64), FlowError> {
-        if self.copy.is_done() {
-            return Ok((changes, bytes));
+    async fn take_changes(&mut self, mut changes: Vec<Change>, mut bytes: u64, out: &mut Vec<Item>) -> Result<(), FlowError> {
+        let mut places = open_txn(&mut self.txn)?.next_places(changes.len());
+        if !self.copy.is_done() {
+            self.ask_key_order(&changes).await?;
+            (changes, places) = if open_txn(&mut self.txn)?.details.is_none() {
+                (self.route(changes)?, places)
+            } else {
+                self.route_each(changes, places)?
+            };
+            bytes = memory_bytes(&changes);
         }
-        let questions = self.copy.questions(&changes, KeyOracle::is_needed).map_err(bad_row)?;
+        let txn = open_txn(&mut self.txn)?;
+        if txn.is_returning || changes.is_empty() {
+            return Ok(());
+        }
+        if txn.pending_bytes >= PART_BYTES {
+            out.push(part(txn, &self.position, false));
+        }
+        txn.pending_bytes += bytes + txn.next_place.query_bytes() as u64;
+        txn.pending.extend(changes);
+        if let Some(details) = &mut txn.details {
+            details.places.extend(places);
+        }
+        Ok(())
+    }
+
+    /// Asks the server how the keys of these changes compare with the borders of the copy, where only the server knows that.
+    async fn ask_key_order(&mut self, changes: &[Change]) -> Result<(), Error> {
+        let questions = self.copy.questions(changes, KeyOracle::is_needed).map_err(bad_row)?;
         if !questions.is_empty() {
             let copy = &self.copy;
             let schema_of = |table| copy.table(table).expect("questions are about tables of the copy").schema();
             self.oracle.ask(&questions, |question| schema_of(question.table)).await?;
         }
+        Ok(())
+    }
+
+    /// Folds changes into the chunks they belong to. Returns those that travel as changes.
+    fn route(&mut self, changes: Vec<Change>) -> Result<Vec<Change>, Error> {
         let routed = self.copy.route(changes, self.oracle.answers());
-        let kept = routed.map_err(|error| match error {
+        routed.map_err(|error| match error {
             RouteError::Row(error) => bad_row(error),
             RouteError::Moved { .. } => self.not_whole(&error),
             RouteError::Cascade { .. } => self.not_cascaded(&error),
-        })?;
-        let bytes = memory_bytes(&kept);
-        Ok((kept, bytes))
+        })
+    }
+
+    /// Does the same one change at a time, so that each keeps its place.
+    fn route_each(&mut self, changes: Vec<Change>, places: Vec<RowPlace>) -> Result<(Vec<Change>, Vec<RowPlace>), Error> {
+        let mut kept = (Vec::new(), Vec::new());
+        for (change, place) in changes.into_iter().zip(places) {
+            let published = self.published.contains(&change.table()).then(|| change.clone());
+            let routed = self.route(vec![change])?.pop();
+            kept.extend(published.or(routed).map(|change| (change.detached(), place)));
+        }
+        Ok(kept)
     }
 
     fn not_whole(&self, error: &RouteError) -> Error {
@@ -356,6 +418,10 @@ impl Merger {
     }
 }
 
+fn open_txn(txn: &mut Option<OpenTxn>) -> Result<&mut OpenTxn, FlowError> {
+    txn.as_mut().ok_or_else(|| out_of_order("changes outside of a transaction"))
+}
+
 /// The pending changes as a part. The position of a part that is not the last is that of the transaction before: a hint only.
 fn part(txn: &mut OpenTxn, position: &BinlogPosition, is_last: bool) -> Item {
     let is_first = !std::mem::replace(&mut txn.is_begun, true);
@@ -372,6 +438,10 @@ fn part(txn: &mut OpenTxn, position: &BinlogPosition, is_last: bool) -> Item {
         prepared: txn.prepared.clone(),
         origin: txn.origin.clone(),
         acknowledged: txn.acknowledged.clone(),
+        details: txn
+            .details
+            .as_mut()
+            .map(|details| Box::new(details.take_front(details.places.len()))),
     })
 }
 

@@ -15,7 +15,7 @@ use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::ErrorReport;
 use crate::core::table::overlap::Own;
-use crate::core::table::schema::TableName;
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::table_plan::{TablePlan, TablesPlan};
 use crate::flow::error::FlowError;
 use crate::flow::sink::{OwnershipStore, Sink};
@@ -109,13 +109,19 @@ pub async fn plan_tables(spec: &JobSpec) -> TablesPlan {
         session.close().await;
         Ok::<_, Error>(found)
     };
+    let records = spec.sink.as_kafka().map(|sink| &sink.records);
+    let topic_of =
+        |table: &TableSchema| records.map(|records| records.topic.render(&records.topic_prefix, &table.on_target().name));
     match looking.await {
         Ok(Ok((tables, estimates))) => TablesPlan {
             tables: Some(
                 tables
                     .iter()
                     .zip(estimates)
-                    .map(|(table, rows)| TablePlan::of(table, rows))
+                    .map(|(table, rows)| TablePlan {
+                        topic: topic_of(table),
+                        ..TablePlan::of(table, rows)
+                    })
                     .collect(),
             ),
             faults: Vec::new(),

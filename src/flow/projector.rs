@@ -75,15 +75,21 @@ impl Projector {
 
     fn part(&self, mut part: TxnPart) -> Result<TxnPart, Error> {
         let mut changes = Vec::with_capacity(part.changes.len());
+        let places = part.details.as_mut().map(|details| std::mem::take(&mut details.places));
+        let mut places = places.unwrap_or_default().into_iter();
         for change in part.changes {
-            let id = change.table();
-            match self.tables.get(&id) {
+            let (id, place) = (change.table(), places.next());
+            let projected = match self.tables.get(&id) {
                 Some(table) => {
                     let projected = table.projection.change(change, |row| self.passes(id, table, row));
-                    changes.extend(projected.map_err(|error| not_projected(table, error, &part.gtid))?);
+                    projected.map_err(|error| not_projected(table, error, &part.gtid))?
                 }
-                None => changes.push(change),
+                None => Some(change),
+            };
+            if let (Some(details), Some(_)) = (&mut part.details, &projected) {
+                details.places.extend(place);
             }
+            changes.extend(projected);
         }
         part.changes = changes;
         Ok(part)

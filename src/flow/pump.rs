@@ -120,10 +120,12 @@ impl Pump {
     }
 
     fn add(&mut self, event: ReaderEvent) {
-        self.ready_bytes += EVENT_BYTES;
-        if let ReaderEvent::Changes { bytes, .. } = &event {
-            self.ready_bytes += bytes;
-        }
+        self.ready_bytes += EVENT_BYTES
+            + match &event {
+                ReaderEvent::Changes { bytes, .. } => *bytes,
+                ReaderEvent::RowsAt(_, place) => place.query_bytes() as u64,
+                _ => 0,
+            };
         self.ready.push(event);
     }
 

@@ -40,6 +40,9 @@ const ACK_EVERY: Duration = Duration::from_millis(50);
 /// How often the lag is looked at for the copy's sake. A quarter of the heartbeat's second, by which the lag is known.
 const LOOK_AT_COPY_EVERY: Duration = Duration::from_millis(250);
 
+/// How often the queue in front of the sink is sampled: twenty times in the span of a wait's share.
+const SAMPLE_QUEUE_EVERY: Duration = Duration::from_millis(250);
+
 /// Credit that is given back at once (docs/ARCHITECTURE.md); less when the window is small, or the source would wait for it.
 const ACK_BYTES: u64 = 1024 * 1024;
 
@@ -98,11 +101,19 @@ pub async fn run(args: ReceiverArgs) -> Result<Infallible, FlowError> {
     let mut receiving = std::pin::pin!(receive(&peer, &mut frames, &items, &meter));
     tokio::select! {
         failed = &mut receiving => failed,
+        never = sample_queue(&items, &meter) => match never {},
         failed = acknowledge(&mut acks, &meter, window, consumed, minimal, live, scope) => match failed {
             Err(FlowError::StageEnded(closed)) => Err(closed.into()),
             // The source takes no more acknowledgements: it ended, and why may still be on its way.
             _ => receiving.await,
         },
+    }
+}
+
+async fn sample_queue(items: &ByteSender<Arrived>, meter: &SinkMeter) -> Infallible {
+    loop {
+        tokio::time::sleep(SAMPLE_QUEUE_EVERY).await;
+        meter.queued(items.depth());
     }
 }
 

@@ -7,6 +7,7 @@
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -22,6 +23,7 @@ use crate::flow::error::FlowError;
 use crate::flow::heartbeat::LatestHeartbeat;
 use crate::flow::inbox::{Inbox, Piece};
 use crate::flow::minimal_cut::MinimalTables;
+use crate::flow::sender_meter::{SendObstacle, SenderMeter};
 use crate::flow::source_series::SenderSeries;
 use crate::transport::rate_limit::{RateLimit, SendPermit};
 use crate::transport::stream::{FrameReceiver, FrameSender};
@@ -84,6 +86,8 @@ pub struct SenderArgs {
     pub rates: Vec<RateLimit>,
     /// Counters.
     pub totals: watch::Sender<SentTotals>,
+    /// Its waits are timed here.
+    pub meter: Arc<SenderMeter>,
     /// What the sink says is committed.
     pub durable: watch::Sender<Durable>,
     /// Whether the sink wants no more of the copy now.
@@ -107,6 +111,7 @@ pub async fn run(args: SenderArgs, stop: CancellationToken) -> Result<(), FlowEr
         window_bytes,
         rates,
         totals,
+        meter,
         durable,
         copy_held,
         minimal,
@@ -130,6 +135,7 @@ pub async fn run(args: SenderArgs, stop: CancellationToken) -> Result<(), FlowEr
         encoder: BatchEncoder::default(),
         rates: rates.clone(),
         totals,
+        meter,
         series: SenderSeries::of(&task),
     };
     tokio::select! {
@@ -190,6 +196,7 @@ struct Sender {
     encoder: BatchEncoder,
     rates: Vec<RateLimit>,
     totals: watch::Sender<SentTotals>,
+    meter: Arc<SenderMeter>,
     series: SenderSeries,
 }
 
@@ -227,14 +234,15 @@ impl Sender {
 
     async fn send_batch(&mut self, inbox: &mut Inbox) -> Result<(), FlowError> {
         self.learn_window();
-        self.wait_for_credit(1).await?;
+        let meter = Arc::clone(&self.meter);
+        meter.timed(SendObstacle::Credit, self.wait_for_credit(1)).await?;
         self.wait_for_more(inbox).await;
-        let permits = self.wait_for_permits().await?;
+        let permits = meter.timed(SendObstacle::Rate, self.wait_for_permits()).await?;
         // The charges keep the items' bytes counted until the frame is handed over.
         let (items, _charges) = inbox.collect(self.batch_bytes());
         let body = encode_batch(&items, self.link.compression, &mut self.encoder).map_err(too_large)?;
         let bytes = body.len() as u64;
-        self.wait_for_credit(bytes).await?;
+        meter.timed(SendObstacle::Credit, self.wait_for_credit(bytes)).await?;
         for frame in frames(body) {
             self.send_frame(frame).await?;
         }
@@ -254,7 +262,7 @@ impl Sender {
 
     async fn send_frame(&mut self, frame: Frame) -> Result<(), FlowError> {
         self.rates.iter().for_each(|rate| rate.charge(frame.body.len() as u64));
-        Ok(self.frames.send_frame(frame).await?)
+        Ok(self.meter.timed(SendObstacle::Link, self.frames.send_frame(frame)).await?)
     }
 
     /// Credit beyond what was sent is what the window has grown to: it shows when the link is idle.

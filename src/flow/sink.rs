@@ -1,7 +1,7 @@
 //! What a kind of sink does for the flow, and what it gets from it.
 //!
 //! `flow` ends where items arrive. How they are grouped, on which connections and in which form they are written, and what a schema change or
-//! an index means there belongs to the kind of sink. `sink_flow` drives a `Sink` that `mysql::sink` implements, and in the tests a second one
+//! an index means there belongs to the kind of sink. `sink_flow` drives a `Sink` that `mysql::sink` or `kafka` implements, and in the tests a third one
 //! that writes lines to a file. The kind is a type parameter: nothing is looked up while rows pass.
 
 use std::convert::Infallible;
@@ -14,7 +14,7 @@ use crate::core::apply::conflict::TargetLook;
 use crate::core::apply::skip::Skips;
 use crate::core::check::finding::Finding;
 use crate::core::ids::{ClusterId, Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
-use crate::core::job::spec::{JobSpec, SinkSpec};
+use crate::core::job::spec::{JobSpec, SinkSpec, StartPoint};
 use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
 use crate::core::stream::progress::Progress;
 use crate::core::table::schema::SchemaId;
@@ -135,6 +135,18 @@ pub struct ApplyJob {
     pub cluster_id: ClusterId,
     /// For rows that wait longer than memory should.
     pub spill: SpillFolder,
+}
+
+impl ApplyJob {
+    /// Whether the copy is all that the job is to do. It is not while other tables are about to come.
+    #[must_use]
+    pub fn ends_with_copy(&self, progress: &Progress) -> bool {
+        self.spec.source.start == StartPoint::SnapshotOnly
+            && !progress
+                .scope
+                .as_deref()
+                .is_some_and(|scope| self.limits.has_other_scope(scope))
+    }
 }
 
 /// Why a sink ended a stream without an error of its target.

@@ -251,7 +251,9 @@ async fn own<S: Sink>(args: &SinkArgs, meter: &Arc<SinkMeter>, stop: &Cancellati
         meter.conflicts(sink.conflicts());
         match error.disposition() {
             Disposition::Superseded => sink.close().await,
-            Disposition::Retry if matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
+            Disposition::Retry
+                if matches!(error, FlowError::Database(_) | FlowError::Target { .. }) && idle < ACQUIRES_IDLE_MAX =>
+            {
                 warn!(job = %args.job, epoch = epoch.0, %error, "target failed, taking it over again");
                 meter.stuck(None, format!("the target failed: {error}"));
                 sink.close().await;

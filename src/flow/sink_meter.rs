@@ -19,6 +19,7 @@ use crate::core::job::status::{
     Activity, CopyHeld, Durable, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase, SinkStatus, TableProgress,
 };
 use crate::core::link::recent_rate::RecentRate;
+use crate::core::link::wait_clock::WaitClock;
 use crate::core::stream::change::{BinlogPosition, CopyRow};
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::lag::LagClock;
@@ -26,6 +27,7 @@ use crate::core::stream::position::Position;
 use crate::core::stream::progress::Progress;
 use crate::core::table::job_scope::JobScope;
 use crate::core::table::schema::TableName;
+use crate::flow::byte_channel::Depth;
 use crate::flow::sink_series::SinkSeries;
 use crate::flow::verify_feed::VerifyFeed;
 
@@ -75,6 +77,8 @@ struct State {
     /// Since when something that was received waits for its commit; `None` if nothing does. A stream that begins anew does not end the wait.
     waits_since: Option<Duration>,
     lock_wait: Option<LockWait>,
+    queue: Depth,
+    target_wait: WaitClock,
 }
 
 impl Default for SinkMeter {
@@ -141,6 +145,11 @@ impl SinkMeter {
         let totals = &mut self.lock().status.totals;
         totals.bytes_wire += bytes_wire;
         totals.bytes_raw += bytes_raw;
+    }
+
+    /// So much is in the channel between the receiver and the sink.
+    pub fn queued(&self, queue: Depth) {
+        self.lock().queue = queue;
     }
 
     /// The last part of a transaction arrived, with the prepared one that it ends.
@@ -285,6 +294,7 @@ impl SinkMeter {
         state.received.clone_from(&state.applied);
         state.lag.forget_received();
         state.last_heartbeat = None;
+        state.queue = Depth::default();
         state.prepared = None;
         state.status.transaction = None;
         state.work = None;
@@ -313,6 +323,11 @@ impl SinkMeter {
         let lag_before = self.lag_before.map(|lag| as_ms(lag + now));
         state.status.lag_ms = state.lag.lag_ms(now).or(lag_before);
         state.status.work = state.activity(now);
+        state
+            .target_wait
+            .set(now, state.queue.items > 0 || state.status.work.is_some());
+        state.status.target_wait = state.target_wait.read(now);
+        state.status.queue_bytes = state.queue.bytes as u64;
         state.status.lock_wait = state.lock_wait.clone().filter(|_| state.status.work.is_some());
         state.status.copy_held = state.copy_held(now);
         state.status.prepared = state.prepared_status(now);

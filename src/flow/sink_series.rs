@@ -5,8 +5,9 @@
 use crate::core::ids::{Epoch, JobName};
 use crate::core::job::status::{SinkStatus, TaskTotals};
 use crate::telemetry::metrics::{
-    APPLIER_CONFLICTS, APPLIER_GROUPS, APPLIER_LAG, APPLIER_ROWS, APPLIER_ROWS_ONE_BY_ONE, APPLIER_TRANSACTIONS, GaugeGuard,
-    RECEIVER_BYTES, VERIFY_CHANGED_ROWS, VERIFY_DIFFERENCES, VERIFY_FAILED_TABLES, VERIFY_PASS_ENDED,
+    APPLIER_CONFLICTS, APPLIER_GROUPS, APPLIER_LAG, APPLIER_QUEUE, APPLIER_ROWS, APPLIER_ROWS_ONE_BY_ONE, APPLIER_TARGET_WAIT,
+    APPLIER_TRANSACTIONS, GaugeGuard, RECEIVER_BYTES, SecondsCounter, VERIFY_CHANGED_ROWS, VERIFY_DIFFERENCES,
+    VERIFY_FAILED_TABLES, VERIFY_PASS_ENDED,
 };
 
 /// The label of a job's sink task in the metrics.
@@ -24,6 +25,8 @@ pub struct SinkSeries {
     one_by_one: metrics::Counter,
     conflicts: metrics::Counter,
     lag: GaugeGuard,
+    queue: GaugeGuard,
+    target_wait: SecondsCounter,
     compared: metrics::Counter,
     differing: GaugeGuard,
     pass_ended: GaugeGuard,
@@ -46,6 +49,8 @@ impl SinkSeries {
             one_by_one: APPLIER_ROWS_ONE_BY_ONE.of(task),
             conflicts: APPLIER_CONFLICTS.of(task),
             lag: APPLIER_LAG.of(task),
+            queue: APPLIER_QUEUE.of(task),
+            target_wait: APPLIER_TARGET_WAIT.of(task).into(),
             compared: VERIFY_CHANGED_ROWS.of(task),
             differing: VERIFY_DIFFERENCES.of(task),
             pass_ended: VERIFY_PASS_ENDED.of(task),
@@ -74,6 +79,8 @@ impl SinkSeries {
         }
         self.epoch = status.epoch;
         self.lag.set(status.lag_ms.map_or(f64::NAN, |lag_ms| lag_ms as f64 / 1000.0));
+        self.queue.set(status.queue_bytes as f64);
+        self.target_wait.follow(status.target_wait.total_ms);
         let report = status.verification.as_ref();
         let compared = report.map_or(0, |report| report.changed.compared);
         self.compared.increment(compared.saturating_sub(self.last_compared));

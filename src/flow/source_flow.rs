@@ -35,7 +35,8 @@ use crate::flow::projector::Projector;
 use crate::flow::pump::Pump;
 use crate::flow::relay;
 use crate::flow::sender::{self, Outgoing, SenderArgs};
-use crate::flow::source_series::{CopySeries, ReaderSeries};
+use crate::flow::sender_meter::SenderMeter;
+use crate::flow::source_series::{CopySeries, ReaderSeries, SenderWaitSeries};
 use crate::flow::source_start::{self, SourceHistory, Start, schema_id};
 use crate::mysql::source::binlog::heartbeat::{self, SourceHeartbeat};
 use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope, Wanted};
@@ -58,6 +59,8 @@ const READER_HEARTBEAT: Duration = Duration::from_secs(1);
 /// How often it does so for a subscription that begins with a copy: a chunk of an idle source waits for it (docs/algorithms/copy.md). Trades a few tiny
 /// events a second against as much delay of the first chunks (guess).
 const COPY_HEARTBEAT: Duration = Duration::from_millis(100);
+/// Gives the reader that looks ahead of a schema change another replica id than the reader of the stream.
+const LOOKAHEAD_SALT: u64 = 1;
 /// How often the status is published.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 
@@ -130,6 +133,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         window_bytes: args.window_bytes,
         rates: args.rates,
         totals: watches.sent.clone(),
+        meter: Arc::clone(&watches.meter),
         durable: watches.durable.clone(),
         copy_held: watches.copy_held.clone(),
         minimal: minimal.clone(),
@@ -137,6 +141,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
     };
     let mut sender = JoinSet::new();
     sender.spawn(sender::run(sending, stop.clone()));
+    let publishing = publish(&watches, out.clone(), SenderWaitSeries::of(&task), &args.status);
     let stages = SourceStages {
         task,
         job: args.job,
@@ -172,7 +177,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
             report_failure(&error, &args.wall, out, &mut sender).await;
             Err(error)
         }
-        never = publish(&watches, &args.status) => match never {},
+        never = publishing => match never {},
     }
 }
 
@@ -207,6 +212,7 @@ async fn joined<T: 'static>(set: &mut JoinSet<T>) -> T {
 struct Watches {
     view: watch::Sender<MergeView>,
     sent: watch::Sender<SentTotals>,
+    meter: Arc<SenderMeter>,
     durable: watch::Sender<Durable>,
     prepared: watch::Sender<GtidSet>,
     copy_held: watch::Sender<bool>,
@@ -214,18 +220,26 @@ struct Watches {
     server: watch::Sender<Option<String>>,
 }
 
-async fn publish(watches: &Watches, status: &watch::Sender<SourceStatus>) -> Infallible {
+async fn publish(
+    watches: &Watches,
+    queue: ByteSender<Outgoing>,
+    mut series: SenderWaitSeries,
+    status: &watch::Sender<SourceStatus>,
+) -> Infallible {
     let mut ticks = tokio::time::interval(STATUS_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let view = watches.view.borrow().clone();
+        let waits = watches.meter.read(queue.depth().bytes as u64);
+        series.follow(waits);
         status.send_replace(SourceStatus {
             phase: view.phase,
             read: view.read,
             position: view.position,
             durable: watches.durable.borrow().clone(),
             sent: *watches.sent.borrow(),
+            waits,
             tables_read: *watches.tables_read.borrow(),
             server: watches.server.borrow().clone(),
         });
@@ -271,6 +285,7 @@ impl SourceStages {
         if progress.is_fresh() {
             prerequisites::source(&mut session, &self.spec).await?;
         }
+        let unfinished = progress.unfinished.subtract(&progress.skips);
         let mut start = source_start::prepare(&mut session, &self.spec, progress, &self.history, &self.tables_read).await?;
         source_start::check_circular(&mut session, &self.spec, &start, &self.guarded_jobs).await?;
         self.tables_read.send_replace(None);
@@ -306,8 +321,18 @@ impl SourceStages {
             spec: self.spec.clone(),
             source_uuid: start.source_uuid,
             copy_from: start.copy_from,
+            lookahead: self.spec.sink.as_kafka().map(|_| {
+                ReaderOptions::of_job(
+                    &self.cluster_id,
+                    &self.job,
+                    LOOKAHEAD_SALT,
+                    GtidSet::default(),
+                    COPY_HEARTBEAT,
+                )
+            }),
             tables: start.tables,
             next_scope: self.next_scope,
+            unfinished,
         });
         let mut merging = pin!(merging);
         tokio::select! {
@@ -348,9 +373,7 @@ impl SourceStages {
         let reader = BinlogReader::open_with(endpoint, options, scope, replay).await?;
         check_server(&address(endpoint), reader.server_uuid(), &start.source_uuid)?;
         let reader = reader.skipping(start.skips.clone()).copied_until(start.copy_from.clone());
-        Ok(reader
-            .with_origins(start.takes_origins)
-            .with_reverse_job_of(self.spec.sink.mysql()))
+        Ok(reader.with_origins(start.takes_origins).for_sink(&self.spec.sink))
     }
 }
 

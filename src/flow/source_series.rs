@@ -5,10 +5,12 @@
 
 use metrics::Counter;
 
+use crate::core::job::status::SenderWaits;
 use crate::core::stream::change::Chunk;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::telemetry::metrics::{
-    COPY_CHUNKS, COPY_ROWS, READER_BYTES, READER_ROWS, READER_TRANSACTIONS, SENDER_BATCHES, SENDER_BYTES, SENDER_RAW_BYTES,
+    COPY_CHUNKS, COPY_ROWS, GaugeGuard, READER_BYTES, READER_ROWS, READER_TRANSACTIONS, SENDER_BATCHES, SENDER_BYTES,
+    SENDER_CREDIT_WAIT, SENDER_LINK_WAIT, SENDER_QUEUE, SENDER_RATE_WAIT, SENDER_RAW_BYTES, SecondsCounter,
 };
 
 /// What is counted about the reader.
@@ -42,6 +44,8 @@ impl ReaderSeries {
                 ReaderEvent::Begin { .. }
                 | ReaderEvent::Origin(_)
                 | ReaderEvent::Acknowledged(_)
+                | ReaderEvent::RowsAt(..)
+                | ReaderEvent::Xid(_)
                 | ReaderEvent::Held { .. }
                 | ReaderEvent::Release { .. }
                 | ReaderEvent::Prepared { .. }
@@ -100,6 +104,35 @@ impl SenderSeries {
         self.batches.increment(1);
         self.bytes_raw.increment(bytes_raw);
         self.bytes_wire.increment(bytes_wire);
+    }
+}
+
+/// What is counted about the sender's waits.
+pub struct SenderWaitSeries {
+    queue: GaugeGuard,
+    credit: SecondsCounter,
+    rate: SecondsCounter,
+    link: SecondsCounter,
+}
+
+impl SenderWaitSeries {
+    /// The series of this task.
+    #[must_use]
+    pub fn of(task: &str) -> Self {
+        Self {
+            queue: SENDER_QUEUE.of(task),
+            credit: SENDER_CREDIT_WAIT.of(task).into(),
+            rate: SENDER_RATE_WAIT.of(task).into(),
+            link: SENDER_LINK_WAIT.of(task).into(),
+        }
+    }
+
+    /// Counts what is new since the last call.
+    pub fn follow(&mut self, waits: SenderWaits) {
+        self.queue.set(waits.queue_bytes as f64);
+        self.credit.follow(waits.credit.total_ms);
+        self.rate.follow(waits.rate.total_ms);
+        self.link.follow(waits.link.total_ms);
     }
 }
 

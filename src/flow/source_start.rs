@@ -94,12 +94,12 @@ pub async fn prepare(
         go_on(session, spec, progress, source).await?
     };
     (start.takes_origins, start.target_uuid) = (takes_origins, target_uuid);
-    let sink = spec.sink.mysql();
-    start.acknowledged = match (&sink.reverse_job, acknowledged) {
+    let reverse_job = spec.sink.as_mysql().and_then(|sink| sink.reverse_job.as_ref());
+    start.acknowledged = match (reverse_job, acknowledged) {
         (None, _) => None,
         (Some(_), Some(known)) => Some(known),
         // This may be more than the first transactions knew of. A conflict that it hides shows as a row that does not fit.
-        (Some(job), None) => origin_mark::read_progress(session, &sink.meta_schema, job).await?,
+        (Some(job), None) => origin_mark::read_progress(session, spec.sink.meta_schema(), job).await?,
     };
     Ok(start)
 }

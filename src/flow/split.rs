@@ -26,7 +26,9 @@ pub fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
         return vec![part];
     }
     let last = pieces.len() - 1;
-    let piece_of = |(at, changes)| TxnPart {
+    let mut details = part.details.take();
+    let piece_of = |(at, changes): (usize, Vec<Change>)| TxnPart {
+        details: details.as_mut().map(|details| Box::new(details.take_front(changes.len()))),
         changes,
         is_first: part.is_first && at == 0,
         is_last: part.is_last && at == last,
@@ -46,6 +48,7 @@ mod tests {
     fn txn(rows: usize, bytes: usize) -> TxnPart {
         let row = || Row(vec![0; bytes].into());
         TxnPart {
+            details: None,
             acknowledged: None,
             gtid: Gtid {
                 source: SourceId {

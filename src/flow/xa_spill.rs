@@ -193,6 +193,7 @@ fn weight(change: &Change) -> u64 {
 
 fn part(gtid: &Gtid, changes: Vec<Change>) -> TxnPart {
     TxnPart {
+        details: None,
         acknowledged: None,
         gtid: gtid.clone(),
         is_first: true,

@@ -23,7 +23,7 @@ pub fn fingerprint() -> BTreeMap<String, String> {
         ("os.version", release_field(&release, "VERSION_ID")),
         (
             "peer.features",
-            Some("cutover,failover,groups,loop_guard,relay,reverse_job".to_owned()),
+            Some("alerts,cutover,failover,groups,kafka,loop_guard,relay,reverse_job".to_owned()),
         ),
         ("peer.version", Some(env!("CARGO_PKG_VERSION").to_owned())),
         ("unique.hostname", kernel_fact("hostname")),

@@ -83,6 +83,8 @@ pub struct Profile {
 pub enum Leaving {
     /// It does not come back by itself.
     ForGood,
+    /// A signal or an error ends it, and no operator took it out of service. Older versions read this as `ForGood`.
+    Unplanned,
     /// It starts again at once, for an upgrade.
     Restart,
 }
@@ -199,6 +201,12 @@ impl Fact {
 }
 
 impl Leaving {
+    /// Whether no restart is announced.
+    #[must_use]
+    pub fn is_final(self) -> bool {
+        self != Self::Restart
+    }
+
     /// A restart, or for good.
     #[must_use]
     pub fn of(is_restart: bool) -> Self {
@@ -208,13 +216,17 @@ impl Leaving {
     fn as_str(self) -> &'static str {
         match self {
             Self::ForGood => "left",
+            Self::Unplanned => "unplanned",
             Self::Restart => "restart",
         }
     }
 
     /// A value that is not known here still means that the peer leaves.
     fn parse(text: &str) -> Self {
-        Self::of(text == Self::Restart.as_str())
+        [Self::Restart, Self::Unplanned]
+            .into_iter()
+            .find(|known| known.as_str() == text)
+            .unwrap_or(Self::ForGood)
     }
 }
 

@@ -166,7 +166,7 @@ impl Tracker {
             let order = self.forgotten.get(id).filter(|order| generation_of(*generation) <= order.0);
             // One that has left still sends heartbeats for some seconds.
             let published = entry.published.as_ref();
-            let has_left = published.is_some_and(|published| published.leaving == Some(Leaving::ForGood));
+            let has_left = published.is_some_and(|published| published.leaving.is_some_and(Leaving::is_final));
             let is_live = entry.is_live && !has_left;
             entry.is_forgotten = order.is_some_and(|order| !is_live && order.1 > entry.outlived_order);
             if let Some(order) = order.filter(|_| is_live) {

@@ -18,9 +18,9 @@ pub fn keep_in(store: SecretStore) {
 }
 
 /// What a login may use.
-pub(super) struct Credentials {
+pub(crate) struct Credentials {
     /// The password; empty if the account has none.
-    pub(super) password: String,
+    pub(crate) password: String,
     /// SHA-256 of the certificates of those servers that may hear the password itself; `None` if the job's text says who may, because
     /// the password stands there too.
     certificates: Option<Vec<String>>,
@@ -28,7 +28,7 @@ pub(super) struct Credentials {
 
 impl Credentials {
     /// True if a server that shows this certificate, in a connection that the job's own conditions allow, may hear the password itself.
-    pub(super) fn prove(&self, spec: &DatabaseSpec, shown: Option<&str>) -> bool {
+    pub(crate) fn prove(&self, spec: &DatabaseSpec, shown: Option<&str>) -> bool {
         match &self.certificates {
             // Public authorities vouch for the host that the secret is bound to: nothing of that comes from the job's text.
             _ if spec.tls == TlsMode::VerifyIdentity && spec.tls_ca.is_none() => true,
@@ -39,7 +39,7 @@ impl Credentials {
 }
 
 /// The password for a login at this endpoint, read anew each time. No error holds it.
-pub(super) fn credentials_of(spec: &DatabaseSpec) -> Result<Credentials, Error> {
+pub(crate) fn credentials_of(spec: &DatabaseSpec) -> Result<Credentials, Error> {
     let endpoint = secrets::endpoint(&spec.host, spec.port);
     find(&spec.password, &endpoint).map_err(|reason| Error::Secret {
         address: format!("{}:{}", spec.host, spec.port),

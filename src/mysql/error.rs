@@ -1,7 +1,8 @@
 //! Every way a database can fail us, by what the task must do about it.
 //!
 //! Made by sessions and by everything above them in `mysql`; `flow` and the actors act on `disposition()` alone, people
-//! read `fault()`. No variant holds row data or a password.
+//! read `fault()`. No variant holds a password of a job. Keys, statements and the server's messages may hold values of rows:
+//! `core::redaction` keeps those out of the log, and knows them by the words in front of them.
 
 use std::fmt;
 use std::time::Duration;

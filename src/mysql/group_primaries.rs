@@ -41,7 +41,7 @@ pub fn resolve(spec: &DatabaseSpec) -> Result<DatabaseSpec, Error> {
 /// Returns the job with the present primaries in place of its groups, to compare it with jobs that name the same servers by their addresses.
 #[must_use]
 pub fn with_primaries(mut job: JobSpec) -> JobSpec {
-    for database in [&mut job.source.endpoint, &mut job.sink.mysql_mut().endpoint] {
+    for database in [&mut job.source.endpoint, job.sink.endpoint_mut()] {
         if let Ok(primary) = resolve(database) {
             *database = primary;
         }

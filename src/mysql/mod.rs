@@ -6,6 +6,7 @@ mod driver_login;
 pub mod election_table;
 pub mod error;
 mod error_fix;
+pub mod expiry;
 pub mod grants;
 pub mod group_primaries;
 pub mod login;

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::config::cluster::Config;
+use crate::core::alert::health::PeerHealth;
 use crate::transport::https::HttpsCertificate;
 use crate::transport::key::{ClusterKey, KeyError};
 
@@ -29,13 +31,16 @@ pub(super) fn of(config: &Config, key: &ClusterKey) -> Result<Arc<HttpsCertifica
     HttpsCertificate::of_cluster(key, names.into_iter().collect())
 }
 
-/// Shows a certificate that was renewed, until stopped.
-pub(super) async fn renew(certificate: Arc<HttpsCertificate>, stop: CancellationToken) {
+/// Shows a certificate that was renewed and reports when it expires, until stopped.
+pub(super) async fn renew(certificate: Arc<HttpsCertificate>, health: watch::Sender<PeerHealth>, stop: CancellationToken) {
+    let report_end = || health.send_modify(|health| health.certificate_end_ms = certificate.end_ms());
+    report_end();
     while stop.run_until_cancelled(sleep(LOOK_PERIOD)).await.is_some() {
         match certificate.read_again() {
             Ok(true) => info!("the renewed certificate is shown from now on"),
             Ok(false) => {}
             Err(error) => warn!(error = %error.fault(), "the certificate was not read again, the old one is still shown"),
         }
+        report_end();
     }
 }

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::telemetry::log_format::LogFormat;
+
 /// Flags of `start` and `join`. `None` if a flag was not given, so that the environment, cluster.toml or the default decides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub struct NodeFlags {
@@ -40,6 +42,17 @@ pub struct NodeFlags {
     /// The cluster's key
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
+    /// The form of the log on stderr: text or json
+    #[arg(long, env = "PEER_LOG_FORMAT", value_parser = log_format, default_value = "text", value_name = "FORMAT")]
+    pub log: LogFormat,
+}
+
+fn log_format(word: &str) -> Result<LogFormat, &'static str> {
+    match word {
+        "" | "text" => Ok(LogFormat::Text),
+        "json" => Ok(LogFormat::Json),
+        _ => Err("expected `text` or `json`"),
+    }
 }
 
 fn key_value(text: &str) -> Result<(String, String), String> {

@@ -42,7 +42,7 @@ pub(super) async fn remember(store: Arc<Store>, mut facts: watch::Receiver<Arc<V
 fn addresses(peers: &[PeerFacts]) -> Vec<String> {
     let members = peers
         .iter()
-        .filter(|peer| !peer.is_self && peer.leaving != Some(Leaving::ForGood));
+        .filter(|peer| !peer.is_self && !peer.leaving.is_some_and(Leaving::is_final));
     let mut addresses: Vec<String> = members.map(|peer| peer.address.to_string()).collect();
     addresses.sort();
     addresses.dedup();

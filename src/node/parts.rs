@@ -4,10 +4,12 @@
 
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
+use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use ractor::{Actor, ActorRef};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -20,6 +22,7 @@ use crate::actors::access::audit_log::AuditLog;
 use crate::actors::access::exchange::SharedAccess;
 use crate::actors::access::revocations::Revocations;
 use crate::actors::access::tokens::Tokens;
+use crate::actors::expiry_watch;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::broadcast;
 use crate::actors::job_table::table::{JobTable, JobTableArgs};
@@ -31,6 +34,8 @@ use crate::actors::requests::continuous_verification;
 use crate::actors::tasks::link_rates::LinkRates;
 use crate::actors::{binlog_watch, cutover, incoming};
 use crate::commands::CommandRunner;
+use crate::commands::alerting::monitor;
+use crate::commands::alerting::notifier::AlertNotifier;
 use crate::commands::error::CommandError;
 use crate::commands::listeners::connection::Door;
 use crate::commands::listeners::local_callers::LocalCallers;
@@ -322,7 +327,7 @@ impl Parts {
         } = &parts;
         let watched = key_file::watch(config.key_file.clone(), key, me.clone(), certificate.clone(), stop.clone());
         tasks.spawn(watched);
-        tasks.spawn(certificate::renew(certificate.clone(), stop.clone()));
+        tasks.spawn(certificate::renew(certificate.clone(), handle.health.clone(), stop.clone()));
         tasks.spawn(table_exchange::run(
             me.membership.clone(),
             me.endpoint.clone(),
@@ -331,7 +336,27 @@ impl Parts {
             first_sync,
             stop.clone(),
         ));
+        parts.start_alerts(config);
         Ok(parts)
+    }
+
+    fn start_alerts(&self, config: &Config) {
+        self.keep_running(monitor::run);
+        self.keep_running(expiry_watch::run);
+        for receiver in config.receivers.clone() {
+            self.keep_running(move |peer| AlertNotifier::run(peer, receiver.clone()));
+        }
+    }
+
+    /// Runs a part of the alerts until the peer stops, and starts it again after a panic: nothing would tell that the alerts have ended.
+    fn keep_running<F: Future<Output: Send> + Send + 'static>(&self, start: impl Fn(PeerHandle) -> F + Send + 'static) {
+        const PAUSE: Duration = Duration::from_secs(5);
+        let peer = self.handle.clone();
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            while AssertUnwindSafe(start(peer.clone())).catch_unwind().await.is_err() {
+                tokio::time::sleep(PAUSE).await;
+            }
+        }));
     }
 
     async fn start_actors(
@@ -382,6 +407,7 @@ impl Parts {
         };
         tasks.spawn(incoming::run(incoming, handle.clone(), stop.clone()));
         tasks.spawn(known_peers::remember(store, me.membership.facts(), stop.clone()));
+        tasks.spawn(handle.timelines.clone().run(me.clone(), jobs.clone(), stop.clone()));
         tasks.spawn(reaching.run(stop.clone()));
         tasks.spawn(continuous_verification::run(handle.clone(), stop.clone()));
         tasks.spawn(cutover::run(handle.clone(), stop.clone()));
@@ -410,6 +436,17 @@ impl Parts {
     /// Returns when somebody asked this peer to leave, and how.
     pub(super) async fn leave_asked(&self) -> Leaving {
         self.handle.drain.leave_asked().await
+    }
+
+    /// Returns what this peer announces if it ends without `peer leave`. Only a drained peer is not missed.
+    pub(super) fn leaving_unasked(&self) -> Leaving {
+        let is_drained = self
+            .handle
+            .view()
+            .roster
+            .iter()
+            .any(|member| member.is_self && member.is_draining);
+        if is_drained { Leaving::ForGood } else { Leaving::Unplanned }
     }
 
     /// Gives the tasks to other peers; those that nobody took within `limit` are stopped like the rest.

@@ -131,11 +131,11 @@ impl AccessStore {
     }
 
     /// Returns the newest entries that `is_wanted` takes, in the order of their time. `own` is what this store has. Holds at most twice `limit`
-    /// entries at a time.
+    /// entries at a time, and reads at most `depth` of each list.
     pub fn newest_audit(
         &self,
         own: &AuditSeen,
-        limit: usize,
+        (limit, depth): (usize, usize),
         is_wanted: impl Fn(&AuditEntry) -> bool,
     ) -> Result<Vec<AuditEntry>, StoreError> {
         self.store.read(|txn| {
@@ -143,7 +143,11 @@ impl AccessStore {
             let mut entries: Vec<AuditEntry> = Vec::new();
             for (node, last) in own {
                 let mut of_list = Vec::new();
-                for row in table.range((node.0.as_str(), 0)..=(node.0.as_str(), *last))?.rev() {
+                for row in table
+                    .range((node.0.as_str(), 0)..=(node.0.as_str(), *last))?
+                    .rev()
+                    .take(depth)
+                {
                     if of_list.len() == limit {
                         break;
                     }
@@ -234,14 +238,14 @@ mod tests {
         }
         let times = |store: &AccessStore| -> Vec<String> {
             let own = store.audit_seen().expect("reads");
-            let entries = store.newest_audit(&own, 10, |_| true).expect("reads");
+            let entries = store.newest_audit(&own, (10, 10), |_| true).expect("reads");
             entries.into_iter().map(|entry| entry.at).collect()
         };
         assert_eq!(times(&a), ["1", "2", "3"]);
         assert_eq!(times(&b), times(&a));
         assert_eq!(a.audit_seen().expect("reads"), b.audit_seen().expect("reads"));
         let own = a.audit_seen().expect("reads");
-        let last = a.newest_audit(&own, 1, |entry| entry.at != "3").expect("reads");
+        let last = a.newest_audit(&own, (1, 10), |entry| entry.at != "3").expect("reads");
         assert_eq!(last[0].at, "2");
     }
 
@@ -260,7 +264,16 @@ mod tests {
             ..entry("3")
         };
         store.append_audit(&vec![failed; 5000]).expect("is written");
-        let kept = store.newest_audit(&of_store(&store), usize::MAX, |_| true).expect("reads");
+        let read = std::cell::Cell::new(0);
+        let refuse = |_: &AuditEntry| {
+            read.set(read.get() + 1);
+            false
+        };
+        store.newest_audit(&of_store(&store), (1, 3), refuse).expect("reads");
+        assert!(read.get() <= 3 * of_store(&store).len(), "a search ends at its depth");
+        let kept = store
+            .newest_audit(&of_store(&store), (usize::MAX, usize::MAX), |_| true)
+            .expect("reads");
         let done = kept.iter().filter(|entry| entry.refused.is_empty()).count();
         assert_eq!((done, kept.len()), (10_000, 11_000));
     }

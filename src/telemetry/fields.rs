@@ -34,8 +34,15 @@ pub const REASON: &str = "reason";
 pub const ERROR: &str = "error";
 /// Lines of the same kind that were not written since the last one.
 pub const HELD_BACK: &str = "held_back";
+/// The name of an alert rule.
+pub const RULE: &str = "rule";
+/// What an alert says.
+pub const ALERT: &str = "alert";
+/// The name of an alert receiver.
+pub const RECEIVER: &str = "receiver";
 
 /// Every name.
 pub const ALL: &[&str] = &[
-    PEER, SITE, JOB, TASK, STAGE, ADDRESS, GTID, SEQ, EPOCH, ROWS, BYTES, LAG_MS, ATTEMPT, REASON, ERROR, HELD_BACK,
+    PEER, SITE, JOB, TASK, STAGE, ADDRESS, GTID, SEQ, EPOCH, ROWS, BYTES, LAG_MS, ATTEMPT, REASON, ERROR, HELD_BACK, RULE, ALERT,
+    RECEIVER,
 ];

@@ -1,49 +1,41 @@
-//! Sets up the log: to stderr, as text for people or JSON for machines.
+//! Sets up the log on stderr, and changes its filter while the peer runs.
 //!
-//! Called once by the node. `PEER_LOG` is a filter in the form of `tracing-subscriber` (`info`, `peer=debug,quinn=warn`),
-//! `PEER_LOG_FORMAT` is `text` or `json`; the caller reads both and hands them in.
+//! Started once by the node. A filter has the form of `tracing-subscriber`: `info`, or `peer=debug,quinn=warn`.
 
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 
 use thiserror::Error;
-use tracing_subscriber::EnvFilter;
+use tracing::{Level, Metadata};
+use tracing_subscriber::filter::{LevelFilter, filter_fn};
+use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
+use crate::telemetry::log_format::LogFormat;
 use crate::telemetry::log_output::LogOutput;
 
 /// What is logged when nothing is said: our own states, and only the troubles of the crates below.
 pub const FILTER_DEFAULT: &str = "warn,peer=info";
 
 /// The log of this process, once there is one.
-static OUTPUT: OnceLock<LogOutput> = OnceLock::new();
+static LOG: OnceLock<Log> = OnceLock::new();
 
-/// The form of a line.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LogFormat {
-    /// For people.
-    #[default]
-    Text,
-    /// One JSON object per line.
-    Json,
+struct Log {
+    output: LogOutput,
+    filter: reload::Handle<EnvFilter, Registry>,
 }
 
-/// Nothing is logged; the caller tells the person and exits.
+/// The log is as it was; the caller tells the operator.
 #[derive(Debug, Error)]
 pub enum LogError {
-    /// `PEER_LOG` is not a filter.
-    #[error("PEER_LOG is `{found}`, expected a filter such as `info` or `peer=debug,quinn=warn`: {reason}")]
+    /// The text is not a filter.
+    #[error("`{found}` is not a filter such as `info` or `peer=debug,quinn=warn`: {reason}")]
     Filter {
         /// What it is.
         found: String,
         /// Where it breaks.
         reason: String,
-    },
-    /// `PEER_LOG_FORMAT` is another word.
-    #[error("PEER_LOG_FORMAT is `{found}`, expected `text` or `json`")]
-    Format {
-        /// What it is.
-        found: String,
     },
     /// The system gives no thread that writes it.
     #[error("the log has no thread of its own")]
@@ -51,20 +43,9 @@ pub enum LogError {
     /// A log is set up already.
     #[error("a log is set up already in this process")]
     Twice,
-}
-
-impl LogFormat {
-    /// Reads the word of `PEER_LOG_FORMAT`.
-    ///
-    /// # Errors
-    /// Another word than `text` and `json`.
-    pub fn parse(word: &str) -> Result<Self, LogError> {
-        match word {
-            "" | "text" => Ok(Self::Text),
-            "json" => Ok(Self::Json),
-            found => Err(LogError::Format { found: found.to_owned() }),
-        }
-    }
+    /// No log was set up.
+    #[error("this process has no log")]
+    Absent,
 }
 
 /// Starts logging to stderr.
@@ -72,32 +53,71 @@ impl LogFormat {
 /// # Errors
 /// The filter does not parse, or a log is there already.
 pub fn init(filter: Option<&str>, format: LogFormat) -> Result<(), LogError> {
-    let found = filter.filter(|text| !text.is_empty()).unwrap_or(FILTER_DEFAULT);
-    let filter = EnvFilter::try_new(found).map_err(|error| LogError::Filter {
-        found: found.to_owned(),
-        reason: error.to_string(),
-    })?;
-    let output = LogOutput::start(std::io::stderr())?;
-    let builder = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let (levels, filter) = reload::Layer::new(parse(filter.filter(|text| !text.is_empty()).unwrap_or(FILTER_DEFAULT))?);
+    let output = LogOutput::start(std::io::stderr(), format)?;
+    let filtered = Registry::default().with(levels).with(filter_fn(is_allowed));
+    let lines = fmt::layer()
         .with_writer(output.clone())
         // It would tell of them on stderr, and panic where that is closed.
         .log_internal_errors(false)
         .with_target(false);
     let done = match format {
-        LogFormat::Text => builder.with_ansi(std::io::stderr().is_terminal()).finish().try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).finish().try_init(),
+        LogFormat::Text => filtered.with(lines.with_ansi(std::io::stderr().is_terminal())).try_init(),
+        LogFormat::Json => filtered.with(lines.json().flatten_event(true)).try_init(),
     };
     done.map_err(|_| LogError::Twice)?;
-    OUTPUT.get_or_init(|| output);
+    LOG.get_or_init(|| Log { output, filter });
     Ok(())
+}
+
+/// Returns the filter that is in force.
+///
+/// # Errors
+/// There is no log.
+pub fn filter() -> Result<String, LogError> {
+    LOG.get()
+        .and_then(|log| log.filter.with_current(ToString::to_string).ok())
+        .ok_or(LogError::Absent)
+}
+
+/// Replaces the filter.
+///
+/// # Errors
+/// It does not parse, or there is no log.
+pub fn set_filter(text: &str) -> Result<(), LogError> {
+    let filter = parse(text)?;
+    LOG.get()
+        .and_then(|log| log.filter.reload(filter).ok())
+        .ok_or(LogError::Absent)
 }
 
 /// Waits until the lines so far are written; called before the process ends.
 pub fn flush() {
-    if let Some(output) = OUTPUT.get() {
-        output.flush();
+    if let Some(log) = LOG.get() {
+        log.output.flush();
     }
+}
+
+/// Below `info` libraries print packets and gossiped values, so no filter turns that on.
+fn is_allowed(event: &Metadata<'_>) -> bool {
+    *event.level() <= Level::INFO || event.target().starts_with("peer::")
+}
+
+fn parse(text: &str) -> Result<EnvFilter, LogError> {
+    let refused = |reason: String| LogError::Filter {
+        found: text.to_owned(),
+        reason,
+    };
+    // The library takes a mistyped level for the name of a module, which would turn the whole log off.
+    let lacks_level = |part: &&str| part.is_empty() || (!part.contains('=') && part.parse::<LevelFilter>().is_err());
+    if let Some(word) = text.split(',').find(lacks_level) {
+        return Err(refused(format!("`{word}` is no level")));
+    }
+    // A pattern for the value of a field can take any time and memory to compile.
+    EnvFilter::builder()
+        .with_regex(false)
+        .parse(text)
+        .map_err(|error| refused(error.to_string()))
 }
 
 #[cfg(test)]
@@ -106,11 +126,9 @@ mod tests {
 
     #[test]
     fn a_wrong_word_is_refused_with_what_it_was() {
-        let text = LogFormat::parse("yaml").expect_err("no such format").to_string();
-        assert!(text.contains("yaml") && text.contains("json"), "{text}");
-        let text = init(Some("peer=loud"), LogFormat::Text)
-            .expect_err("no such level")
-            .to_string();
-        assert!(text.contains("peer=loud"), "{text}");
+        for filter in ["peer=loud", "debgu"] {
+            let text = init(Some(filter), LogFormat::Text).expect_err("no such level").to_string();
+            assert!(text.contains(filter), "{text}");
+        }
     }
 }

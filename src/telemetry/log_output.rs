@@ -12,13 +12,15 @@ use std::time::Duration;
 
 use tracing_subscriber::fmt::MakeWriter;
 
+use crate::telemetry::log_format::LogFormat;
+
 /// Lines that may wait for a slow reader; more are counted and dropped. Trades memory (about 2 MB) for lines of a busy second; a guess.
 const LINES_MAX: usize = 10_000;
 /// How long the end of the process waits for the last lines.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 
 enum Message {
-    Line(Vec<u8>),
+    Line(String),
     /// Answered when every line before it was written or given up.
     Flush(SyncSender<()>),
 }
@@ -35,13 +37,13 @@ impl LogOutput {
     ///
     /// # Errors
     /// The system gives no thread.
-    pub fn start(to: impl Write + Send + 'static) -> io::Result<Self> {
+    pub fn start(to: impl Write + Send + 'static, format: LogFormat) -> io::Result<Self> {
         let (messages, queue) = sync_channel(LINES_MAX);
         let lost = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&lost);
         thread::Builder::new()
             .name("log".to_owned())
-            .spawn(move || write_lines(to, &queue, &counted))?;
+            .spawn(move || write_lines(to, format, &queue, &counted))?;
         Ok(Self { messages, lost })
     }
 
@@ -55,13 +57,15 @@ impl LogOutput {
     }
 }
 
-fn write_lines(mut to: impl Write, queue: &Receiver<Message>, lost: &AtomicU64) {
+fn write_lines(mut to: impl Write, format: LogFormat, queue: &Receiver<Message>, lost: &AtomicU64) {
     while let Ok(message) = queue.recv() {
         match message {
             Message::Line(line) => {
                 let missing = lost.swap(0, Ordering::Relaxed);
-                let note = format!("{missing} lines of the log are missing here: they could not be written\n");
-                let is_written = (missing == 0 || to.write_all(note.as_bytes()).is_ok()) && to.write_all(&line).is_ok();
+                // A line feed inside of a line came from outside, and would begin a line that nobody wrote.
+                let line = format.redact(line.trim_end_matches('\n')).replace('\n', "\\n") + "\n";
+                let is_written = (missing == 0 || to.write_all(format.gap(missing).as_bytes()).is_ok())
+                    && to.write_all(line.as_bytes()).is_ok();
                 if !is_written {
                     lost.fetch_add(missing + 1, Ordering::Relaxed);
                 }
@@ -75,18 +79,9 @@ fn write_lines(mut to: impl Write, queue: &Receiver<Message>, lost: &AtomicU64) 
 }
 
 impl Write for LogOutput {
-    /// Takes a whole line: the subscriber hands each one over in one piece. A line feed inside of it came from outside, and would begin a line
-    /// that nobody wrote.
+    /// Takes a whole line: the subscriber hands each one over in one piece.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let (text, end) = line.split_at(line.len() - usize::from(line.ends_with(b"\n")));
-        let mut whole = Vec::with_capacity(line.len());
-        for part in text.split_inclusive(|byte| *byte == b'\n') {
-            match part.strip_suffix(b"\n") {
-                Some(part) => whole.extend([part, b"\\n"].concat()),
-                None => whole.extend_from_slice(part),
-            }
-        }
-        whole.extend_from_slice(end);
+        let whole = String::from_utf8_lossy(line).into_owned();
         if self.messages.try_send(Message::Line(whole)).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
@@ -139,10 +134,13 @@ mod tests {
     #[test]
     fn lines_that_could_not_be_written_are_counted_and_the_log_goes_on() {
         let written = Arc::new(Mutex::new(String::new()));
-        let mut output = LogOutput::start(Full {
-            refused: 3,
-            written: Arc::clone(&written),
-        })
+        let mut output = LogOutput::start(
+            Full {
+                refused: 3,
+                written: Arc::clone(&written),
+            },
+            LogFormat::Text,
+        )
         .expect("a thread");
         for line in ["one\n", "two\n", "three\n", "four\nfive\n"] {
             output.write_all(line.as_bytes()).expect("never fails");

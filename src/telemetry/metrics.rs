@@ -63,6 +63,27 @@ impl Drop for GaugeGuard {
     }
 }
 
+/// A counter of time. Counters hold whole numbers, so the rest of a second is counted when the second is full.
+pub struct SecondsCounter {
+    counter: Counter,
+    counted_s: u64,
+}
+
+impl From<Counter> for SecondsCounter {
+    fn from(counter: Counter) -> Self {
+        Self { counter, counted_s: 0 }
+    }
+}
+
+impl SecondsCounter {
+    /// Counts by how much a total has grown since the last call.
+    pub fn follow(&mut self, total_ms: u64) {
+        let new_s = (total_ms / 1000).saturating_sub(self.counted_s);
+        self.counter.increment(new_s);
+        self.counted_s += new_s;
+    }
+}
+
 /// Transactions the source task took from the binlog.
 pub const READER_TRANSACTIONS: CounterSeries = CounterSeries {
     name: "peer_reader_transactions_total",
@@ -117,6 +138,48 @@ pub const SENDER_BYTES: CounterSeries = CounterSeries {
     name: "peer_sender_bytes_total",
     label: "task",
     help: "Bytes of batches sent, after compression; leaves out frame headers, heartbeats, QUIC and UDP. Pair: peer_receiver_bytes_total.",
+};
+
+/// Bytes in front of the sender.
+pub const SENDER_QUEUE: GaugeSeries = GaugeSeries {
+    name: "peer_sender_queue_bytes",
+    label: "task",
+    help: "Bytes that are ready to be sent, before compression, the copy included. Set each second. Pair: peer_applier_queue_bytes.",
+};
+
+/// Time the sender had no credit.
+pub const SENDER_CREDIT_WAIT: CounterSeries = CounterSeries {
+    name: "peer_sender_credit_wait_seconds_total",
+    label: "task",
+    help: "Whole seconds in which a batch waited for credit: the target is slow, or the window is too small for the link. Pair: peer_applier_target_wait_seconds_total.",
+};
+
+/// Time the sender was held by a rate limit.
+pub const SENDER_RATE_WAIT: CounterSeries = CounterSeries {
+    name: "peer_sender_rate_wait_seconds_total",
+    label: "task",
+    help: "Whole seconds in which a batch waited for the rate limit of the job or of its sites. Pair: peer_sender_bytes_total.",
+};
+
+/// Time the connection took no more.
+pub const SENDER_LINK_WAIT: CounterSeries = CounterSeries {
+    name: "peer_sender_link_wait_seconds_total",
+    label: "task",
+    help: "Whole seconds in which the connection took no more: the network is slow, or the sink's queue is full. Pair: peer_applier_target_wait_seconds_total.",
+};
+
+/// Bytes in front of the target.
+pub const APPLIER_QUEUE: GaugeSeries = GaugeSeries {
+    name: "peer_applier_queue_bytes",
+    label: "task",
+    help: "Bytes that were received and are queued for the target, after decompression, the copy included. Pair: peer_sender_queue_bytes.",
+};
+
+/// Time the target kept changes waiting.
+pub const APPLIER_TARGET_WAIT: CounterSeries = CounterSeries {
+    name: "peer_applier_target_wait_seconds_total",
+    label: "task",
+    help: "Whole seconds in which changes queued up in front of the target, or it was busy with one for long. Sampled four times a second. Pair: peer_applier_queue_bytes.",
 };
 
 /// Bytes the sink task took from the link.
@@ -227,7 +290,11 @@ pub const COUNTERS: &[CounterSeries] = &[
     SENDER_BATCHES,
     SENDER_RAW_BYTES,
     SENDER_BYTES,
+    SENDER_CREDIT_WAIT,
+    SENDER_RATE_WAIT,
+    SENDER_LINK_WAIT,
     RECEIVER_BYTES,
+    APPLIER_TARGET_WAIT,
     APPLIER_TRANSACTIONS,
     APPLIER_GROUPS,
     APPLIER_ROWS,
@@ -239,6 +306,8 @@ pub const COUNTERS: &[CounterSeries] = &[
 
 /// All gauges.
 pub const GAUGES: &[GaugeSeries] = &[
+    SENDER_QUEUE,
+    APPLIER_QUEUE,
     APPLIER_LAG,
     VERIFY_DIFFERENCES,
     VERIFY_PASS_ENDED,

@@ -2,6 +2,7 @@
 
 pub mod fields;
 pub mod log;
+pub mod log_format;
 mod log_output;
 pub mod metrics;
 pub mod terminal;

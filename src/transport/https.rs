@@ -87,6 +87,14 @@ impl HttpsCertificate {
         Ok(is_new)
     }
 
+    /// Returns when it expires, in milliseconds since 1970; `None` if that cannot be read.
+    #[must_use]
+    pub fn end_ms(&self) -> Option<u64> {
+        let shown = self.shown();
+        let (_, parsed) = x509_parser::parse_x509_certificate(shown.cert.first()?).ok()?;
+        u64::try_from(parsed.validity().not_after.timestamp() * 1000).ok()
+    }
+
     /// TLS for a listener that shows it.
     ///
     /// # Errors

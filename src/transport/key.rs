@@ -451,7 +451,8 @@ impl ClusterKey {
         self.save(&draft)?;
         let replaced = fs::metadata(path).and_then(|old| {
             if fs::metadata(&draft)?.uid() != old.uid() {
-                std::os::unix::fs::chown(&draft, Some(old.uid()), Some(old.gid()))?;
+                // That user may have put a symbolic link in its place, which root must not follow.
+                std::os::unix::fs::lchown(&draft, Some(old.uid()), Some(old.gid()))?;
             }
             fs::rename(&draft, path)
         });

@@ -19,7 +19,7 @@ use crate::core::table::schema::SchemaId;
 use crate::wire::codec;
 use crate::wire::compress::{Compressor, unpack};
 use crate::wire::error::WireError;
-use crate::wire::txn_head::{GtidHead, TxnHead};
+use crate::wire::txn_head::{DetailsHead, GtidHead, TxnHead};
 pub use crate::wire::weight::{change_bytes, item_bytes};
 
 /// Most bytes of a batch before packing: an UPDATE of the largest row that is carried. Bounds what a peer makes another hold; four
@@ -57,6 +57,8 @@ enum Head {
     Relayed(TxnHead, Option<GtidHead>, String),
     /// As `Relayed`, with the transactions of the target that the source had.
     Paired(TxnHead, Option<GtidHead>, String, String),
+    /// As `Txn` or `XaEnd`, with the place of each change in the binlog. Only for a Kafka sink, which has no use for origins.
+    Detailed(TxnHead, Option<GtidHead>, DetailsHead),
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -208,7 +210,11 @@ fn head_of(item: &Item) -> Head {
         },
         Item::Txn(part) => {
             let head = TxnHead::of(part, part.changes.iter().map(change_head_of).collect());
-            match (part.prepared.as_ref().map(GtidHead::of), &part.acknowledged) {
+            let prepared = part.prepared.as_ref().map(GtidHead::of);
+            if let Some(details) = &part.details {
+                return Head::Detailed(head, prepared, DetailsHead::of(details));
+            }
+            match (prepared, &part.acknowledged) {
                 (prepared, Some(acknowledged)) => Head::Paired(head, prepared, part.origin.to_string(), acknowledged.to_string()),
                 (prepared, None) if !part.origin.is_local() => Head::Relayed(head, prepared, part.origin.to_string()),
                 (None, None) => Head::Txn(head),
@@ -348,6 +354,10 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
             ),
             ..txn_of(head, prepared, body)?
         }),
+        Head::Detailed(head, prepared, details) => Item::Txn(TxnPart {
+            details: Some(Box::new(details.into_details())),
+            ..txn_of(head, prepared, body)?
+        }),
         Head::Chunk(head) => Item::Chunk(Chunk {
             table: SchemaId(head.table),
             low: head.low.map(Key),
@@ -444,6 +454,7 @@ mod tests {
     use crate::core::ddl::schema_change::{DdlSession, DdlStep, Replacement};
     use crate::core::stream::change::BinlogPosition;
     use crate::core::stream::gtid_set::{Gtid, SourceId};
+    use crate::core::stream::log_details::{LogDetails, RowPlace};
     use crate::core::stream::position::Position;
     use crate::core::table::job_scope::JobScope;
     use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
@@ -534,7 +545,19 @@ mod tests {
                     origin,
                 )| {
                     let (last, own) = (last_committed, sequence_number);
+                    let query: std::sync::Arc<str> = position.file.as_str().into();
+                    let place = |row| RowPlace {
+                        offset: commit_us,
+                        row,
+                        query: (row > 1).then(|| query.clone()),
+                    };
+                    let details = LogDetails {
+                        xid: Some(commit_us),
+                        places: (0..).take(changes.len()).map(place).collect(),
+                        ..LogDetails::default()
+                    };
                     Item::Txn(TxnPart {
+                        details: (origin.is_local() && !is_first && is_last).then(|| details.into()),
                         gtid,
                         is_first,
                         is_last,
@@ -587,6 +610,8 @@ mod tests {
             rows_estimate: None,
         };
         Item::Ddl(Box::new(Ddl {
+            author: None,
+            resolution: None,
             origin: Origin::default(),
             gtid: "3e11fa47-71ca-11e1-9e33-c80aa9429562:tag:7".parse().expect("a gtid"),
             commit_us: 5,
@@ -646,6 +671,7 @@ mod tests {
 
     fn small_txn() -> Item {
         Item::Txn(TxnPart {
+            details: None,
             acknowledged: None,
             gtid: Gtid {
                 source: SourceId {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::core::access::audit::{AuditRecord, AuditSeen};
 use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
+use crate::core::alert::health::PeerHealth;
 use crate::core::apply::conflict::TargetLook;
 use crate::core::check::report::{CheckQuestion, CheckReport};
 use crate::core::cutover::server_order::{ServerAnswer, ServerOrder};
@@ -310,6 +311,8 @@ pub enum Request {
         /// What to vote on.
         proposal: Json<Proposal>,
     },
+    /// What does it know that alerts need? Only peers with the feature `alerts` are asked.
+    Health,
 }
 
 /// The answer to a [`Request`].
@@ -400,6 +403,11 @@ pub enum Response {
         voter: NodeId,
         /// What the voter has on its disk now.
         acceptor: Json<PaxosAcceptor>,
+    },
+    /// To `Health`.
+    Health {
+        /// What it knows.
+        health: Json<PeerHealth>,
     },
 }
 

@@ -2,10 +2,13 @@
 //!
 //! Used by `batch`, which keeps the rows apart. The fields are numbered by their place on the wire: they never change.
 
+use std::sync::Arc;
+
 use bincode::{Decode, Encode};
 
 use crate::core::stream::change::{BinlogPosition, Change, TxnPart};
 use crate::core::stream::gtid_set::{Gtid, SourceId};
+use crate::core::stream::log_details::{LogAuthor, LogDetails, RowPlace};
 use crate::core::stream::origin::Origin;
 use crate::wire::batch::ChangeHead;
 
@@ -87,6 +90,59 @@ impl TxnHead {
             prepared,
             origin: Origin::default(),
             acknowledged: None,
+            details: None,
+        }
+    }
+}
+
+/// The [`LogDetails`] of a part.
+#[derive(Debug, Encode, Decode)]
+pub(super) struct DetailsHead {
+    server_id: u32,
+    thread: u32,
+    xid: Option<u64>,
+    statements: Vec<StatementHead>,
+}
+
+/// A statement's text, which travels once, with offset and index of each of its rows.
+#[derive(Debug, Encode, Decode)]
+struct StatementHead {
+    query: Option<String>,
+    rows: Vec<(u64, u32)>,
+}
+
+impl DetailsHead {
+    /// The head of these details.
+    pub fn of(details: &LogDetails) -> Self {
+        let statement = |places: &[RowPlace]| StatementHead {
+            query: places[0].query.as_deref().map(str::to_owned),
+            rows: places.iter().map(|place| (place.offset, place.row)).collect(),
+        };
+        Self {
+            server_id: details.author.server_id,
+            thread: details.author.thread,
+            xid: details.xid,
+            statements: details.statements().map(statement).collect(),
+        }
+    }
+
+    /// The details of this head.
+    pub fn into_details(self) -> LogDetails {
+        let places = self.statements.into_iter().flat_map(|statement| {
+            let query: Option<Arc<str>> = statement.query.map(Arc::from);
+            statement.rows.into_iter().map(move |(offset, row)| RowPlace {
+                offset,
+                row,
+                query: query.clone(),
+            })
+        });
+        LogDetails {
+            author: LogAuthor {
+                server_id: self.server_id,
+                thread: self.thread,
+            },
+            xid: self.xid,
+            places: places.collect(),
         }
     }
 }

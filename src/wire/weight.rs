@@ -3,6 +3,7 @@
 //! `batch` makes the bytes. What a change occupies in memory is `Change::memory_bytes`.
 
 use crate::core::stream::change::{Change, Item};
+use crate::core::stream::log_details::LogDetails;
 use crate::wire::batch::{ddl_json, scope_json};
 use crate::wire::frame::DATA_BYTES_MAX;
 
@@ -14,6 +15,9 @@ const ROW_BYTES: usize = 16;
 
 /// Most bytes of the GTID of a prepared transaction beside its tag.
 const GTID_BYTES: usize = 40;
+
+/// Most bytes of the details of a transaction beside its places.
+const DETAILS_BYTES: usize = 32;
 
 /// Most bytes of the entry of a table to be copied.
 const PLAN_BYTES: usize = 16;
@@ -36,6 +40,7 @@ pub fn item_bytes(item: &Item) -> usize {
                 part.gtid.source.tag.len()
                     + prepared
                     + part.acknowledged.as_ref().map_or(0, |set| set.to_string().len())
+                    + part.details.as_deref().map_or(0, details_bytes)
                     + part.position.file.len()
                     + part.changes.iter().map(change_bytes).sum::<usize>()
             }
@@ -60,6 +65,13 @@ pub fn change_bytes(change: &Change) -> usize {
         Change::Insert { .. } | Change::Update { .. } | Change::Delete { .. } | Change::Cascade(_) => 0,
     };
     ROW_BYTES + images + change.rows().map(|row| row.0.len()).sum::<usize>()
+}
+
+fn details_bytes(details: &LogDetails) -> usize {
+    let statements = details
+        .statements()
+        .map(|places| places[0].query_bytes() + (1 + places.len()) * ROW_BYTES);
+    DETAILS_BYTES + statements.sum::<usize>()
 }
 
 fn schema_bytes(table: &crate::core::table::schema::TableSchema) -> usize {

@@ -107,6 +107,7 @@ async fn link(options: Options) -> Link {
         window_bytes: options.window,
         rates: vec![RateLimit::new(options.rate)],
         totals,
+        meter: Default::default(),
         durable: durable_tx,
         copy_held: watch::Sender::default(),
         minimal: watch::Sender::default(),
@@ -170,6 +171,7 @@ impl Link {
 fn txn(number: u64, row: Vec<u8>) -> Item {
     Item::Txn(TxnPart {
         acknowledged: None,
+        details: None,
         gtid: Gtid {
             source: SourceId {
                 uuid: [1; 16],

@@ -140,8 +140,7 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
             .any(|finding| finding.id == id && finding.severity > Severity::Ok)
     };
     assert!(!bad("PEER1354") && !bad("PEER1355"), "{findings:#?}");
-    let as_target =
-        seed("a target without a binlog", "PEER1816").spec(move |spec| spec.sink.mysql_mut().endpoint.port = odd.port);
+    let as_target = seed("a target without a binlog", "PEER1816").spec(move |spec| spec.sink.endpoint_mut().port = odd.port);
     let finding = bed.verdict(&as_target.warns("OFF")).await.unwrap();
     println!(
         "{:<9} {:<5} {:<46} {}: {}",

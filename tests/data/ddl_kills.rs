@@ -204,7 +204,7 @@ fn p3_a_copy_that_must_begin_anew_leaves_the_rows_of_others_in_a_table_of_severa
         )]);
     }
     bed.job.extra = bed.filled(
-        "[[tables]]\nschema = \"{}\"\ntable = '/live|old/'\nto = { table = \"every\" }\nmerge = true\n[link]\nrate = \"400 KB/s\"\n",
+        "[[tables]]\nschema = \"{}\"\ntable = '/live|old/'\nto = { table = \"every\" }\nmerge = true\n[link]\nrate = \"150 KB/s\"\n[source.snapshot]\nparallel = 1\n",
     );
     for name in ["a", "b"] {
         bed.cluster.add(name, "dc1", &[]);
@@ -224,6 +224,7 @@ fn p3_a_copy_that_must_begin_anew_leaves_the_rows_of_others_in_a_table_of_severa
     bed.cluster.peer_mut(&name).kill();
     let failed = until("the job stops before rows of others go", LIMIT, || {
         let status = bed.cluster.any().json(&["status", &bed.job.name]).ok()?;
+        assert_ne!(status["state"], "streaming", "the copy had ended before the kill: {status:#}");
         (status["state"] == "failed").then_some(status)
     });
     let text = failed["errors"][0]["text"].to_string();

@@ -109,6 +109,8 @@ async fn transaction(reader: &mut BinlogReader, seen: &mut GtidSet) -> Result<Tr
             ReaderEvent::Ddl(ddl) => panic!("definitions change: {}", ddl.excerpt()),
             xa @ (ReaderEvent::Origin(_)
             | ReaderEvent::Acknowledged(_)
+            | ReaderEvent::RowsAt(..)
+            | ReaderEvent::Xid(_)
             | ReaderEvent::Held { .. }
             | ReaderEvent::Release { .. }
             | ReaderEvent::Prepared { .. }
@@ -545,6 +547,8 @@ async fn gtids_are_complete_and_a_new_reader_goes_on_in_the_middle() {
             ReaderEvent::Begin { gtid, .. } => assert!(seen.add(&gtid), "{gtid} came twice"),
             ReaderEvent::Origin(_)
             | ReaderEvent::Acknowledged(_)
+            | ReaderEvent::RowsAt(..)
+            | ReaderEvent::Xid(_)
             | ReaderEvent::Changes { .. }
             | ReaderEvent::Commit { .. }
             | ReaderEvent::Held { .. }

@@ -347,7 +347,7 @@ async fn a_target_that_falls_silent_is_left_to_another_peer_within_seconds() {
     let line = Line::to(servers().target.port).await;
     let bed = Bed::new("silent").await;
     let mut spec = spec(&bed, GROUP_BYTES);
-    spec.sink.mysql_mut().endpoint.port = line.port;
+    spec.sink.endpoint_mut().port = line.port;
     let mut bench = SinkBench::start::<Target>(spec);
     let mut source = streaming(&bed, &mut bench).await;
     line.die();

@@ -370,6 +370,8 @@ fn start_stage(
     let (out, outgoing) = channel(8 << 20, 1024);
     let tasks = ChunkTasks::new(source.clone(), reader.server_uuid().to_owned());
     let merging = merge_stage::run(MergeArgs {
+        lookahead: None,
+        unfinished: Default::default(),
         spec: job_spec(),
         source_uuid: reader.server_uuid().to_owned(),
         copy_from: None,

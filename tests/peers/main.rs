@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod access;
+mod alerts;
 mod announced_restart;
 mod bad_input;
 mod conflicts;
@@ -13,9 +14,11 @@ mod kills;
 mod late_indexes;
 mod listeners;
 mod live;
+mod logs;
 mod metrics;
 mod moves;
 mod other_tables;
+mod page;
 mod plan;
 mod promises;
 mod reach;
@@ -23,6 +26,7 @@ mod retry;
 mod revocation;
 mod running_cluster;
 mod secrecy;
+mod snapshot;
 mod starting_points;
 mod status_words;
 #[path = "../support/mod.rs"]

@@ -5,6 +5,9 @@ use crate::support;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use peer::telemetry::metrics::{COUNTERS, GAUGES};
+use regex::Regex;
+
 use support::job_bed::JobBed;
 use support::peers::TestPeer;
 use support::wait::until;
@@ -88,4 +91,26 @@ fn every_stage_of_a_small_job_has_moved_its_series() {
         labels.len() <= 2 + 9 + 5 + 4,
         "labels are jobs' tasks, states and reasons only: {labels:?}"
     );
+
+    bed.act("pause");
+    until("the lag of a job that stands still rises", Duration::from_secs(20), || {
+        (scrape(peer)[&format!("peer_applier_lag_seconds{{{sink}}}")] > 2.0).then_some(())
+    });
+}
+
+#[test]
+fn rules_dashboard_and_manual_name_the_series_of_the_catalogue() {
+    let pattern = Regex::new("peer_[a-z_]+").unwrap();
+    let named = |text: &'static str| BTreeSet::from_iter(pattern.find_iter(text).map(|name| name.as_str()));
+    let counters = COUNTERS.iter().map(|series| series.name);
+    let catalogue: BTreeSet<&str> = counters.chain(GAUGES.iter().map(|series| series.name)).collect();
+    assert_eq!(named(include_str!("../../src/telemetry/metrics.rs")), catalogue);
+    assert_eq!(named(include_str!("../../docs/monitoring/README.md")), catalogue);
+    for text in [
+        include_str!("../../docs/monitoring/rules.yml"),
+        include_str!("../../docs/monitoring/dashboard.json"),
+    ] {
+        let used = named(text);
+        assert!(!used.is_empty() && used.is_subset(&catalogue), "{:?}", &used - &catalogue);
+    }
 }

@@ -19,6 +19,7 @@ fn verify(bed: &JobBed, flags: &[&str]) -> (i32, Value) {
     let output = bed.cluster.any().cli(&args);
     let text = String::from_utf8(output.stdout).unwrap();
     let view: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}{}", String::from_utf8_lossy(&output.stderr)));
+    assert!(view["report"].is_object(), "{text}");
     (output.status.code().unwrap(), view["report"].clone())
 }
 
@@ -290,8 +291,10 @@ fn a_repair_leaves_a_table_alone_that_is_copied_again_meanwhile() {
     let report = std::thread::scope(|scope| {
         let comparing = scope.spawn(|| verify(&bed, &["--repair", "apply", "--rate", "8000"]).1);
         support::wait::until("the comparison is at the first table", Duration::from_secs(20), || {
-            let (_, report) = verify(&bed, &["--show"]);
-            (report["is_done"] == false).then_some(())
+            // There is no report until the comparison has begun.
+            let shown = bed.cluster.any().cli(&["verify", &bed.job.name, "--json", "--show"]);
+            let view: Value = serde_json::from_slice(&shown.stdout).unwrap();
+            (view["report"]["is_done"] == false).then_some(())
         });
         bed.on_target(&["UPDATE {}_meta.copy SET state = 'replacing' WHERE table_name = 'b'"]);
         comparing.join().unwrap()

@@ -10,7 +10,8 @@ use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use peer::commands::help::NOT_YET;
+use clap::CommandFactory;
+use peer::cli::args::Cli;
 
 /// Codes, and the folders or files of `src/` that may name them.
 const GROUPS: &[(RangeInclusive<u16>, &[&str])] = &[
@@ -20,6 +21,7 @@ const GROUPS: &[(RangeInclusive<u16>, &[&str])] = &[
     (1201..=1299, &["transport"]),
     (1301..=1399, &["mysql"]),
     (1401..=1499, &["flow"]),
+    (1501..=1549, &["kafka"]),
     (1601..=1649, &["store"]),
     (1651..=1699, &["gossip"]),
     (1701..=1799, &["actors", "commands"]),
@@ -219,7 +221,7 @@ fn a_page_has_its_title_and_its_parts_and_is_short() {
 
 #[test]
 fn pages_name_only_codes_and_commands_that_exist() {
-    let pages = pages();
+    let (pages, commands) = (pages(), Cli::command());
     let mut breaches = Vec::new();
     for (code, page) in &pages {
         let strangers = codes_in(page).filter(|named| !pages.contains_key(named));
@@ -228,7 +230,7 @@ fn pages_name_only_codes_and_commands_that_exist() {
             let end = rest.find(|c: char| !c.is_ascii_lowercase()).unwrap_or(rest.len());
             &rest[..end]
         });
-        let later = words.filter(|word| NOT_YET.contains(word));
+        let later = words.filter(|word| !word.is_empty() && commands.find_subcommand(word).is_none());
         breaches.extend(later.map(|word| format!("PEER{code}.md says `peer {word}`, which this version does not have")));
     }
     assert_none("a page must not send people astray", &breaches);

@@ -321,7 +321,7 @@ table = "orders"
 /// A sink flow that writes into the folder.
 fn start(folder: &TempDir) -> SinkBench {
     let mut spec = parse_job(JOB).unwrap();
-    spec.sink.mysql_mut().meta_schema = folder.path().to_str().unwrap().into();
+    spec.sink.as_mysql_mut().unwrap().meta_schema = folder.path().to_str().unwrap().into();
     SinkBench::start::<JsonLines>(spec)
 }
 
@@ -345,6 +345,7 @@ fn table() -> TableSchema {
 fn part(number: u64, is_first: bool, is_last: bool) -> Item {
     Item::Txn(TxnPart {
         acknowledged: None,
+        details: None,
         gtid: Gtid::parse(&format!("{UUID}:{number}")).unwrap(),
         is_first,
         is_last,

@@ -16,13 +16,14 @@ const LAYERS: &[(&str, &str)] = &[
     ("mysql", "core config telemetry mysql"),
     // The MySQL kind of sink implements what the flow asks of all kinds.
     ("mysql/sink", "core config telemetry mysql flow"),
+    ("kafka", "core mysql flow kafka"),
     ("transport", "core wire config telemetry transport"),
     ("store", "core wire config telemetry store"),
     ("gossip", "core wire config telemetry transport gossip"),
     ("flow", "core wire config telemetry mysql transport store gossip flow"),
     (
         "actors",
-        "core wire config telemetry mysql transport store gossip flow actors",
+        "core wire config telemetry mysql transport store gossip flow kafka actors",
     ),
     ("commands", "core config telemetry actors commands"),
     (
@@ -68,6 +69,7 @@ const BANNED_EVERYWHERE: &[&str] = &[
 /// Crates that one folder alone may name.
 const OWNED_CRATES: &[(&str, &[&str])] = &[
     ("chitchat::", &["gossip"]),
+    ("krafka::", &["kafka"]),
     ("redb::", &["store"]),
     ("quinn::", &["transport"]),
     ("axum::", &["commands"]),
@@ -292,7 +294,7 @@ fn cited_paths(text: &str) -> impl Iterator<Item = &str> {
 fn what_the_documents_cite_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut documents = vec![root.join("README.md")];
-    for folder in ["docs", "docs/algorithms", "docs/decisions"] {
+    for folder in ["docs", "docs/algorithms", "docs/decisions", "docs/operations"] {
         documents.extend(fs::read_dir(root.join(folder)).unwrap().map(|entry| entry.unwrap().path()));
     }
     let exists = |path: &str| {

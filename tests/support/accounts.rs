@@ -53,7 +53,7 @@ pub fn granted(spec: &JobSpec) {
     let grants = JobGrants::of(spec);
     let sources = spec.source.servers();
     let sources = sources.iter().map(|server| (server, &grants.source));
-    for (endpoint, account) in sources.chain([(&spec.sink.mysql().endpoint, &grants.target)]) {
+    for (endpoint, account) in sources.chain([(spec.sink.endpoint(), &grants.target)]) {
         if endpoint.user == SOURCE || endpoint.user == TARGET {
             run(endpoint, account);
         }

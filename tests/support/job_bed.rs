@@ -55,7 +55,8 @@ impl JobBed {
         Self::from_source(word, tables, servers::start(word, flags))
     }
 
-    fn from_source(word: &str, tables: &[&'static str], source: Server) -> Self {
+    /// The same with any server as the source.
+    pub fn from_source(word: &str, tables: &[&'static str], source: Server) -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let schema = runtime.block_on(TestSchema::new(word));
         let job = JobFile {

@@ -18,6 +18,7 @@ pub mod line;
 pub mod long_line;
 pub mod peers;
 pub mod random;
+pub mod receivers;
 pub mod relay;
 pub mod schema;
 pub mod servers;

@@ -378,7 +378,7 @@ impl Drop for TestPeer {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = self.log();
-            let lines: Vec<&str> = log.lines().collect();
+            let lines: Vec<&str> = log.lines().filter(|line| !line.contains("gossip packet dropped")).collect();
             eprintln!(
                 "--- {} ---\n{}",
                 self.name,
@@ -396,6 +396,6 @@ pub fn peer_command() -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PEER_")) {
         command.env_remove(name);
     }
-    command.env("PEER_LOG", "peer=debug,info");
+    command.env("PEER_LOG", "peer=debug,krafka=warn,info");
     command
 }

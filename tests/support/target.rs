@@ -202,6 +202,7 @@ pub fn copy_plan(table: SchemaId) -> CopyPlan {
 pub fn part(number: u64, changes: Vec<Change>) -> TxnPart {
     TxnPart {
         acknowledged: None,
+        details: None,
         gtid: Gtid::parse(&format!("{SOURCE_UUID}:{number}")).expect("a GTID"),
         is_first: true,
         is_last: true,

@@ -117,17 +117,18 @@ impl AuditLog {
         Ok(())
     }
 
-    /// Returns the newest entries that `is_wanted` takes, the oldest of them first.
+    /// Returns the newest entries that `is_wanted` takes, the oldest of them first. It searches the last `depth` entries of each peer.
     ///
     /// # Errors
     /// The store is not readable.
     pub async fn newest(
         &self,
-        limit: usize,
+        (limit, depth): (usize, usize),
         is_wanted: impl Fn(&AuditEntry) -> bool + Send + 'static,
     ) -> Result<Vec<AuditEntry>, StoreError> {
         let own = self.seen();
-        self.with_store(move |store| store.newest_audit(&own, limit, is_wanted)).await
+        self.with_store(move |store| store.newest_audit(&own, (limit, depth), is_wanted))
+            .await
     }
 
     /// Notes an entry that is on disk now.

@@ -50,7 +50,7 @@ pub(super) async fn drive(peer: PeerHandle, record: Arc<JobRecord>) {
         target: RemoteServer::new(&peer, &spec, Task::Sink).at(&state.target),
         terms: CutoverTerms {
             id: format!("{}/{}/{}", record.name, record.instance().0, state.number),
-            meta_schema: spec.sink.mysql().meta_schema.clone(),
+            meta_schema: spec.sink.meta_schema().to_owned(),
             holds_writes: !state.options.wait_for_quiet,
             has_way_back: !state.options.no_way_back,
             events: state.events.clone(),

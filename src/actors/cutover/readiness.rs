@@ -59,7 +59,7 @@ pub(super) async fn streaming(peer: &PeerHandle, job: &JobName) -> Option<SinkSt
 /// Returns the way back of a cut-over.
 pub(super) fn way_back_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) -> JobSpec {
     let mut back = way_back(spec, start);
-    let sink = back.sink.mysql_mut();
+    let Some(sink) = back.sink.as_mysql_mut() else { return back };
     sink.drop_triggers = cutover.options.objects;
     if !spec.source.standbys.is_empty() {
         sink.endpoint = sink.endpoint.at(&cutover.source);

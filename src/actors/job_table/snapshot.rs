@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use crate::core::alert::incident::Incident;
+use crate::core::alert::settings::AlertPolicy;
 use crate::core::ids::JobName;
 use crate::core::job::database_group::{DatabaseGroup, GROUP_PREFIX};
 use crate::core::job::merge::{hash, table_hash};
@@ -17,6 +19,7 @@ pub struct TableView {
     records: BTreeMap<JobName, Entry>,
     /// Worked out when somebody asks: a thousand changes in a second need one or two roots, not a thousand.
     root: OnceLock<String>,
+    is_stale: bool,
 }
 
 /// A record and its digest.
@@ -72,6 +75,17 @@ impl TableView {
             .filter(|group| !group.members.is_empty())
     }
 
+    /// Returns the last incident of each subject and rule.
+    pub fn incidents(&self) -> impl Iterator<Item = Incident> {
+        self.records().filter_map(|record| Incident::of(record))
+    }
+
+    /// Returns the thresholds and mutes of alerts.
+    #[must_use]
+    pub fn alert_policy(&self) -> AlertPolicy {
+        AlertPolicy::of(self.records().map(AsRef::as_ref))
+    }
+
     /// Returns the digest of the whole table; equal tables have equal roots on every build.
     #[must_use]
     pub fn root(&self) -> &str {
@@ -81,6 +95,16 @@ impl TableView {
     /// Returns (name, digest) of each record.
     pub fn hashes(&self) -> impl Iterator<Item = (&JobName, &str)> {
         self.records.iter().map(|(name, entry)| (name, &*entry.hash))
+    }
+
+    /// Whether the disk refused the last write, so that changes of jobs may be missing.
+    #[must_use]
+    pub fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
+    pub(super) fn set_stale(&mut self, is_stale: bool) {
+        self.is_stale = is_stale;
     }
 
     /// Replaces one record.

@@ -23,6 +23,7 @@ use crate::actors::job_table::writer::{Changed, JobTableChange, JobTableError, J
 use crate::actors::ports::Clock;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::record::JobRecord;
+use crate::core::job::register::RegisterWrite;
 use crate::gossip::table_sync::{BadRecord, SharedJobTable};
 use crate::mysql::group_primaries;
 use crate::store::database::Store;
@@ -134,6 +135,15 @@ impl JobTable {
             Ok(Ok(changed)) => changed,
             _ => Err(JobTableError::Busy),
         }
+    }
+
+    /// Writes a register and pushes it to every live peer; returns how many have it, this one included.
+    ///
+    /// # Errors
+    /// As [`JobTable::change`].
+    pub async fn publish(&self, name: &JobName, write: RegisterWrite) -> Result<usize, JobTableError> {
+        let (record, _) = self.change(name, JobTableChange::Register(write)).await?;
+        Ok(self.broadcast(&record).await)
     }
 
     /// Writes something as soon as the disk takes it. Nobody waits, and it is not lost while the process lives.

@@ -2,6 +2,8 @@
 //!
 //! Fed by `JobTable` through a bounded queue. A change is answered and shown only after it is on disk; changes that wait together are
 //! written together. Draws no random number: the id of a new instance comes with the request.
+//!
+//! Only incidents are shown even if the disk refuses them, because a full disk must not silence the alerts.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,12 +16,13 @@ use tracing::{error, info};
 use crate::actors::job_table::background_write::{BackgroundWrite, BackgroundWrites};
 use crate::actors::job_table::broadcast::ChangedJob;
 use crate::actors::job_table::snapshot::TableView;
+use crate::core::alert::incident::Incident;
 use crate::core::ids::{JobInstanceId, JobName, NodeId};
 use crate::core::job::failure::{Cause, Move};
 use crate::core::job::merge::merge;
 use crate::core::job::operations::{self as operations, Actor, OperationError, Written};
 use crate::core::job::record::{Claim, HoldKind, JobRecord};
-use crate::core::job::register::RegisterWrite;
+use crate::core::job::register::{Register, RegisterWrite};
 use crate::core::job::setting::Setting;
 use crate::core::job::spec::ChosenPeer;
 use crate::core::placement::ranking::Task;
@@ -56,6 +59,8 @@ pub enum JobTableChange {
     Prefer(Task, Option<ChosenPeer>),
     /// Writes a register.
     Register(RegisterWrite),
+    /// Makes a change only if the job still has this [`JobRecord::holds_digest`].
+    IfHolds(String, Box<Self>),
     /// Puts a hold.
     Hold(HoldKind, String),
     /// Puts the hold `failed` with its reason, unless what failed is not asked for any more.
@@ -70,6 +75,8 @@ pub enum JobTableChange {
     Skip(Gtid, String),
     /// Ends the incarnation.
     Purge,
+    /// Takes a record from a snapshot, unless the name is known.
+    Restore(Box<JobRecord>),
     /// This peer won the fence, chose a source or released.
     Claim(Box<Claim>),
 }
@@ -194,10 +201,14 @@ impl JobTableWriter {
             Ok(()) if !batch.changed.is_empty() => {
                 // First, so that a task which starts because of this change connects to the new primary.
                 group_primaries::publish(batch.view.groups());
+                Arc::make_mut(&mut batch.view).set_stale(false);
                 self.view.send_replace(batch.view);
             }
             Ok(()) => {}
-            Err(error) => error!(rows = batch.changed.len(), %error, "job table was not written"),
+            Err(error) => {
+                error!(rows = batch.changed.len(), %error, "job table was not written");
+                self.view.send_if_modified(|shown| batch.keep_incidents(Arc::make_mut(shown)));
+            }
         }
         let again = if written.is_ok() { refused } else { background };
         again
@@ -298,11 +309,16 @@ impl JobTableWriter {
         author: String,
         at: String,
     ) -> Result<Option<JobRecord>, JobTableError> {
-        if let JobTableChange::Claim(claim) = change {
-            return Ok(Some(operations::claim(old.ok_or(OperationError::Absent)?, *claim)));
-        }
-        if let JobTableChange::Moved(made) = change {
-            return Ok(Some(operations::moved(old.ok_or(OperationError::Absent)?, *made)));
+        let known = || old.ok_or(OperationError::Absent);
+        match change {
+            JobTableChange::Claim(claim) => return Ok(Some(operations::claim(known()?, *claim))),
+            JobTableChange::Moved(made) => return Ok(Some(operations::moved(known()?, *made))),
+            JobTableChange::Register(write) => return Ok(Some(write.apply(name, old).ok_or(OperationError::Absent)?)),
+            JobTableChange::IfHolds(seen, _) if seen != known()?.holds_digest() => {
+                return Err(OperationError::HoldsChanged.into());
+            }
+            JobTableChange::IfHolds(_, change) => return self.apply(old, name, *change, author, at),
+            _ => {}
         }
         let mut actor = Actor {
             id: self.node.0.clone(),
@@ -310,7 +326,6 @@ impl JobTableWriter {
             author,
             at,
         };
-        let known = || old.ok_or(OperationError::Absent);
         let written = match change {
             JobTableChange::Submit {
                 spec,
@@ -327,13 +342,13 @@ impl JobTableWriter {
             JobTableChange::Hold(kind, reason) => Written::Changed(operations::hold(known()?, kind, &reason, &mut actor)?),
             JobTableChange::Fail(reason, cause) => operations::fail(known()?, &reason, *cause, &mut actor)?,
             JobTableChange::Prefer(task, chosen) => operations::prefer(known()?, task, chosen, &mut actor)?,
-            JobTableChange::Register(write) => Written::Changed(write.apply(name, old).ok_or(OperationError::Absent)?),
             JobTableChange::Release => Written::Changed(operations::release(known()?, &mut actor)?),
             JobTableChange::Restart => Written::Changed(operations::restart(known()?, &mut actor)?),
             JobTableChange::Skip(gtid, reason) => operations::skip(known()?, &gtid, &reason, &mut actor)?,
             JobTableChange::Purge => Written::Changed(operations::purge(known()?, &mut actor)?),
-            JobTableChange::Claim(_) | JobTableChange::Moved(_) => {
-                unreachable!("claims and moves make no dot and were handled above")
+            JobTableChange::Restore(saved) => return Ok(operations::restore(*saved, old, &mut actor)),
+            JobTableChange::Claim(_) | JobTableChange::Moved(_) | JobTableChange::Register(_) | JobTableChange::IfHolds(..) => {
+                unreachable!("these changes make no dot and were handled above")
             }
         };
         Ok(match written {
@@ -344,6 +359,18 @@ impl JobTableWriter {
 }
 
 impl Batch {
+    /// Marks a table as stale and gives it the incidents and receipts of a batch that the disk refused. Returns whether that changed it.
+    fn keep_incidents(&self, shown: &mut TableView) -> bool {
+        let mut is_changed = !shown.is_stale();
+        shown.set_stale(true);
+        let records = self.changed.iter().filter_map(|name| self.view.get(name));
+        for record in records.filter(|record| Incident::of(record).is_some()) {
+            shown.insert(JobRecord::clone(record));
+            is_changed = true;
+        }
+        is_changed
+    }
+
     /// Joins records of another peer.
     fn merge(&mut self, records: Vec<JobRecord>) {
         for theirs in records {
@@ -375,6 +402,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::core::alert::rule::AlertRule;
+    use crate::core::alert::subject::AlertSubject;
+    use crate::core::ids::Incarnation;
 
     fn order(name: &str, change: JobTableChange) -> (JobTableOrder, oneshot::Receiver<Changed>) {
         let (reply, answer) = oneshot::channel();
@@ -440,5 +470,25 @@ mod tests {
             "shown is what is on the disk"
         );
         assert!(pushed.try_recv().is_err(), "whoever asked also pushes it");
+    }
+
+    #[test]
+    fn only_the_incidents_of_a_refused_batch_are_shown() {
+        let incident = Incident::open(AlertSubject::Cluster, AlertRule::Test, String::new(), None, 1);
+        let mut batch = Batch {
+            view: Arc::default(),
+            changed: BTreeSet::new(),
+            to_push: Vec::new(),
+        };
+        let mut shown = TableView::default();
+        batch.put(JobRecord::default());
+        assert!(batch.keep_incidents(&mut shown) && shown.is_stale());
+        assert!(!batch.keep_incidents(&mut shown), "a retry wakes nobody");
+        batch.put(incident.write(Incarnation(0)).apply(&incident.record_name(), None).unwrap());
+        assert!(batch.keep_incidents(&mut shown));
+        assert_eq!(
+            Vec::from_iter(shown.records().map(|record| Incident::of(record))),
+            [Some(incident)]
+        );
     }
 }

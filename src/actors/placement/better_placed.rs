@@ -14,11 +14,12 @@ use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement::owner_search;
+use crate::actors::targets;
 use crate::core::job::spec::JobSpec;
 use crate::core::member::name_of;
 use crate::core::placement::ranking::{Circumstances, Task, rank, rank_with};
+use crate::core::placement::reach::ServerLogin;
 use crate::flow::sink_flow::BetterPlaced;
-use crate::mysql::session::Session;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
@@ -67,13 +68,7 @@ pub async fn can_serve(me: &PeerContext, spec: &JobSpec) -> bool {
 }
 
 async fn reaches_target(spec: &JobSpec) -> bool {
-    match Session::connect(&spec.sink.mysql().endpoint).await {
-        Ok(session) => {
-            session.close().await;
-            true
-        }
-        Err(_) => false,
-    }
+    targets::try_login(ServerLogin::of_sink(&spec.sink)).await.is_none()
 }
 
 async fn reaches_source(me: &PeerContext, spec: &JobSpec) -> bool {

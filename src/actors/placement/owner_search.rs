@@ -9,11 +9,11 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::actors::peer_context::PeerContext;
+use crate::actors::targets::TargetOwnership;
 use crate::core::ids::{JobId, NodeId};
 use crate::core::job::spec::SinkSpec;
 use crate::core::ownership::nomination::{PING_TIMEOUT, PROTECTION};
 use crate::flow::sink::OwnershipStore;
-use crate::mysql::sink::ownership::Ownership;
 use crate::wire::message::{Request, Response, StreamKind};
 
 /// Silence on the target after which its owner counts as gone: a heartbeat comes each 2 s and is read each second.
@@ -80,10 +80,7 @@ pub async fn answers(me: &PeerContext, peer: &NodeId) -> bool {
 /// Another owner of this cluster committed or sent a heartbeat a moment ago. An owner of another cluster protects nobody: who tries the
 /// fence then gets an error that names it.
 async fn read_target(me: &PeerContext, search: &Search) -> Option<Duration> {
-    let row = Ownership::of(search.sink.as_ref()?.mysql())
-        .inspect(&search.job)
-        .await
-        .ok()??;
+    let row = TargetOwnership(search.sink.as_ref()?).inspect(&search.job).await.ok()??;
     let is_other = row.cluster_id == me.cluster_id && row.owner.is_some_and(|owner| owner != me.node);
     QUIET_MAX.checked_sub(row.quiet?).filter(|lasts| is_other && !lasts.is_zero())
 }

@@ -15,13 +15,12 @@ use tracing::{debug, warn};
 
 use crate::actors::job_table::snapshot::TableView;
 use crate::actors::peer_context::PeerContext;
+use crate::actors::targets;
 use crate::core::ids::JobName;
 use crate::core::job::merge::{Effective, effective};
 use crate::core::job::record::JobRecord;
-use crate::core::job::spec::DatabaseSpec;
-use crate::core::placement::reach::{self, ReachTable, TRY_MAX};
+use crate::core::placement::reach::{self, ReachTable, ServerLogin, TRY_MAX};
 use crate::gossip::keys::Fact;
-use crate::mysql::session::Session;
 
 /// How often it looks at the job table and for what is due. Trades the start of a new job against looking at every record.
 const LOOK: Duration = Duration::from_millis(500);
@@ -30,7 +29,7 @@ const LOOK: Duration = Duration::from_millis(500);
 const SHOWN_MAX: Duration = Duration::from_secs(2);
 
 /// The databases that one job asks about, worked out once per change of its record.
-type Asked = BTreeMap<JobName, (Arc<JobRecord>, Vec<(String, DatabaseSpec)>)>;
+type Asked = BTreeMap<JobName, (Arc<JobRecord>, Vec<(String, ServerLogin)>)>;
 
 /// The work of one peer.
 pub struct Reaching {
@@ -99,7 +98,7 @@ impl Reaching {
             }
             while let Some((address, database)) = self.reach.next(self.me.clock.now()) {
                 tries.spawn(async move {
-                    let is_open = opens(&address, &database).await;
+                    let is_open = opens(&address, database).await;
                     (address, is_open)
                 });
             }
@@ -133,21 +132,18 @@ impl Reaching {
 }
 
 /// What a job that runs asks about; one that is held asks nothing.
-fn asked_by(record: &JobRecord) -> Vec<(String, DatabaseSpec)> {
+fn asked_by(record: &JobRecord) -> Vec<(String, ServerLogin)> {
     match effective(record) {
         Effective::Run(run) => run.job_spec().map(|spec| reach::databases(&spec)).unwrap_or_default(),
         Effective::Held(_) | Effective::Absent => Vec::new(),
     }
 }
 
-async fn opens(address: &str, database: &DatabaseSpec) -> bool {
-    match timeout(TRY_MAX, Session::connect(database)).await {
-        Ok(Ok(session)) => {
-            session.close().await;
-            true
-        }
-        Ok(Err(error)) => {
-            debug!(%address, %error, "a database that a job asks about is not reached");
+async fn opens(address: &str, login: ServerLogin) -> bool {
+    match timeout(TRY_MAX, targets::try_login(login)).await {
+        Ok(None) => true,
+        Ok(Some(lost)) => {
+            debug!(%address, error = lost.fault.found, "a database that a job asks about is not reached");
             false
         }
         Err(_) => {

@@ -10,16 +10,18 @@ use tokio::time::timeout;
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::requests::job_overlap::{reference_fault, topology, writers_of_cluster};
+use crate::actors::targets;
 use crate::core::check::cluster::{self, ReachAnswer};
 use crate::core::check::finding::Finding;
 use crate::core::check::report::{
     CheckQuestion, CheckReport, Checks, ClockReading, NotReached, Part, ReplicaIds, Side, SourceFacts,
 };
+use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, NodeId};
 use crate::core::job::spec::JobSpec;
 use crate::core::member::{Member, name_of};
 use crate::core::placement::ranking::Task;
-use crate::core::placement::reach::address;
+use crate::core::placement::reach::{ServerLogin, address};
 use crate::core::placement::summary::Placed;
 use crate::mysql::preflight;
 use crate::mysql::source::binlog::reader::{replica_uuid, server_id};
@@ -45,11 +47,8 @@ pub async fn answer(me: &PeerContext, question: CheckQuestion) -> CheckReport {
     let looked = match question.part {
         Part::Reach => Ok(reach(spec).await),
         Part::Source => preflight::check_source(&question, &now_us).await,
-        Part::Target => preflight::check_target(&question, &now_us).await,
-        Part::Writers => preflight::writers(spec, &question.own).await.map(|writers| CheckReport {
-            writers,
-            ..CheckReport::default()
-        }),
+        Part::Target => targets::check(&question, &now_us).await,
+        Part::Writers => targets::writers(&question).await,
     };
     // Only what breaks on the way is an error.
     let mut report = looked.unwrap_or_else(|error| {
@@ -69,7 +68,7 @@ async fn reach(spec: &JobSpec) -> CheckReport {
     let sources = spec.source.servers();
     let (sources_lost, target_lost) = tokio::join!(
         join_all(sources.iter().map(preflight::reach)),
-        preflight::reach(&spec.sink.mysql().endpoint)
+        targets::try_login(ServerLogin::of_sink(&spec.sink))
     );
     CheckReport {
         // One server of `hosts` is enough.
@@ -91,7 +90,7 @@ pub async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Che
     let mut roster = me.roster().borrow().to_vec();
     let reached_by = reached(me, spec, &roster).await;
     know_reach(&mut roster, &address(&spec.source.endpoint), &reached_by.source);
-    know_reach(&mut roster, &address(&spec.sink.mysql().endpoint), &reached_by.target);
+    know_reach(&mut roster, &address(spec.sink.endpoint()), &reached_by.target);
     let placed = Placed::of(spec, &roster, None, None);
     let mut round = Round {
         peer,
@@ -106,7 +105,7 @@ pub async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Che
     round.look(Side::Target, looker, source).await;
     let of_cluster = [
         cluster::reached(Task::Source, &address(&spec.source.endpoint), &reached_by.source),
-        cluster::reached(Task::Sink, &address(&spec.sink.mysql().endpoint), &reached_by.target),
+        cluster::reached(Task::Sink, &address(spec.sink.endpoint()), &reached_by.target),
         cluster::placed(Task::Source, &placed.source, &reached_by.source),
         cluster::placed(Task::Sink, &placed.sink, &reached_by.target),
     ];
@@ -164,6 +163,17 @@ async fn reached(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Reached
         reached_by.target.push(reach(target));
     }
     reached_by
+}
+
+/// Lets one peer log in to a job's target.
+///
+/// # Errors
+/// It does not answer, or does not get in.
+pub async fn reach_target_through(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Result<(), Fault> {
+    let answered = ask(me, peer, &CheckQuestion::of(Part::Reach, spec), REACH_TIME_MAX).await;
+    let answered =
+        answered.map_err(|reason| cluster::unanswered("target", &name_of(&me.roster().borrow(), peer), &reason).fault())?;
+    answered.report.target_lost.map_or(Ok(()), |lost| Err(lost.fault))
 }
 
 /// Lets one peer answer a part of a check, this one too.

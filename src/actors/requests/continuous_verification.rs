@@ -109,7 +109,7 @@ impl Continuous {
             peer: peer.clone(),
             job: job.clone(),
             limits: spec.verify?,
-            target: Ownership::of(spec.sink.mysql()),
+            target: Ownership::of(spec.sink.as_mysql()?),
             known: watch::Sender::default(),
             differed_at: watch::Sender::default(),
             spec,
@@ -147,7 +147,7 @@ impl Continuous {
         let verifications: &Verifications = &self.peer.verifications;
         VerifyArgs {
             tables,
-            target: self.spec.sink.mysql().endpoint.clone(),
+            target: self.spec.sink.endpoint().clone(),
             digesters: verifications.digesters(),
             ask_source: verifications.ask_source(&self.peer, &self.spec),
             applied: applied(&self.peer, &self.job),
@@ -234,7 +234,7 @@ impl Continuous {
                     known.differing.remove(&(table.name.clone(), text));
                 }
                 for row in named.into_iter().take(DIFFERING_MAX.saturating_sub(known.differing.len())) {
-                    warn!(job = %self.job, table = %table.name, row = %row.key, "a changed row differs between source and target");
+                    warn!(job = %self.job, table = %table.name, "a changed row differs between source and target");
                     self.differed_at.send_replace(Some(Instant::now()));
                     known.differing.insert((table.name.clone(), row.key));
                 }

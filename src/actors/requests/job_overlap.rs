@@ -108,7 +108,7 @@ pub fn reference_fault(jobs: &JobTable, spec: &JobSpec) -> Option<Fault> {
     let table = jobs.view();
     let mut groups = spec.groups();
     pair::own_fault(spec)
-        .or_else(|| pair::mismatch(spec, &table.get(spec.sink.mysql().reverse_job.as_ref()?)?.job_spec()?))
+        .or_else(|| pair::mismatch(spec, &table.get(spec.sink.as_mysql()?.reverse_job.as_ref()?)?.job_spec()?))
         .or_else(|| paired_with(&table, &spec.name).find_map(|other| pair::mismatch(&other.job_spec()?, spec)))
         .or_else(|| groups.find(|name| table.group(name).is_none()).map(unknown_group))
 }

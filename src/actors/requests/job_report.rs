@@ -54,6 +54,17 @@ impl JobReports {
         report
     }
 
+    /// Returns for how long sources keep the binlog of the jobs that are measured here; `None` if nothing threatens it.
+    #[must_use]
+    pub fn binlog_left_ms(&self) -> BTreeMap<JobName, Option<u64>> {
+        let all = self.binlogs.borrow();
+        let watched = all.iter().filter(|(_, known)| known.has_changed().is_ok());
+        watched
+            .filter(|(_, known)| known.borrow().is_measured)
+            .map(|(job, known)| (job.clone(), known.borrow().time_left_ms))
+            .collect()
+    }
+
     /// Returns what a peer knows of a job; `None` if it does not answer or never ran it.
     pub async fn ask(&self, job: &JobName, peer: &NodeId) -> Option<TaskReport> {
         if *peer == self.me.node {
@@ -109,7 +120,7 @@ impl JobReports {
             .get(job)
             .filter(|known| known.has_changed().is_ok())
             .map(|known| known.borrow().clone());
-        let binlog = binlog.filter(|binlog| *binlog != BinlogReport::default());
+        let binlog = binlog.filter(|binlog| !binlog.is_empty());
         let mut report = match asked.await {
             Ok(CallResult::Success(report)) if report.is_some() || binlog.is_some() => TaskReport {
                 binlog,

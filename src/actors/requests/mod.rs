@@ -3,6 +3,7 @@
 pub mod check;
 pub mod continuous_verification;
 pub mod elections;
+pub mod health;
 pub mod job_overlap;
 pub mod job_report;
 pub mod remote_server;

@@ -12,7 +12,7 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::requests::verification::{NOT_HERE, sink_status};
 use crate::core::disposition::Disposition;
 use crate::core::ids::JobId;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::MysqlSink;
 use crate::core::stream::change::{Key, Row};
 use crate::core::table::schema::TableSchema;
 use crate::core::verify::question::{KEYS_MAX, RowsAnswer, RowsQuestion};
@@ -37,8 +37,8 @@ pub(super) fn name_rows() -> SettleRows {
 }
 
 /// Settles rows of the target, on a connection that the next owner of the job ends.
-pub(super) fn settle_rows(peer: &PeerHandle, job: &JobId, spec: &JobSpec, ask_source: AskSource) -> SettleRows {
-    let (peer, job, sink) = (peer.clone(), job.clone(), spec.sink.mysql().clone());
+pub(super) fn settle_rows(peer: &PeerHandle, job: &JobId, sink: &MysqlSink, ask_source: AskSource) -> SettleRows {
+    let (peer, job, sink) = (peer.clone(), job.clone(), sink.clone());
     Arc::new(move |table, wrong, repair| {
         let (peer, job, sink, ask_source) = (peer.clone(), job.clone(), sink.clone(), ask_source.clone());
         Box::pin(async move {

@@ -10,13 +10,14 @@ use tokio::time::timeout;
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::{JobTableChange, JobTableError};
 use crate::actors::peer_context::PeerContext;
+use crate::actors::targets::TargetOwnership;
+use crate::core::fault::Fault;
 use crate::core::ids::{Epoch, JobId, JobInstanceId};
 use crate::core::job::record::{Claim, JobRecord};
 use crate::core::job::spec::SinkSpec;
 use crate::core::ownership::fence::{AcquireRequest, EndedOwner};
 use crate::flow::sink::OwnershipStore;
 use crate::mysql::error::Error;
-use crate::mysql::sink::ownership::Ownership;
 
 /// How long the target may take. With the table's own changes it stays below what a command waits (10 s); ending a session that
 /// rolls back much takes longer, and then the order is given again.
@@ -27,7 +28,7 @@ const TARGET_TIME_MAX: Duration = Duration::from_secs(6);
 pub enum OrderError {
     /// The target refused, or is out of reach from here.
     #[error(transparent)]
-    Target(#[from] Error),
+    Target(#[from] Fault),
     /// The owner was ended in the target, but the job table did not take that.
     #[error(transparent)]
     Table(#[from] JobTableError),
@@ -41,7 +42,7 @@ pub enum OrderError {
 pub async fn shut_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<Option<EndedOwner>, OrderError> {
     let request = acquire_request(&peer.me, id_of(record), record.instance().clone());
     let shut = async {
-        let target = Ownership::of(sink.mysql());
+        let target = TargetOwnership(sink);
         let ended = target.fence_out(&request).await?;
         for (job, instance) in target.earlier(&request).await? {
             target.fence_out(&acquire_request(&peer.me, job, instance)).await?;
@@ -81,11 +82,7 @@ pub async fn adopt_in_target(
     instance: JobInstanceId,
     sink: &SinkSpec,
 ) -> Result<Option<EndedOwner>, OrderError> {
-    Ok(in_time(
-        sink,
-        Ownership::of(sink.mysql()).adopt(&acquire_request(&peer.me, job, instance)),
-    )
-    .await?)
+    Ok(in_time(sink, TargetOwnership(sink).adopt(&acquire_request(&peer.me, job, instance))).await?)
 }
 
 /// Forgets the job's rows in the target, those of earlier incarnations too. False if there were none.
@@ -95,7 +92,7 @@ pub async fn adopt_in_target(
 pub async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, OrderError> {
     let request = acquire_request(&peer.me, id_of(record), record.instance().clone());
     let forget = async {
-        let target = Ownership::of(sink.mysql());
+        let target = TargetOwnership(sink);
         let mut forgot = target.purge(&request.job).await?;
         for (job, _) in target.earlier(&request).await? {
             forgot |= target.purge(&job).await?;
@@ -125,13 +122,14 @@ fn id_of(record: &JobRecord) -> JobId {
     }
 }
 
-async fn in_time<T>(sink: &SinkSpec, order: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+async fn in_time<T>(sink: &SinkSpec, order: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
     timeout(TARGET_TIME_MAX, order).await.unwrap_or_else(|_| {
-        let endpoint = &sink.mysql().endpoint;
+        let endpoint = sink.endpoint();
         Err(Error::TimedOut {
             address: format!("{}:{}", endpoint.host, endpoint.port),
             operation: "carry out the order",
             limit: TARGET_TIME_MAX,
-        })
+        }
+        .fault())
     })
 }

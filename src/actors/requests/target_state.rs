@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;
+use crate::actors::targets::TargetOwnership;
 use crate::core::apply::conflict::TargetLook;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, JobName};
@@ -15,7 +16,6 @@ use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
 use crate::core::placement::summary::Placed;
 use crate::flow::sink::OwnershipStore;
-use crate::mysql::sink::ownership::Ownership;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
@@ -63,9 +63,9 @@ pub async fn answer(job: JobName, incarnation: Incarnation, spec: &JobSpec) -> R
 
 async fn look_from_here(spec: &JobSpec, name: JobName, incarnation: Incarnation) -> Result<TargetLook, Fault> {
     let job = JobId { name, incarnation };
-    match timeout(LOOK_TIME_MAX, Ownership::of(spec.sink.mysql()).inspect_progress(&job)).await {
+    match timeout(LOOK_TIME_MAX, TargetOwnership(&spec.sink).inspect_progress(&job)).await {
         Ok(Ok(seen)) => Ok(seen),
-        Ok(Err(error)) => Err(fault(&job.name.0, &error.to_string())),
+        Ok(Err(error)) => Err(fault(&job.name.0, &error.found)),
         Err(_) => Err(fault(&job.name.0, &format!("no answer within {LOOK_TIME_MAX:?}"))),
     }
 }

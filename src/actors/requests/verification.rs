@@ -13,9 +13,11 @@ use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::row_settlement::settle_rows;
+use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName};
 use crate::core::job::record::JobRecord;
+use crate::core::job::register::Register;
 use crate::core::job::spec::{DatabaseSpec, JobSpec};
 use crate::core::job::status::SinkStatus;
 use crate::core::placement::reach::address;
@@ -149,7 +151,9 @@ impl Verifications {
                 match known {
                     Some((report, true)) => Ok(Some(report.of_progress())),
                     Some((report, false)) => Ok(Some(report)),
-                    None => Ok(read_report(&Ownership::of(spec.sink.mysql()), &job).await?.map(interrupted)),
+                    None => Ok(read_report(&Ownership::of(spec.require_mysql("`peer verify`")?), &job)
+                        .await?
+                        .map(interrupted)),
                 }
             }
         }
@@ -173,7 +177,8 @@ impl Verifications {
         if order.stop {
             return Err(not_running(&job.name));
         }
-        let target = Ownership::of(spec.sink.mysql());
+        let sink = spec.require_mysql("`peer verify`")?;
+        let target = Ownership::of(sink);
         let (tables, copy) = target.tables(&job).await.map_err(|error| error.fault())?;
         if tables.is_empty() || sink_status(peer, &job.name).await.is_none() {
             return Err(not_running(&job.name));
@@ -190,9 +195,9 @@ impl Verifications {
         let ask_source = self.ask_source(peer, spec);
         let args = VerifyArgs {
             tables,
-            target: spec.sink.mysql().endpoint.clone(),
+            target: spec.sink.endpoint().clone(),
             digesters: self.digesters.clone(),
-            settle: settle_rows(peer, &job, spec, ask_source.clone()),
+            settle: settle_rows(peer, &job, sink, ask_source.clone()),
             ask_source,
             applied: applied(peer, &job),
             is_copied_again: copies(&target, &job, copy),
@@ -201,10 +206,12 @@ impl Verifications {
         info!(job = %job, tables = report.tables.len(), "comparison of both sides started");
         let (known, peer) = (self.clone(), peer.clone());
         tokio::spawn(async move {
-            if run(peer, &job, args, target, sender, stop).await {
+            let ended = sender.subscribe();
+            if run(peer.clone(), &job, args, target, sender, stop).await {
                 // The target has its report, and whoever asks reads it there.
                 known.lock().remove(&job);
             }
+            publish_verdict(&peer, &job, &ended).await;
         });
         Ok(report)
     }
@@ -377,6 +384,17 @@ async fn run(
         Err(error) => warn!(job = %job, rows, differences, %error, "comparison ended early; `peer verify` goes on from here"),
     }
     is_kept
+}
+
+/// Tells the alerts what a comparison found.
+async fn publish_verdict(peer: &PeerHandle, job: &JobId, report: &watch::Receiver<VerifyReport>) {
+    let last = peer.jobs.view().get(&job.name).and_then(|record| VerifyVerdict::of(record));
+    let Some(verdict) = last.unwrap_or_default().after(&report.borrow()) else {
+        return;
+    };
+    if let Err(error) = peer.jobs.publish(&job.name, verdict.write(job.incarnation)).await {
+        warn!(job = %job, %error, "the result of the comparison did not reach the alerts");
+    }
 }
 
 /// Returns whether the target took it.

@@ -6,12 +6,12 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::actors::targets;
 use crate::actors::tasks::flow_guard::FlowGuard;
 use crate::actors::tasks::message::TasksMsg;
 use crate::core::ids::JobId;
 use crate::flow::error::FlowError;
-use crate::flow::sink_flow::{self, SinkArgs, SinkEvent};
-use crate::mysql::sink::target::Target;
+use crate::flow::sink_flow::{SinkArgs, SinkEvent};
 
 /// Messages of a sink task.
 pub enum SinkTaskMsg {
@@ -60,7 +60,7 @@ impl Actor for SinkTask {
         let running = {
             let stop = stop.clone();
             async move {
-                let flow = sink_flow::run::<Target>(flow, stop);
+                let flow = targets::run_sink(flow, stop);
                 tokio::pin!(flow);
                 loop {
                     tokio::select! {

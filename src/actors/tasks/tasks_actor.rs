@@ -352,7 +352,7 @@ impl Actor for Tasks {
             TasksMsg::ReleaseClaim { job, claim } => state.release_claim(&job, claim.map(|claim| *claim)),
             TasksMsg::CleanTarget { job, sink } => {
                 state.sinks.remove(&job.name);
-                drop(state.cleaning.spawn(clean_target(job, *sink)));
+                drop(state.cleaning.spawn(clean_target(job, *sink, state.me.cluster_id.clone())));
             }
             TasksMsg::Subscribe {
                 subscription,

@@ -1,9 +1,9 @@
-//! HTTP: the commands as JSON under `/v1`, and `/metrics`.
+//! HTTP: the commands as JSON under `/v1`, `/metrics`, and the web page.
 //!
 //! Fed by the command line, scripts and scrapers. Which request stands for which command is in the commands' files. Answers 200, 400
 //! (faults), 401, 403, 404, 405, 409 and 503. Who asks is known from a token, or else from the kernel, which names the users of this machine.
 //! Since a browser of such a user carries his name, what a web page in it could send is turned away: another `Host`, a foreign `Origin`, or
-//! what a browser itself calls cross-site. Health and readiness are for everybody.
+//! what a browser itself calls cross-site. Health, readiness and the files of the page are for everybody.
 //! A client has a limited time for its whole request, and requests that take long leave room for health and metrics.
 
 use std::io;
@@ -34,13 +34,15 @@ use crate::commands::jobs::Jobs;
 use crate::commands::listeners::bounded_listener::{BoundedListener, Connection};
 use crate::commands::listeners::connection::Door;
 use crate::commands::listeners::local_callers::LocalCallers;
-use crate::commands::listeners::shell;
+use crate::commands::listeners::{page, shell};
 use crate::commands::members::{MemberStanding, Members};
+use crate::commands::snapshot::RESTORE;
 use crate::commands::{Asking, Command, CommandAnswer, CommandRunner, answer, caller_of_token};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
+use crate::core::snapshot::SNAPSHOT_BYTES_MAX;
 use crate::telemetry::metrics::{GaugeGuard, JOB_TABLE_JOBS, MEMBERSHIP_PEERS, Metrics};
 
 /// Open connections; one more takes the place of the one that keeps this side waiting longest. Guess: some scrapers, some people, some
@@ -51,6 +53,8 @@ const REQUESTS_MAX: usize = 48;
 /// How long a client may take for a whole request, and for taking the answer; also how long an open connection may rest between two
 /// requests. Above the 15 s between two scrapes of Prometheus; a guess.
 const WAIT_MAX: Duration = Duration::from_secs(30);
+/// A body is read before the rights of its sender are checked, so only one at a time may be as large as a snapshot.
+static LARGE_BODY: Semaphore = Semaphore::const_new(1);
 /// Paths that are answered however busy the peer is.
 const VITAL: [&str; 3] = ["/v1/health", "/v1/ready", "/metrics"];
 
@@ -147,17 +151,17 @@ fn router(served: Served) -> Router {
         };
         router = router.route(route.path, on(filter(route.method), handler));
     }
+    let whole_requests = from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), serve_whole_requests);
     router
         .fallback(no_such_page)
         .method_not_allowed_fallback(no_such_method)
         .layer(DefaultBodyLimit::disable())
-        .layer(from_fn_with_state(
-            Arc::new(Semaphore::new(REQUESTS_MAX)),
-            serve_whole_requests,
-        ))
+        .layer(whole_requests.clone())
         .layer(from_fn_with_state(served.clone(), identify))
         .layer(from_fn(turn_away_foreigners))
         .with_state(served)
+        // A link in a chat must open the page, and the page must load before anybody can sign in.
+        .merge(page::routes().layer(whole_requests))
 }
 
 fn filter(method: HttpMethod) -> MethodFilter {
@@ -385,7 +389,15 @@ async fn serve_whole_requests(
     next: Next,
 ) -> Response {
     let (mut head, body) = request.into_parts();
-    let body = match to_bytes(body, JOB_TEXT_BYTES_MAX).await {
+    let is_admin = head
+        .extensions
+        .get::<Asking>()
+        .is_some_and(|asking| asking.caller.may(Role::Admin));
+    let (bytes_max, _turn) = match is_admin && head.uri.path() == RESTORE.path {
+        true => (SNAPSHOT_BYTES_MAX, Some(LARGE_BODY.acquire().await)),
+        false => (JOB_TEXT_BYTES_MAX, None),
+    };
+    let body = match to_bytes(body, bytes_max).await {
         Ok(body) => body,
         Err(error) => {
             let found = format!("it cannot be read: {error}");

@@ -6,6 +6,7 @@ mod bounded_listener;
 pub mod connection;
 pub mod http;
 pub mod local_callers;
+mod page;
 pub mod shell;
 pub mod shell_line;
 pub mod socket_owner;

@@ -52,7 +52,7 @@ pub enum ShellRequest {
         /// What `peer token add` printed
         token: String,
     },
-    /// First, to do more than look: the word of the greeting
+    /// Repeat the greeting's word to do more than look
     ///
     /// It shows that no other program was tricked into connecting.
     Hello {
@@ -172,7 +172,7 @@ pub fn help_text(command: Option<&str>) -> Result<String, CommandError> {
         return help::details(ShellLine::command(), name);
     }
     let groups = [GROUPS, &[("Shell", &["hello", "auth", "help", "quit"])]].concat();
-    Ok(help::overview(&ShellLine::command(), &groups, TEXT_FOLLOWS) + HELP_MORE)
+    Ok(help::overview(&ShellLine::command(), &groups, TEXT_FOLLOWS, help::HelpTitles::Above) + HELP_MORE)
 }
 
 #[cfg(test)]
@@ -260,14 +260,12 @@ mod tests {
             ("plan <<", "peer plan FILE"),
             ("plan orders.toml", "peer plan FILE"),
             ("grants orders.toml", "peer grants FILE"),
+            ("snapshot save a.snap", "has no files"),
             ("explode", "no such command"),
             ("statsu orders", "did you mean `status`"),
         ] {
             let error = refused(text).replace('\'', "`");
             assert!(error.contains(found), "{text}: {error}");
-        }
-        for name in help::NOT_YET {
-            assert!(refused(name).contains("not yet in this version"));
         }
     }
 

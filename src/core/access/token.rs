@@ -3,7 +3,7 @@
 //! Kept and exchanged by `actors::access`. Of a token only its digest is stored: 256 random bits cannot be guessed from it. A removed
 //! token leaves its name and version, or a peer that was away would bring it back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -168,6 +168,21 @@ impl TokenTable {
             }
         }
         is_changed
+    }
+
+    /// Takes from a snapshot the names that are unknown here, whatever their versions, and returns those that are not removed.
+    ///
+    /// # Errors
+    /// [`TokenError::Full`].
+    pub fn restore(&mut self, saved: &Self) -> Result<BTreeSet<String>, TokenError> {
+        let mut lost = saved.clone();
+        lost.0.retain(|name, _| !self.0.contains_key(name));
+        if self.0.len() + lost.0.len() > TOKENS_MAX {
+            return Err(TokenError::Full);
+        }
+        let names = lost.living().map(|(name, _)| name.to_owned()).collect();
+        self.0.extend(lost.0);
+        Ok(names)
     }
 
     /// The tokens that were not removed, by name.

@@ -48,6 +48,7 @@ mod tests {
 
     fn group(file: &str, numbers: &[(i64, i64)]) -> Group {
         let part = |(last_committed, sequence_number): &(i64, i64)| TxnPart {
+            details: None,
             acknowledged: None,
             gtid: Gtid::parse("00000000-0000-0000-0000-000000000001:1").unwrap(),
             is_first: true,

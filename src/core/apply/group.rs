@@ -344,6 +344,7 @@ mod tests {
 
     fn part(number: u64, is_first: bool, is_last: bool, ids: &[i32]) -> TxnPart {
         TxnPart {
+            details: None,
             acknowledged: None,
             gtid: Gtid::parse(&format!("00000000-0000-0000-0000-000000000001:{number}")).unwrap(),
             is_first,

@@ -150,6 +150,7 @@ mod tests {
     fn told(changes: Vec<Change>) -> Vec<(String, Reason, u64)> {
         let mut grouper = grouper();
         let part = TxnPart {
+            details: None,
             acknowledged: None,
             gtid: Gtid::parse("00000000-0000-0000-0000-000000000001:1").unwrap(),
             is_first: true,

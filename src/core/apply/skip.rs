@@ -94,6 +94,8 @@ mod tests {
 
     fn ddl(kind: DdlKind, steps: Vec<DdlStep>) -> Ddl {
         Ddl {
+            author: None,
+            resolution: None,
             gtid: Gtid::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:7").expect("is one"),
             commit_us: 0,
             position: BinlogPosition::default(),

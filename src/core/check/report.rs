@@ -10,7 +10,7 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::job::circular::{Ring, Upstream};
 use crate::core::job::spec::JobSpec;
 use crate::core::table::overlap::{OverlappingTable, Own};
-use crate::core::table::schema::{Column, TableName};
+use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 use crate::core::table::selection::choose_one;
 
 /// What a finding is about.
@@ -256,6 +256,23 @@ pub struct TableFacts {
     /// Its definition as the target shall have it; `None`: it is too long to travel, or told by a peer that does not tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<String>,
+}
+
+impl TableFacts {
+    /// Returns the table as the target gets it, without the values of its defaults.
+    #[must_use]
+    pub fn on_target(&self) -> TableSchema {
+        let ordinal = |name: &String| self.columns.iter().position(|column| column.name.to_lowercase() == *name);
+        let columns = self.key.iter().flatten().filter_map(ordinal).collect();
+        TableSchema {
+            key: self.has_key.then(|| RowKey {
+                index: "PRIMARY".into(),
+                columns,
+            }),
+            create_sql: self.definition.clone().unwrap_or_default(),
+            ..TableSchema::new(self.target.clone(), self.columns.clone(), 0)
+        }
+    }
 }
 
 /// One line of the report.

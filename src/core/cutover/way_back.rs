@@ -23,11 +23,13 @@ pub fn way_back(spec: &JobSpec, start: StartPoint) -> JobSpec {
         first_scope: None,
         ..spec.clone()
     };
-    swap(&mut back.source.endpoint, &mut back.sink.mysql_mut().endpoint);
+    swap(&mut back.source.endpoint, back.sink.endpoint_mut());
     swap(&mut back.source.constraints, &mut back.sink.constraints);
     swap(&mut back.source.preferences, &mut back.sink.preferences);
     (back.source.start, back.source.standbys) = (start, Vec::new());
-    back.sink.mysql_mut().existing_table = ExistingTable::Empty;
+    if let Some(sink) = back.sink.as_mysql_mut() {
+        sink.existing_table = ExistingTable::Empty;
+    }
     back
 }
 

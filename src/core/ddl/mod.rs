@@ -7,5 +7,6 @@ pub mod rewrite;
 pub mod schema_change;
 pub mod scope;
 pub mod statement;
+pub mod table_history;
 pub mod takeover;
 pub mod time_zone;

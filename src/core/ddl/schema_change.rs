@@ -12,6 +12,7 @@ use crate::core::printable::one_line;
 use crate::core::sql::token::Reading;
 use crate::core::stream::change::{BinlogPosition, CopyRow};
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::log_details::LogAuthor;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::progress::Progress;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -48,6 +49,23 @@ pub struct Ddl {
     /// Where it was before it came to the source.
     #[serde(default, skip_serializing_if = "Origin::is_local")]
     pub origin: Origin,
+    /// Who wrote it; `None` unless the sink publishes that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<LogAuthor>,
+    /// What the source task found out for a sink that cannot execute statements; `None` for other sinks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resolution: Option<DdlResolution>,
+}
+
+/// What a statement made of the job's tables (docs/algorithms/kafka.md#definitions).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DdlResolution {
+    /// The new definitions of the tables that the steps alter, rename or replace. A table that is not among them keeps its
+    /// definition, or, if it is replaced, has the one of the source now.
+    Known(Vec<TableSchema>),
+    /// The next rows of this table cannot be read. The steps copy it again instead, if an operator agrees.
+    Unknown(TableName),
 }
 
 impl Ddl {
@@ -297,7 +315,10 @@ pub fn has_other_key(before: &TableSchema, after: &TableSchema) -> bool {
         table.key.as_ref().map(|key| {
             let column = |at: &usize| {
                 let column = &table.columns[*at];
-                (column.kind.clone(), column.collation.clone())
+                // A name that only one of the two has is that of a column that was renamed.
+                let is_in = |other: &TableSchema| other.columns.iter().any(|other| other.name == column.name);
+                let name = (is_in(before) && is_in(after)).then(|| column.name.clone());
+                (name, column.kind.clone(), column.collation.clone())
             };
             key.columns.iter().map(column).collect::<Vec<_>>()
         })
@@ -309,6 +330,7 @@ pub fn has_other_key(before: &TableSchema, after: &TableSchema) -> bool {
 mod tests {
     use super::*;
     use crate::core::row::layout::tests::table_of;
+    use crate::core::table::schema::Column;
     use crate::core::table::schema::ColumnKind;
 
     fn name(table: &str) -> TableName {
@@ -336,6 +358,8 @@ mod tests {
 
     fn ddl(steps: Vec<DdlStep>) -> Ddl {
         Ddl {
+            author: None,
+            resolution: None,
             gtid: "11111111-1111-1111-1111-111111111111:7".parse().unwrap(),
             commit_us: 1,
             position: BinlogPosition::default(),
@@ -358,6 +382,19 @@ mod tests {
             "a copy row without a table: {progress:?}"
         );
         progress.tables.iter().map(|table| table.name.table.as_str()).collect()
+    }
+
+    #[test]
+    fn a_key_of_other_columns_is_another_key_although_its_types_are_the_same() {
+        let keyed = |names: [&str; 2]| {
+            TableSchema::new(
+                TableName::new("s", "t"),
+                names.map(|name| Column::new(name, ColumnKind::Year)).to_vec(),
+                1,
+            )
+        };
+        assert!(has_other_key(&keyed(["a", "b"]), &keyed(["b", "a"])));
+        assert!(!has_other_key(&keyed(["a", "b"]), &keyed(["renamed", "b"])));
     }
 
     #[test]

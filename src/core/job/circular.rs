@@ -118,7 +118,7 @@ pub fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Ring> {
     }
     let search = Search {
         home: sources(spec),
-        start: address(&spec.sink.mysql().endpoint),
+        start: address(spec.sink.endpoint()),
         by_source,
     };
     if !search.leads_home() {
@@ -180,7 +180,7 @@ impl<'a> Search<'a> {
         let (mut seen, mut next) = (HashSet::from([self.start.clone()]), vec![self.start.clone()]);
         while let Some(place) = next.pop() {
             for other in self.from(&place) {
-                let to = address(&other.spec.sink.mysql().endpoint);
+                let to = address(other.spec.sink.endpoint());
                 if self.home.contains(&to) {
                     return true;
                 }
@@ -224,7 +224,7 @@ impl<'a> Search<'a> {
                 };
                 let rows = Rows::of_chosen(&chosen);
                 let travels = arrived.rows.travel_on(&rows);
-                let place = address(&other.spec.sink.mysql().endpoint);
+                let place = address(other.spec.sink.endpoint());
                 let is_home = self.home.contains(&place) && (folded(&chosen.to) == folded(&table.source)) == is_same_table;
                 let returns = if is_home && is_same_table {
                     rows.travel_on(&table.rows)
@@ -315,7 +315,9 @@ pub fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
         return Finding::ok(CIRCULAR, OBJECT, "no other job brings the rows back");
     }
     let (policy, found) = (spec.conflict_policy(), words(job, &guarded));
-    if spec.sink.mysql().reverse_job.is_none() && (policy.check, policy.on_conflict) != (RowCheck::Image, OnConflict::Pause) {
+    if spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_none())
+        && (policy.check, policy.on_conflict) != (RowCheck::Image, OnConflict::Pause)
+    {
         let expected = "a job that pauses when two sites change one row at once: with its settings they may stay different";
         let fix = "name the other job as `reverse_job`, or leave out `on_conflict` and `check`, or let `verify = \"continuous\"` find such rows";
         return Finding::bad(Severity::Warn, CIRCULAR, OBJECT, found, expected, fix);
@@ -362,7 +364,7 @@ pub fn duplicate_path(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Optio
         .collect();
     own.iter().find_map(|table| {
         let carries = |job: &&&JobSpec| choose_one(&job.tables, &job.selection, &table.source).is_some();
-        let hop = |job: &&JobSpec| (address(&job.source.endpoint), address(&job.sink.mysql().endpoint));
+        let hop = |job: &&JobSpec| (address(&job.source.endpoint), address(job.sink.endpoint()));
         let hops: BTreeSet<(Address, Address)> = jobs.iter().filter(carries).map(hop).collect();
         let (from, to) = hops
             .iter()
@@ -511,8 +513,8 @@ mod tests {
     fn job(name: &str, from: &str, to: &str, rules: &[(&str, &str, &str)]) -> JobSpec {
         let mut job = spec(name);
         job.tables.clear();
-        (job.source.endpoint.host, job.sink.mysql_mut().endpoint.host) = (from.into(), to.into());
-        (job.source.endpoint.port, job.sink.mysql_mut().endpoint.port) = (3306, 3306);
+        (job.source.endpoint.host, job.sink.endpoint_mut().host) = (from.into(), to.into());
+        (job.source.endpoint.port, job.sink.endpoint_mut().port) = (3306, 3306);
         job.selection.rules = rules.iter().map(|(which, to, filter)| rule(which, to, filter)).collect();
         job
     }
@@ -639,7 +641,7 @@ mod tests {
 
     fn guarded(name: &str, from: &str, to: &str, target: &str) -> JobSpec {
         let mut job = job(name, from, to, &[("shop.orders", target, "")]);
-        job.sink.mysql_mut().has_loop_guard = true;
+        job.sink.as_mysql_mut().unwrap().has_loop_guard = true;
         job
     }
 

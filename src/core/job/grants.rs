@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::cutover::way_back::way_back;
 use crate::core::filter::expr::name_sql;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint};
+use crate::core::job::kafka_sink::KafkaSink;
+use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, SinkSpec, StartPoint};
+use crate::core::kafka::commands::grant_rights;
 use crate::core::placement::reach::address;
 use crate::core::table::protected_schemas::shadow_schema;
 use crate::core::table::selection::{NamePattern, TableRule, rules_of};
@@ -74,7 +76,10 @@ impl JobGrants {
         let rules = rules_of(&spec.tables, &spec.selection);
         Self {
             source: source(spec, &rules),
-            target: target(spec, &rules),
+            target: match &spec.sink.kind {
+                SinkSpec::Mysql(sink) => target(sink, &rules),
+                SinkSpec::Kafka(sink) => kafka_target(sink),
+            },
         }
     }
 
@@ -115,7 +120,7 @@ fn source(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
     for scope in scopes(rules.iter().map(table_scope)) {
         account.grant(Always, "SELECT", &scope, "reads rows and definitions");
     }
-    let meta_schema = schema_scope(&spec.sink.mysql().meta_schema);
+    let meta_schema = schema_scope(spec.sink.meta_schema());
     let reason = "sees jobs that write here, so that no two jobs send each other's rows round for ever";
     account.grant(Always, "SELECT", &meta_schema, reason);
     let schemas = scopes(rules.iter().map(|rule| pattern_scope(&rule.which.schema)));
@@ -136,9 +141,23 @@ fn source(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
     account
 }
 
-fn target(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
+/// Kafka's rights are granted by a tool, so its commands stand in the SQL as comments.
+fn kafka_target(sink: &KafkaSink) -> AccountGrants {
+    let statement = |sql| GrantStatement {
+        sql,
+        need: GrantNeed::Sometimes,
+        reason: "in a shell, if the Kafka cluster has ACLs".to_owned(),
+    };
+    AccountGrants {
+        address: address(&sink.endpoint),
+        account: sink.endpoint.user.clone(),
+        statements: grant_rights(sink).into_iter().map(statement).collect(),
+    }
+}
+
+fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
     use GrantNeed::{Always, CheckOnly, Sometimes};
-    let mut account = AccountGrants::new(&spec.sink.mysql().endpoint);
+    let mut account = AccountGrants::new(&sink.endpoint);
     let tables = [&ROW_PRIVILEGES[..], &DEFINITION_PRIVILEGES].concat().join(", ");
     let reason = "writes rows, makes and alters tables, and sees triggers and events that would write beside it";
     for scope in scopes(rules.iter().map(target_scope)) {
@@ -146,7 +165,7 @@ fn target(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
         let reason = format!("{reason}{}", if scope == EVERYTHING { wide } else { "" });
         account.grant(Always, &format!("{tables}, TRIGGER, EVENT"), &scope, &reason);
     }
-    let meta_schema = &spec.sink.mysql().meta_schema;
+    let meta_schema = &sink.meta_schema;
     account.grant(Always, &tables, &schema_scope(meta_schema), "keeps the job's progress");
     let shadows = schema_scope(&shadow_schema(meta_schema));
     account.grant(Always, &tables, &shadows, "tries DDL on empty tables first");
@@ -154,7 +173,7 @@ fn target(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
     let global = "USAGE /*!80014 , SESSION_VARIABLES_ADMIN */ /*!80018 , REPLICATION_APPLIER */";
     let reason = "runs DDL under the source's session settings, and writes rows as row events, which is faster";
     account.grant(Always, global, EVERYTHING, reason);
-    if spec.sink.mysql().reverse_job.is_some() {
+    if sink.reverse_job.is_some() {
         account.grant(
             Always,
             &BINLOG_PRIVILEGES.join(", "),

@@ -18,6 +18,7 @@ use crate::core::job::setting::Setting;
 use crate::core::job::spec::{ChosenPeer, Preferences};
 use crate::core::job::versions::{self, past_of};
 use crate::core::placement::ranking::Task;
+use crate::core::snapshot::{RestoreOutcome, without_running_cutover};
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::table::schema::TableName;
 
@@ -87,6 +88,9 @@ pub enum OperationError {
         /// The version the caller saw.
         expected: u64,
     },
+    /// The holds are not those that the caller saw: look again.
+    #[error("the job was paused, stopped or resumed, or it failed, since you looked")]
+    HoldsChanged,
     /// A setting would decide by the way which of several concurrent versions is meant.
     #[error("{count} concurrent versions differ in what they replicate")]
     Undecided {
@@ -362,6 +366,22 @@ pub fn purge(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, Operati
     let dot = actor.dot(&mut gone);
     actor.note_at(&mut gone, old.version(), dot, "purge", "");
     Ok(gone)
+}
+
+/// Returns the record that a restore writes; `None` if the cluster knows the name. A job comes back paused, because nobody knows what
+/// happened to it after the snapshot.
+pub fn restore(saved: JobRecord, current: Option<&JobRecord>, actor: &mut Actor) -> Option<JobRecord> {
+    match RestoreOutcome::of(&saved, current) {
+        RestoreOutcome::Kept | RestoreOutcome::Purged | RestoreOutcome::Switched => None,
+        RestoreOutcome::Restored => Some(saved),
+        RestoreOutcome::Paused | RestoreOutcome::SwitchInterrupted => hold(
+            &without_running_cutover(saved),
+            HoldKind::Pause,
+            "restored from a snapshot",
+            actor,
+        )
+        .ok(),
+    }
 }
 
 /// Writes down who owns the sink. A claim of another incarnation, or not newer than the known one, changes nothing.

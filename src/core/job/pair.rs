@@ -12,7 +12,7 @@ const CODE: &str = "PEER2068";
 /// Returns what is wrong with a job by itself; `None` if nothing is.
 #[must_use]
 pub fn own_fault(spec: &JobSpec) -> Option<Fault> {
-    let sink = spec.sink.mysql();
+    let sink = spec.sink.as_mysql()?;
     let is_filtered = !spec.selection.skip.is_empty()
         || spec
             .selection
@@ -39,7 +39,11 @@ pub fn own_fault(spec: &JobSpec) -> Option<Fault> {
 /// Returns why a job does not fit `reverse`, which is its `reverse_job`; `None` if it does. A job that pauses decides nothing, so it fits every policy.
 #[must_use]
 pub fn mismatch(spec: &JobSpec, reverse: &JobSpec) -> Option<Fault> {
-    let (own, other, name) = (spec.sink.mysql(), reverse.sink.mysql(), &reverse.name);
+    let (own, name) = (spec.sink.as_mysql()?, &reverse.name);
+    let other = match reverse.require_mysql("`reverse_job`") {
+        Ok(other) => other,
+        Err(fault) => return Some(fault),
+    };
     let both_decide = own.on_conflict != OnConflict::Pause && other.on_conflict != OnConflict::Pause;
     let by_way_of_pause = format!("; to change both, begin with `peer set {name} sink.on_conflict=pause`");
     let (found, fix) = if own.meta_schema != other.meta_schema {

@@ -16,6 +16,7 @@ use crate::core::ids::{Epoch, Generation, Incarnation, JobInstanceId, JobName, N
 use crate::core::job::failure::{Cause, Move};
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
+use crate::core::stable_hash::hash64;
 
 /// Fields of a newer version, kept as they came.
 pub type Extra = Map<String, Value>;
@@ -337,10 +338,23 @@ impl JobRecord {
         self.incarnation.0 % 2 == 1
     }
 
+    /// Whether it is the tombstone of a job. A record of incarnation 0 holds only registers.
+    #[must_use]
+    pub fn is_purged(&self) -> bool {
+        !self.is_alive() && self.incarnation.0 > 0
+    }
+
     /// Which instance the target must hold: the claim's once one exists, else the smallest proposed.
     #[must_use]
     pub fn instance(&self) -> &JobInstanceId {
         self.claim.as_ref().map_or(&self.instance, |claim| &claim.instance)
+    }
+
+    /// Returns a digest that changes whenever a hold is put or lifted, or the name goes to another job.
+    #[must_use]
+    pub fn holds_digest(&self) -> String {
+        let dots = Vec::from_iter(self.holds.keys().map(Dot::to_string)).join(",");
+        format!("{:016x}", hash64(&[&self.incarnation.0.to_le_bytes(), dots.as_bytes()]))
     }
 
     /// The newest spec entry by (version, time text, dot).

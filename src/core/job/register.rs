@@ -1,4 +1,4 @@
-//! Last-writer-wins registers in the records of the job table: database groups, and the state of a cut-over.
+//! Last-writer-wins registers in the records of the job table: database groups, alerts, and the state of a cut-over.
 //!
 //! A register is one of a record's unknown fields, of which every version of peer keeps the one with the greater text. Its text begins with its
 //! version, so peers that do not know it still merge it correctly and pass it on.
@@ -21,15 +21,29 @@ pub trait Register: Serialize + DeserializeOwned {
 
     /// Returns the value that a record has; `None` if it has none.
     fn of(record: &JobRecord) -> Option<Self> {
-        Self::deserialize(record.extra.get(Self::FIELD)?.get(1)?).ok()
+        Self::of_key(record, "")
+    }
+
+    /// The same for a kind of register of which a record has one for each key.
+    fn of_key(record: &JobRecord, key: &str) -> Option<Self> {
+        let (_, value) = record
+            .extra
+            .iter()
+            .find(|(field, _)| field.strip_prefix(Self::FIELD) == Some(key))?;
+        Self::deserialize(value.get(1)?).ok()
     }
 
     /// Returns the change that offers this value to a record of this incarnation.
     fn write(&self, incarnation: Incarnation) -> RegisterWrite {
+        self.write_key(incarnation, "")
+    }
+
+    /// The same for the register of one key.
+    fn write_key(&self, incarnation: Incarnation, key: &str) -> RegisterWrite {
         let value = json!([format!("{:020}", self.version()), self]);
         RegisterWrite {
             incarnation,
-            field: Extra::from_iter([(Self::FIELD.to_owned(), value)]),
+            field: Extra::from_iter([(Self::FIELD.to_owned() + key, value)]),
         }
     }
 }

@@ -43,6 +43,12 @@ impl Setting {
         }
     }
 
+    /// Whether it is about rows that the target has already.
+    #[must_use]
+    pub fn is_about_conflicts(self) -> bool {
+        matches!(self, Self::Check(_) | Self::OnConflict(_))
+    }
+
     /// Writes the value into a spec, leaving what this version does not know of it.
     pub fn put(self, spec: &mut Value) {
         let (section, field, value) = self.parts();

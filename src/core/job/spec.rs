@@ -9,13 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::core::ddl::policy::DdlPolicy;
+use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::database_group::GROUP_PREFIX;
+use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::policy::{Policy, ReschedulePolicy, RestartPolicy};
 use crate::core::placement::ranking::Task;
 use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::job_scope::JobScope;
+use crate::core::table::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::table::schema::TableName;
 use crate::core::table::selection::Selection;
 use crate::core::verify::continuous::ContinuousSpec;
@@ -86,7 +89,7 @@ impl JobSpec {
     pub fn database(&self, task: Task) -> &DatabaseSpec {
         match task {
             Task::Source => &self.source.endpoint,
-            Task::Sink => &self.sink.mysql().endpoint,
+            Task::Sink => self.sink.endpoint(),
         }
     }
 
@@ -100,7 +103,23 @@ impl JobSpec {
     /// Whether it may be part of a ring of jobs.
     #[must_use]
     pub fn has_loop_guard(&self) -> bool {
-        self.sink.mysql().has_loop_guard
+        self.sink.as_mysql().is_some_and(|sink| sink.has_loop_guard)
+    }
+
+    /// Returns the target for `what`, a command or setting that only works with a MySQL.
+    ///
+    /// # Errors
+    /// The job writes to Kafka.
+    pub fn require_mysql(&self, what: &str) -> Result<&MysqlSink, Fault> {
+        self.sink.as_mysql().ok_or_else(|| {
+            Fault::new(
+                "PEER1111",
+                format!("{what} for job {}", self.name),
+                "a job that writes to Kafka",
+                "a job that writes to MySQL",
+                "leave it out; docs/kafka.md lists what works with Kafka",
+            )
+        })
     }
 
     /// How failures are answered.
@@ -116,7 +135,7 @@ impl JobSpec {
     #[must_use]
     pub fn conflict_policy(&self) -> ConflictPolicy {
         ConflictPolicy {
-            on_conflict: self.sink.mysql().on_conflict,
+            on_conflict: self.sink.as_mysql().map_or(OnConflict::Pause, |sink| sink.on_conflict),
             check: self.apply.check,
         }
     }
@@ -222,34 +241,88 @@ pub struct SinkTaskSpec {
     pub kind: SinkSpec,
 }
 
-impl SinkTaskSpec {
-    /// Returns the MySQL that it writes to, see [`SinkSpec::mysql`].
-    #[must_use]
-    pub fn mysql(&self) -> &MysqlSink {
-        self.kind.mysql()
-    }
+/// Constraints and wishes apart, a sink task is what it writes to.
+impl std::ops::Deref for SinkTaskSpec {
+    type Target = SinkSpec;
 
-    /// Returns the same for a change.
-    pub fn mysql_mut(&mut self) -> &mut MysqlSink {
-        let SinkSpec::Mysql(sink) = &mut self.kind;
-        sink
+    fn deref(&self) -> &SinkSpec {
+        &self.kind
+    }
+}
+
+impl std::ops::DerefMut for SinkTaskSpec {
+    fn deref_mut(&mut self) -> &mut SinkSpec {
+        &mut self.kind
     }
 }
 
 /// What a job writes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a job has one, and most jobs have the larger variant")]
 pub enum SinkSpec {
     /// A MySQL server.
     Mysql(MysqlSink),
+    /// A Kafka cluster.
+    Kafka(Box<KafkaSink>),
 }
 
 impl SinkSpec {
-    /// Returns the MySQL of the job. There is no other kind yet; with a second one the compiler rejects this function, and each of its callers
-    /// has to say what it does for that kind.
+    /// Returns address and login of the server, or of the first broker.
+    #[must_use]
+    pub fn endpoint(&self) -> &DatabaseSpec {
+        match self {
+            Self::Mysql(sink) => &sink.endpoint,
+            Self::Kafka(sink) => &sink.endpoint,
+        }
+    }
+
+    /// Returns the same for a change.
+    pub fn endpoint_mut(&mut self) -> &mut DatabaseSpec {
+        match self {
+            Self::Mysql(sink) => &mut sink.endpoint,
+            Self::Kafka(sink) => &mut sink.endpoint,
+        }
+    }
+
+    /// Returns the schema in which the job expects peer's own tables, on the source too.
+    #[must_use]
+    pub fn meta_schema(&self) -> &str {
+        self.as_mysql().map_or(META_SCHEMA_DEFAULT, |sink| &sink.meta_schema)
+    }
+
+    /// Returns the MySQL server; `None` if the target is of another kind.
+    #[must_use]
+    pub fn as_mysql(&self) -> Option<&MysqlSink> {
+        match self {
+            Self::Mysql(sink) => Some(sink),
+            Self::Kafka(_) => None,
+        }
+    }
+
+    /// Returns the same for a change.
+    pub fn as_mysql_mut(&mut self) -> Option<&mut MysqlSink> {
+        match self {
+            Self::Mysql(sink) => Some(sink),
+            Self::Kafka(_) => None,
+        }
+    }
+
+    /// Returns the Kafka cluster; `None` if the target is of another kind.
+    #[must_use]
+    pub fn as_kafka(&self) -> Option<&KafkaSink> {
+        match self {
+            Self::Mysql(_) => None,
+            Self::Kafka(sink) => Some(sink),
+        }
+    }
+
+    /// Returns the MySQL server, for the MySQL sink and its checks.
+    ///
+    /// # Panics
+    /// The target is of another kind. `actors::targets` never gives them such a job.
     #[must_use]
     pub fn mysql(&self) -> &MysqlSink {
-        let Self::Mysql(sink) = self;
-        sink
+        self.as_mysql().expect("only jobs into MySQL reach the MySQL sink")
     }
 }
 
@@ -279,7 +352,26 @@ pub struct MysqlSink {
 /// `sink` as JSON, in job tables and between peers: the fields of a [`MysqlSink`] stand beside those that every kind has. Stored texts are
 /// compared by their bytes, so neither names nor defaults may change. Another kind is told apart by a field `kind`, which MySQL goes without.
 #[derive(Serialize, Deserialize)]
-struct StoredSink {
+#[serde(untagged)]
+enum StoredSink {
+    Mysql(Box<StoredMysql>),
+    Tagged(TaggedSink),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+enum TaggedSink {
+    Kafka {
+        #[serde(flatten)]
+        sink: Box<KafkaSink>,
+        constraints: Vec<Constraint>,
+        #[serde(default, skip_serializing_if = "Preferences::is_empty")]
+        preferences: Preferences,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredMysql {
     endpoint: DatabaseSpec,
     meta_schema: String,
     constraints: Vec<Constraint>,
@@ -303,6 +395,20 @@ struct StoredSink {
 
 impl From<StoredSink> for SinkTaskSpec {
     fn from(stored: StoredSink) -> Self {
+        let stored = match stored {
+            StoredSink::Mysql(stored) => *stored,
+            StoredSink::Tagged(TaggedSink::Kafka {
+                sink,
+                constraints,
+                preferences,
+            }) => {
+                return Self {
+                    constraints,
+                    preferences,
+                    kind: SinkSpec::Kafka(sink),
+                };
+            }
+        };
         Self {
             constraints: stored.constraints,
             preferences: stored.preferences,
@@ -323,12 +429,26 @@ impl From<StoredSink> for SinkTaskSpec {
 
 impl From<SinkTaskSpec> for StoredSink {
     fn from(task: SinkTaskSpec) -> Self {
-        let SinkSpec::Mysql(sink) = task.kind;
-        Self {
+        let SinkTaskSpec {
+            constraints,
+            preferences,
+            kind,
+        } = task;
+        let sink = match kind {
+            SinkSpec::Mysql(sink) => sink,
+            SinkSpec::Kafka(sink) => {
+                return Self::Tagged(TaggedSink::Kafka {
+                    sink,
+                    constraints,
+                    preferences,
+                });
+            }
+        };
+        Self::Mysql(Box::new(StoredMysql {
             endpoint: sink.endpoint,
             meta_schema: sink.meta_schema,
-            constraints: task.constraints,
-            preferences: task.preferences,
+            constraints,
+            preferences,
             on_ddl: sink.on_ddl,
             on_conflict: sink.on_conflict,
             drop_triggers: sink.drop_triggers,
@@ -336,11 +456,11 @@ impl From<SinkTaskSpec> for StoredSink {
             loop_guard: sink.has_loop_guard,
             reverse_job: sink.reverse_job,
             newest_column: sink.newest_column,
-        }
+        }))
     }
 }
 
-/// How to reach one MySQL.
+/// How to reach one MySQL server or Kafka broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseSpec {
     /// Host name or address.

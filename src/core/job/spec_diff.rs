@@ -94,11 +94,14 @@ pub fn key_in_file(path: &str) -> String {
     match path {
         RATE => return "link.rate".to_owned(),
         "source.standbys" => return "source.hosts after the first".to_owned(),
+        "sink.other_brokers" => return "sink.brokers after the first".to_owned(),
         "sink.loop_guard" => return "sink.loop = \"guard\"".to_owned(),
         _ => {}
     }
     let path = path.strip_suffix("_ms").unwrap_or(path);
-    path.replace(".endpoint.tls_", ".").replace(".endpoint.", ".")
+    path.replace(".endpoint.tls_", ".")
+        .replace(".endpoint.", ".")
+        .replace("sink.records.", "sink.")
 }
 
 /// A value with the unit that job.toml has for it; anything but a number as it is stored.

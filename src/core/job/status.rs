@@ -10,6 +10,7 @@ use crate::core::apply::row_by_row::RowByRow;
 use crate::core::disposition::Disposition;
 use crate::core::fault::Fault;
 use crate::core::ids::{Epoch, NodeId};
+use crate::core::link::wait_clock::WaitTime;
 use crate::core::stream::change::BinlogPosition;
 use crate::core::verify::continuous::ContinuousReport;
 
@@ -105,6 +106,12 @@ pub struct SinkStatus {
     pub tables: Vec<TableProgress>,
     /// Counters.
     pub totals: TaskTotals,
+    /// Bytes that were received and that the sink still holds, after decompression.
+    #[serde(default)]
+    pub queue_bytes: u64,
+    /// Time in which the target kept changes waiting.
+    #[serde(default)]
+    pub target_wait: WaitTime,
     /// Prepared transactions that wait; `None` if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prepared: Option<PreparedStatus>,
@@ -230,6 +237,9 @@ pub struct SourceStatus {
     pub durable: Durable,
     /// What went over the link.
     pub sent: SentTotals,
+    /// What holds the sender back.
+    #[serde(default)]
+    pub waits: SenderWaits,
     /// How many of the job's tables were read; `None` unless that is what the source does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables_read: Option<TablesRead>,
@@ -273,6 +283,19 @@ pub struct SentTotals {
     pub bytes_wire: u64,
     /// Frame bytes sent and not yet granted back by the sink.
     pub bytes_in_flight: u64,
+}
+
+/// What waits for a sender, and what the sender waits for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SenderWaits {
+    /// Bytes that are ready to be sent, before compression.
+    pub queue_bytes: u64,
+    /// Time without credit from the sink.
+    pub credit: WaitTime,
+    /// Time in which a rate limit was used up.
+    pub rate: WaitTime,
+    /// Time in which the connection took no more.
+    pub link: WaitTime,
 }
 
 /// What is committed on the target.

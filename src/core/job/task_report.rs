@@ -120,6 +120,14 @@ pub struct VerifyBrief {
     pub failed_tables: u64,
 }
 
+impl VerifyBrief {
+    /// Whether rows differ, or a table could not be compared.
+    #[must_use]
+    pub fn has_trouble(&self) -> bool {
+        self.differences > 0 || self.failed_tables > 0
+    }
+}
+
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the form that serde asks for")]
 fn is_zero(number: &u64) -> bool {
     *number == 0

@@ -8,11 +8,18 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::core::format::spec::RecordSpec;
 use crate::core::job::spec::SourceSpec;
 use crate::core::job::spec_diff::{FieldDifference, field_differences};
 
 /// What the progress in the target was made with, each with everything below it.
-const NEW_COPY: [&str; 2] = ["sink.meta_schema", "source.start"];
+const NEW_COPY: [&str; 5] = [
+    "sink.kind",
+    "sink.meta_schema",
+    "sink.meta_topic",
+    "sink.transactional_id_prefix",
+    "source.start",
+];
 
 /// What the job replicates, each with everything below it. A running sink takes it up by itself: it ends the stream between two transactions, and
 /// the next one brings the tables that are copied for it.
@@ -40,14 +47,21 @@ const LIVE: [&str; 13] = [
 ];
 
 /// What decides whether the two databases can carry the job, each with everything below it.
-const OF_DATABASES: [&str; 11] = [
+const OF_DATABASES: [&str; 18] = [
     "selection",
     "sink.drop_triggers",
     "sink.endpoint",
     "sink.loop_guard",
     "sink.meta_schema",
+    "sink.meta_topic",
     "sink.newest_column",
+    "sink.other_brokers",
+    "sink.records",
     "sink.reverse_job",
+    "sink.sasl",
+    "sink.topics",
+    "sink.transaction_timeout_ms",
+    "sink.transactional_id_prefix",
     "source.endpoint",
     "source.standbys",
     "source.start",
@@ -137,7 +151,8 @@ pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Differ
     let classed = |field: FieldDifference| {
         // The first of `hosts` may change like the others, as long as one server stays.
         let is_of_hosts = field.path.starts_with("source.endpoint.") && have_common_server(old, new);
-        let (impact, note) = impact(if is_of_hosts { "source.standbys" } else { &field.path }, standing);
+        let (impact, note) = kafka_impact(&field.path, old, new, standing)
+            .unwrap_or_else(|| impact(if is_of_hosts { "source.standbys" } else { &field.path }, standing));
         let text = if TABLE_RULES.contains(&field.path.as_str()) {
             tables_text(old, new)
         } else {
@@ -155,6 +170,26 @@ pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Differ
     all.retain(|difference| told.insert(difference.text.clone()));
     all.sort_by(|a, b| b.impact.cmp(&a.impact).then_with(|| a.path.cmp(&b.path)));
     all
+}
+
+/// Returns the class of a field that means something else in a job that writes to Kafka; `None` for all other fields and jobs.
+fn kafka_impact(path: &str, old: &Value, new: &Value, standing: UpdateBase) -> Option<(Impact, &'static str)> {
+    let records = |spec: &Value| RecordSpec::deserialize(&spec["sink"]["records"]).ok();
+    let moves_keys = records(old)?.moves_keys(&records(new)?);
+    if is_below(path, "sink.endpoint") {
+        // Any broker leads to the cluster, and another cluster is refused because it lacks the meta topic.
+        return Some(impact("sink.other_brokers", standing));
+    }
+    if is_below(path, "sink.records.key_columns") || is_below(path, "sink.records.partition_columns") {
+        return Some((
+            impact(path, standing).0,
+            "if this table has records already, its next ones get other keys or partitions",
+        ));
+    }
+    (is_below(path, "sink.records") && moves_keys && standing != UpdateBase::Fresh).then_some((
+        Impact::NewCopy,
+        "rows would get other keys, partitions or topics than their earlier records: purge the job and submit it again",
+    ))
 }
 
 fn have_common_server(old: &Value, new: &Value) -> bool {

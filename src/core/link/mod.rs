@@ -2,4 +2,5 @@
 
 pub mod recent_rate;
 pub mod token_bucket;
+pub mod wait_clock;
 pub mod window;

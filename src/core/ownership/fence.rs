@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, SourceEpoch};
+use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
 
 /// Who asks for the fence.
 #[derive(Clone, Debug)]
@@ -58,6 +58,26 @@ impl FenceRow {
     #[must_use]
     pub fn is_shut(&self) -> bool {
         self.owner.is_none() && !self.owner_name.is_empty()
+    }
+
+    /// Returns what a job of this cluster is told that finds a fence which it has not made.
+    #[must_use]
+    pub fn foreign_progress(&self, job: &JobName, cluster_id: &ClusterId) -> String {
+        let of_whom = if self.cluster_id == *cluster_id {
+            "an earlier job of this name"
+        } else {
+            "another cluster"
+        };
+        let by = if self.owner_name.is_empty() {
+            "nobody yet".to_owned()
+        } else {
+            format!("`{}`", self.owner_name)
+        };
+        format!(
+            "the target holds progress of `{job}` made by {of_whom} (owner {by}) at {} UTC; `peer submit --adopt` resumes from it, \
+             `peer purge --target` forgets it",
+            self.since
+        )
     }
 }
 

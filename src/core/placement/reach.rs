@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::core::job::spec::{DatabaseSpec, JobSpec};
+use crate::core::job::kafka_sink::KafkaSink;
+use crate::core::job::spec::{DatabaseSpec, JobSpec, SinkSpec};
 use crate::core::placement::attribute_name::reach_of;
 
 /// How long a session counts as recent. Trades a fact that is true against tasks that stop for a short outage of the database.
@@ -29,6 +30,33 @@ pub const TRIES_MAX: usize = 4;
 // others hang meanwhile.
 const _: () = assert!(DATABASES_MAX * (ADDRESS_BYTES_MAX + 3) + 2 <= 8 * 1024);
 const _: () = assert!(AGAIN.as_secs() + (DATABASES_MAX / TRIES_MAX + 2) as u64 * TRY_MAX.as_secs() < RECENT.as_secs());
+
+/// Everything that is needed to log in to a source or a target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ServerLogin {
+    /// To a MySQL server.
+    Mysql(DatabaseSpec),
+    /// To a Kafka cluster, which goes by the address of its first broker.
+    Kafka(Box<KafkaSink>),
+}
+
+impl ServerLogin {
+    /// The login to a job's target.
+    #[must_use]
+    pub fn of_sink(sink: &SinkSpec) -> Self {
+        match sink {
+            SinkSpec::Mysql(sink) => Self::Mysql(sink.endpoint.clone()),
+            SinkSpec::Kafka(sink) => Self::Kafka(sink.clone()),
+        }
+    }
+
+    fn endpoint(&self) -> &DatabaseSpec {
+        match self {
+            Self::Mysql(database) => database,
+            Self::Kafka(sink) => &sink.endpoint,
+        }
+    }
+}
 
 /// A database's address as constraints write it.
 #[must_use]
@@ -63,12 +91,15 @@ pub fn named(spec: &JobSpec) -> BTreeSet<&str> {
 
 /// The databases that a job uses and asks about, by address.
 #[must_use]
-pub fn databases(spec: &JobSpec) -> Vec<(String, DatabaseSpec)> {
+pub fn databases(spec: &JobSpec) -> Vec<(String, ServerLogin)> {
     let named = named(spec);
-    let own = [&spec.source.endpoint, &spec.sink.mysql().endpoint].map(|database| (address(database), database));
+    let own = [
+        ServerLogin::Mysql(spec.source.endpoint.clone()),
+        ServerLogin::of_sink(&spec.sink),
+    ]
+    .map(|login| (address(login.endpoint()), login));
     own.into_iter()
         .filter(|(address, _)| named.contains(address.as_str()) && address.len() <= ADDRESS_BYTES_MAX)
-        .map(|(address, database)| (address, database.clone()))
         .collect()
 }
 
@@ -76,7 +107,7 @@ pub fn databases(spec: &JobSpec) -> Vec<(String, DatabaseSpec)> {
 #[must_use]
 pub fn own(spec: &JobSpec) -> Vec<String> {
     let source = spec.source.standbys.is_empty().then_some(&spec.source.endpoint);
-    source.into_iter().chain([&spec.sink.mysql().endpoint]).map(address).collect()
+    source.into_iter().chain([spec.sink.endpoint()]).map(address).collect()
 }
 
 /// An address that a job asks about although it does not use it: nobody would ever try it.
@@ -90,7 +121,7 @@ pub fn foreign(spec: &JobSpec) -> Option<&str> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Entry {
     /// As different jobs log in; tried in turn.
-    accounts: Vec<DatabaseSpec>,
+    accounts: Vec<ServerLogin>,
     tries: usize,
     failures: u32,
     reached_at: Option<Duration>,
@@ -106,8 +137,8 @@ pub struct ReachTable {
 
 impl ReachTable {
     /// Takes the databases that matter now and forgets all others; new ones are due at once.
-    pub fn want(&mut self, wanted: impl IntoIterator<Item = (String, DatabaseSpec)>) {
-        let mut accounts: BTreeMap<String, Vec<DatabaseSpec>> = BTreeMap::new();
+    pub fn want(&mut self, wanted: impl IntoIterator<Item = (String, ServerLogin)>) {
+        let mut accounts: BTreeMap<String, Vec<ServerLogin>> = BTreeMap::new();
         for (address, database) in wanted {
             let known = accounts.entry(address).or_default();
             if !known.contains(&database) {
@@ -133,7 +164,7 @@ impl ReachTable {
     }
 
     /// The next database to try, the one that waits longest; None: nothing is due, or enough are being tried.
-    pub fn next(&mut self, now: Duration) -> Option<(String, DatabaseSpec)> {
+    pub fn next(&mut self, now: Duration) -> Option<(String, ServerLogin)> {
         if self.entries.values().filter(|entry| entry.is_busy).count() >= TRIES_MAX {
             return None;
         }
@@ -185,7 +216,11 @@ mod tests {
 
     fn wanting(hosts: &[&str]) -> ReachTable {
         let mut reach = ReachTable::default();
-        reach.want(hosts.iter().map(|host| (format!("{host}:3306"), database(host, "u"))));
+        reach.want(
+            hosts
+                .iter()
+                .map(|host| (format!("{host}:3306"), ServerLogin::Mysql(database(host, "u")))),
+        );
         reach
     }
 
@@ -246,10 +281,14 @@ mod tests {
     #[test]
     fn each_account_of_a_database_has_its_turn() {
         let mut reach = ReachTable::default();
-        reach.want(["u", "v", "u"].map(|user| ("a:3306".to_owned(), database("a", user))));
+        reach.want(["u", "v", "u"].map(|user| ("a:3306".to_owned(), ServerLogin::Mysql(database("a", user)))));
         let mut users = Vec::new();
         for second in [0, 10, 30] {
-            users.extend(reach.next(SECOND * second).map(|(_, account)| account.user));
+            users.extend(
+                reach
+                    .next(SECOND * second)
+                    .map(|(_, account)| account.endpoint().user.clone()),
+            );
             reach.tried("a:3306", false, SECOND * second);
         }
         assert_eq!(users, ["u", "v", "u"]);
@@ -259,7 +298,7 @@ mod tests {
     fn a_job_asks_about_the_databases_it_uses_by_their_address() {
         let mut spec = spec("orders");
         spec.source.endpoint = database("::1", "u");
-        spec.sink.mysql_mut().endpoint = database("t", "u");
+        *spec.sink.endpoint_mut() = database("t", "u");
         assert!(databases(&spec).is_empty());
         let test = |address: &str| Constraint {
             attribute: format!("${{attr.reach.{address}}}"),

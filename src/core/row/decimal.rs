@@ -3,7 +3,7 @@
 //! Groups of nine digits from the point outwards, four bytes each, fewer for fewer digits; big-endian; the sign in the first
 //! bit, negative values inverted. Used for DECIMAL columns and for the decimals inside JSON.
 
-use std::fmt::Write as _;
+use std::iter::{once, repeat_n};
 
 use crate::core::row::value::ValueError;
 
@@ -28,10 +28,10 @@ pub(crate) fn to_text(precision: u8, scale: u8, raw: &[u8]) -> Result<String, Va
     }
     let mut left = bytes.as_slice();
     let mut digits = String::with_capacity(usize::from(precision) + 3);
-    let mut groups = vec![whole % GROUP_DIGITS];
-    groups.extend(std::iter::repeat_n(GROUP_DIGITS, usize::from(whole / GROUP_DIGITS)));
-    groups.extend(std::iter::repeat_n(GROUP_DIGITS, usize::from(scale / GROUP_DIGITS)));
-    groups.push(scale % GROUP_DIGITS);
+    let full_groups = repeat_n(GROUP_DIGITS, usize::from(whole / GROUP_DIGITS + scale / GROUP_DIGITS));
+    let groups = once(whole % GROUP_DIGITS)
+        .chain(full_groups)
+        .chain(once(scale % GROUP_DIGITS));
     for group in groups {
         left = take_group(&mut digits, group, left)?;
     }
@@ -46,7 +46,7 @@ pub(crate) fn to_text(precision: u8, scale: u8, raw: &[u8]) -> Result<String, Va
     let sign = if is_negative { "-" } else { "" };
     let before = if before.is_empty() { "0" } else { before };
     let point = if after.is_empty() { "" } else { "." };
-    Ok(format!("{sign}{before}{point}{after}"))
+    Ok([sign, before, point, after].concat())
 }
 
 fn content(expected: &'static str) -> ValueError {
@@ -65,10 +65,12 @@ fn take_group<'a>(digits: &mut String, group: u8, bytes: &'a [u8]) -> Result<&'a
         });
     };
     let value = value.iter().fold(0, |value, byte| value << 8 | u64::from(*byte));
-    if value >= 10u64.pow(u32::from(group)) {
+    let limit = 10u64.pow(u32::from(group));
+    if value >= limit {
         return Err(content("decimal digits"));
     }
-    write!(digits, "{value:0width$}", width = usize::from(group)).expect("writing to a String cannot fail");
+    // The 1 in front keeps the leading zeros, at a fraction of the cost of `write!` with a width.
+    digits.push_str(&itoa::Buffer::new().format(limit + value)[1..]);
     Ok(left)
 }
 
@@ -103,7 +105,7 @@ pub fn push(out: &mut Vec<u8>, text: &[u8], precision: u8, scale: u8) -> Result<
         return Err(EXPECTED);
     }
     let start = out.len();
-    let padding = std::iter::repeat_n(&b'0', whole_digits - whole.len());
+    let padding = repeat_n(&b'0', whole_digits - whole.len());
     let mut padded: Vec<u8> = padding.chain(whole).chain(fraction).copied().collect();
     padded.resize(whole_digits + scale, b'0');
     let (first, rest) = padded.split_at(whole_digits);

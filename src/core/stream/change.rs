@@ -12,6 +12,7 @@ use crate::core::copy::scope_change::ScopeChange;
 use crate::core::ddl::schema_change::Ddl;
 use crate::core::row::image::PartialRow;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::log_details::LogDetails;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::Position;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
@@ -197,6 +198,8 @@ pub struct TxnPart {
     pub origin: Origin,
     /// The transactions of the target that the source had when it committed this one; `None` unless the job has a `reverse_job` that has begun.
     pub acknowledged: Option<Arc<GtidSet>>,
+    /// Who wrote it, and where each change stands in the binlog; `None` unless the sink publishes that.
+    pub details: Option<Box<LogDetails>>,
 }
 
 /// The values of a row key, each the canonical column bytes; compared by `core::row::key`.
@@ -305,7 +308,7 @@ pub struct CopyRow {
     /// ignored. Empty for a table that was there when the job began.
     #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
     pub since: GtidSet,
-    /// What becomes of rows that the target's table had before. Nothing to the source.
+    /// What becomes of rows that the target's table had before.
     #[serde(default, skip_serializing_if = "OldRows::is_none")]
     pub old_rows: OldRows,
 }
@@ -325,6 +328,8 @@ pub enum OldRows {
     Dropped,
     /// They stay, unless a chunk has a row with the same key.
     Merged,
+    /// Consumers have them, and no chunk can take one back. So the source sends every change, also of rows that are not copied again yet.
+    Published,
 }
 
 impl OldRows {

@@ -265,13 +265,17 @@ fn parse_number(text: &str) -> Result<u64, GtidError> {
 
 impl SourceId {
     fn fmt_uuid(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, byte) in self.uuid.iter().enumerate() {
-            if matches!(at, 4 | 6 | 8 | 10) {
-                f.write_str("-")?;
-            }
-            write!(f, "{byte:02x}")?;
-        }
-        Ok(())
+        let mut buffer = [0; 32];
+        let hex = data_encoding::HEXLOWER.encode_mut_str(&self.uuid, &mut buffer);
+        write!(
+            f,
+            "{}-{}-{}-{}-{}",
+            &hex[..8],
+            &hex[8..12],
+            &hex[12..16],
+            &hex[16..20],
+            &hex[20..]
+        )
     }
 }
 

@@ -4,6 +4,7 @@ pub mod change;
 pub mod failover;
 pub mod gtid_set;
 pub mod lag;
+pub mod log_details;
 pub mod origin;
 pub mod position;
 pub mod progress;

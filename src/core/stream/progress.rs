@@ -37,6 +37,9 @@ pub struct Progress {
     /// What the job asks for instead. Only in what a sink sends to its source; `None` if nothing changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_scope: Option<Box<JobScope>>,
+    /// Transactions of which the target has a part. They must come again with the same changes, so the scope stays until they have.
+    #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
+    pub unfinished: GtidSet,
     /// Transactions that an operator skipped: the source does not read their rows. Only in what a sink sends to its source.
     #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
     pub skips: GtidSet,

@@ -5,6 +5,7 @@
 use crate::core::ddl::schema_change::Ddl;
 use crate::core::stream::change::{BinlogPosition, Change};
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::log_details::{LogAuthor, RowPlace};
 use crate::core::stream::origin::Origin;
 use crate::core::table::schema::SchemaId;
 
@@ -27,6 +28,10 @@ pub enum ReaderEvent {
     Origin(Origin),
     /// The open transaction is one of the job's `reverse_job`, with which this source has these transactions of the target.
     Acknowledged(GtidSet),
+    /// Who wrote the changes that come next, and where the first of them stands. It comes only for a sink that publishes this.
+    RowsAt(LogAuthor, RowPlace),
+    /// The number with which the open transaction is about to commit, for the same sink.
+    Xid(u64),
     /// The next changes of the open transaction. There is at least one. A reader of MySQL gives those of one rows event, 8 KiB unless a row
     /// is larger or the server's `binlog_row_event_max_size` is.
     Changes {

@@ -50,6 +50,9 @@ impl BinlogExtent {
 pub struct BinlogReport {
     /// See [`BinlogExtent::time_left_ms`]; it is measured once a minute while the job is behind. What the relay log has counts as applied.
     pub time_left_ms: Option<u64>,
+    /// Whether a missing time means that nothing threatens the binlog. Only the peer that watches it knows.
+    #[serde(skip)]
+    pub is_measured: bool,
     /// Bytes of the relay log, and its limit; `None` if the job has none.
     pub relay_bytes: Option<(u64, u64)>,
     /// Why the relay log does not follow the source; `None` if it does.
@@ -57,6 +60,17 @@ pub struct BinlogReport {
 }
 
 impl BinlogReport {
+    /// Notes the result of a measurement.
+    pub fn set_time_left(&mut self, time_left_ms: Option<u64>) {
+        (self.time_left_ms, self.is_measured) = (time_left_ms, true);
+    }
+
+    /// Whether it has nothing to tell an operator.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.time_left_ms.is_none() && self.relay_bytes.is_none() && self.relay_fault.is_none()
+    }
+
     /// Returns the time that is left if an operator should act; `None` if not.
     #[must_use]
     pub fn warning_ms(&self, lag_ms: u64) -> Option<u64> {

@@ -461,13 +461,43 @@ pub(crate) fn text_bytes(text: &str) -> Option<usize> {
     None
 }
 
+/// The labels of `enum('a','b''c')`: quotes are doubled, and `\`, NUL, newline and carriage return are escaped.
+pub(crate) fn labels(column_type: &str) -> Vec<String> {
+    let mut labels = Vec::new();
+    let mut characters = column_type.chars().skip_while(|c| *c != '\'').peekable();
+    while characters.next_if_eq(&'\'').is_some() {
+        let mut label = String::new();
+        while let Some(character) = characters.next() {
+            match character {
+                '\'' if characters.next_if_eq(&'\'').is_some() => label.push('\''),
+                '\'' => break,
+                '\\' => label.extend(characters.next().map(unescape)),
+                other => label.push(other),
+            }
+        }
+        labels.push(label);
+        characters.next_if_eq(&',');
+    }
+    labels
+}
+
+fn unescape(character: char) -> char {
+    match character {
+        '0' => '\0',
+        'n' => '\n',
+        'r' => '\r',
+        other => other,
+    }
+}
+
 /// The name between backquotes.
 pub(crate) fn unquoted(token: &str) -> String {
     let inner = token.strip_prefix('`').and_then(|rest| rest.strip_suffix('`'));
     inner.unwrap_or(token).replace("``", "`")
 }
 
-fn quoted(name: &str) -> String {
+/// The name in backquotes.
+pub(crate) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 

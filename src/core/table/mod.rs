@@ -13,6 +13,7 @@ pub mod merge;
 pub mod name_regex;
 pub mod overlap;
 pub mod protected_schemas;
+pub mod reshape;
 pub mod schema;
 pub mod selection;
 pub mod table_plan;

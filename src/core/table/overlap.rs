@@ -111,11 +111,12 @@ pub fn of_job(other: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
     writers
 }
 
-/// Both jobs write on one server, by its address.
+/// Both jobs write on one server, by its address, and in Kafka under one topic prefix.
 #[must_use]
 pub fn is_one_target(spec: &JobSpec, other: &JobSpec) -> bool {
-    let (one, other) = (&spec.sink.mysql().endpoint, &other.sink.mysql().endpoint);
-    one.host.eq_ignore_ascii_case(&other.host) && one.port == other.port
+    let [prefix, other_prefix] = [spec, other].map(|job| job.sink.as_kafka().map(|sink| &sink.records.topic_prefix));
+    let (one, other) = (spec.sink.endpoint(), other.sink.endpoint());
+    prefix == other_prefix && one.host.eq_ignore_ascii_case(&other.host) && one.port == other.port
 }
 
 fn into(other: &JobSpec, target: &TableName) -> Vec<OverlappingTable> {
@@ -369,7 +370,7 @@ pub(crate) mod tests {
     fn two_jobs_have_one_target_by_its_address() {
         let (one, mut other) = (spec("new"), spec("old"));
         assert!(is_one_target(&one, &other));
-        other.sink.mysql_mut().endpoint.port += 1;
+        other.sink.endpoint_mut().port += 1;
         assert!(!is_one_target(&one, &other));
     }
 }

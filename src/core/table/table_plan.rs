@@ -29,6 +29,9 @@ pub struct TablePlan {
     pub source: String,
     /// `schema.table` on the target.
     pub target: String,
+    /// Its topic; `None` unless the job writes to Kafka.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic: Option<String>,
     /// The columns of the target, in order; empty: all, as they are.
     pub columns: Vec<ColumnPlan>,
     /// Rows that are replicated, as SQL; None: all.
@@ -90,6 +93,7 @@ impl TablePlan {
         });
         Self {
             source: table.name.to_string(),
+            topic: None,
             target: map.map_or(&table.name, |map| &map.to).to_string(),
             columns: columns.collect(),
             filter: map.and_then(|map| map.filter.clone()),

@@ -104,7 +104,9 @@ pub(super) fn check_identity(session: &Session, side: &str) -> Option<Finding> {
     })
 }
 
-fn is_loopback(host: &str) -> bool {
+/// Whether a host is this machine.
+#[must_use]
+pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
@@ -113,7 +115,7 @@ fn section(side: &str) -> &'static str {
 }
 
 /// A job's text is in the table of every peer, on its disk too.
-pub(super) fn check_secret(endpoint: &DatabaseSpec, side: &str) -> Finding {
+pub fn check_secret(endpoint: &DatabaseSpec, side: &str) -> Finding {
     let object = format!("password for the {side}");
     match &endpoint.password {
         Secret::Text(text) if !text.is_empty() => Finding::bad(
@@ -192,7 +194,7 @@ pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Fi
 
 /// What the account may do in a schema of the target; `tables` are those of the job there.
 pub(super) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&TableName], spec: &JobSpec) -> Finding {
-    let endpoint = &spec.sink.mysql().endpoint;
+    let endpoint = spec.sink.endpoint();
     let object = format!("privileges of `{}` on schema `{schema}` of the target", endpoint.user);
     let lacks = |privilege: &&str| {
         let is_on_all = grants.has(privilege, schema);
@@ -205,7 +207,7 @@ pub(super) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&Tabl
         return Finding::ok("PEER1366", object, "all that is needed");
     }
     // Alone, it is told by the check of triggers. Beside others it belongs into the same GRANT, so that nobody has to run two.
-    let triggers = (schema != spec.sink.mysql().meta_schema).then_some("TRIGGER").filter(lacks);
+    let triggers = (schema != spec.sink.meta_schema()).then_some("TRIGGER").filter(lacks);
     let missing: Vec<&str> = rows.iter().copied().chain(definitions).chain(triggers).collect();
     let missing = missing.join(", ");
     // On some tables only, or before their names are known, the account may still do all that is needed.
@@ -218,10 +220,10 @@ pub(super) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&Tabl
 
 /// What the account may do in the schema of empty tables, on which a change of definitions is tried before it is carried out.
 pub(super) fn check_shadow_grants(grants: &Grants, spec: &JobSpec) -> Finding {
-    let schema = shadow_schema(&spec.sink.mysql().meta_schema);
+    let schema = shadow_schema(spec.sink.meta_schema());
     let object = format!(
         "privileges of `{}` on schema `{schema}` of the target",
-        spec.sink.mysql().endpoint.user
+        spec.sink.endpoint().user
     );
     let lacks = |privilege: &&str| !grants.has(privilege, &schema);
     let missing: Vec<&str> = DEFINITION_PRIVILEGES.into_iter().filter(lacks).collect();

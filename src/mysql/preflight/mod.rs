@@ -40,7 +40,7 @@ use crate::mysql::source::replica_set::ReplicaSet;
 use crate::mysql::source::session;
 use source_tables::ReadableTables;
 
-pub use access::{not_reached, reach};
+pub use access::{check_secret, is_loopback, not_reached, reach};
 pub use other_jobs::{upstream, writers};
 pub use pair::check_pair;
 
@@ -93,9 +93,7 @@ pub async fn check_source(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
         let replicas = source_replicas::check(&mut session, own, question.is_known).await;
         report.findings.extend(access::settle(source_replicas::REPLICAS, replicas)?);
     }
-    report
-        .findings
-        .extend(standbys::check(&mut session, &spec.source, endpoint).await);
+    report.findings.extend(standbys::check(&mut session, spec, endpoint).await);
     let server = pair::facts(&mut session).await?;
     session.close().await;
     report.source = Some(bounded(SourceFacts {
@@ -124,7 +122,7 @@ async fn source_essentials(
     findings: &mut Vec<Finding>,
 ) -> Result<(Grants, ReadableTables), Error> {
     findings.push(access::check_version("source", session.version()));
-    findings.extend(settings::check(session).await?);
+    findings.extend(settings::check(session, &spec.sink).await?);
     let grants = Grants::read(session).await?;
     let is_xa_used = is_xa_used(session).await?;
     findings.push(access::check_replication(&grants, &spec.source.endpoint, is_xa_used));
@@ -151,9 +149,11 @@ async fn source_details(
     findings.extend(access::settle(source_server::START, start)?);
     let prepared = source_server::check_prepared(session).await;
     findings.extend(access::settle(source_server::PREPARED, prepared)?);
-    findings.extend(source_tables::check_programs(session, tables, grants).await?);
-    findings.extend(source_tables::check_parents(session, tables).await?);
-    findings.push(source_tables::check_places(found));
+    if spec.sink.as_mysql().is_some() {
+        findings.extend(source_tables::check_programs(session, tables, grants).await?);
+        findings.extend(source_tables::check_parents(session, tables).await?);
+        findings.push(source_tables::check_places(found));
+    }
     findings.push(source_tables::check_tool_tables(session, spec).await?);
     findings.extend(source_tables::check_sight(spec, grants));
     Ok(())
@@ -166,7 +166,7 @@ async fn source_details(
 pub async fn check_target(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     let (spec, source) = (&question.spec, question.source.as_ref());
     let mut report = CheckReport::default();
-    let endpoint = &group_primaries::resolve(&spec.sink.mysql().endpoint)?;
+    let endpoint = &group_primaries::resolve(spec.sink.endpoint())?;
     report.findings.push(access::check_secret(endpoint, "target"));
     let Some(mut session) = access::enter(endpoint, "target", &mut report.findings).await else {
         report.findings.push(pair::check_endpoints(spec));
@@ -241,11 +241,11 @@ async fn target_essentials(
     let grants = Grants::read(session).await?;
     findings.push(target_server::check_writable(session, spec, &grants).await?);
     if spec.sink.mysql().reverse_job.is_some() {
-        findings.push(access::check_replication(&grants, &spec.sink.mysql().endpoint, false));
+        findings.push(access::check_replication(&grants, spec.sink.endpoint(), false));
     }
     let mut schemas = target_schemas(&spec.tables, &spec.selection);
     schemas.extend(tables.iter().map(|table| table.schema.clone()));
-    schemas.insert(spec.sink.mysql().meta_schema.clone());
+    schemas.insert(spec.sink.meta_schema().to_owned());
     for schema in &schemas {
         let inside: Vec<&TableName> = tables.iter().copied().filter(|table| table.schema == *schema).collect();
         findings.push(access::check_schema_grants(&grants, schema, &inside, spec));
@@ -274,7 +274,7 @@ async fn target_details(
 async fn tables_begun(session: &mut Session, spec: &JobSpec) -> BTreeSet<String> {
     let sql = format!(
         "SELECT LOWER(CONCAT(schema_name, '.', table_name, ' ', {TARGET_NAME})) FROM {} WHERE job = {}",
-        quote::qualified(&spec.sink.mysql().meta_schema, "shape"),
+        quote::qualified(spec.sink.meta_schema(), "shape"),
         quote::text(&spec.name.0)
     );
     // Without peer's own tables there is none.

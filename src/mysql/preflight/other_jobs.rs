@@ -20,7 +20,7 @@ use crate::mysql::sink::meta::TARGET_NAME;
 /// # Errors
 /// The target is not reached, or a query failed.
 pub async fn writers(spec: &JobSpec, own: &[Own]) -> Result<Vec<OverlappingTable>, Error> {
-    let mut session = Session::connect(&spec.sink.mysql().endpoint).await?;
+    let mut session = Session::connect(spec.sink.endpoint()).await?;
     let found = on_target(&mut session, spec, own).await;
     session.close().await;
     found
@@ -31,7 +31,7 @@ pub(super) async fn on_target(session: &mut Session, spec: &JobSpec, own: &[Own]
     let tables: Vec<&TableName> = own.iter().map(|own| &own.target).collect();
     let mut found = Vec::new();
     for schema in &meta_schemas(session).await? {
-        let is_ours = *schema == spec.sink.mysql().meta_schema;
+        let is_ours = *schema == spec.sink.meta_schema();
         let writers = of_schema(session, &tables, schema, is_ours, None).await.unwrap_or_default();
         found.extend(writers.into_iter().filter(|writer| !(is_ours && writer.job == spec.name.0)));
     }

@@ -80,7 +80,7 @@ pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
 
 /// The same address on both sides; other names of one server are found by `check_pair`.
 pub(super) fn check_endpoints(spec: &JobSpec) -> Finding {
-    let (source, target) = (&spec.source.endpoint, &spec.sink.mysql().endpoint);
+    let (source, target) = (&spec.source.endpoint, spec.sink.endpoint());
     let object = "endpoints of source and target";
     if (source.host.as_str(), source.port) == (target.host.as_str(), target.port) {
         let found = format!("both {}:{}", source.host, source.port);

@@ -1,6 +1,7 @@
 //! Variables of the source's server that decide what its binary log holds, each with the statement that sets it right.
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::job::spec::SinkSpec;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 
@@ -43,6 +44,12 @@ const SOURCE_SETTINGS: [Setting; 7] = [
     fatal("PEER1359", "binlog_order_commits", "ON", true),
 ];
 
+/// A record holds the whole row, and no target server tells what a schema change made of a table.
+const KAFKA_SETTINGS: [Setting; 2] = [
+    fatal("PEER1357", "binlog_row_image", "FULL", true),
+    costly("PEER1835", "binlog_row_metadata", "FULL"),
+];
+
 /// Without it a damaged event may pass for a good one.
 const CHECKSUM: Setting = Setting {
     id: "PEER1803",
@@ -53,9 +60,11 @@ const CHECKSUM: Setting = Setting {
 };
 
 /// What a job cannot be begun without.
-pub(super) async fn check(session: &mut Session) -> Result<Vec<Finding>, Error> {
+pub(super) async fn check(session: &mut Session, sink: &SinkSpec) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
-    for setting in &SOURCE_SETTINGS {
+    let of_sink: &[Setting] = if sink.as_kafka().is_some() { &KAFKA_SETTINGS } else { &[] };
+    let is_replaced = |setting: &Setting| of_sink.iter().any(|own| own.id == setting.id);
+    for setting in SOURCE_SETTINGS.iter().filter(|setting| !is_replaced(setting)).chain(of_sink) {
         findings.push(check_setting(session, setting).await?);
     }
     Ok(findings)
@@ -86,7 +95,7 @@ fn fix(setting: &Setting, found: &str) -> String {
         "gtid_mode" => gtid_steps(found),
         // ON is refused while a statement that breaks the rule is under way.
         "enforce_gtid_consistency" => "SET PERSIST enforce_gtid_consistency = ON".to_owned(),
-        "binlog_checksum" | "binlog_order_commits" => format!("SET PERSIST {name} = {expected}"),
+        "binlog_checksum" | "binlog_order_commits" | "binlog_row_metadata" => format!("SET PERSIST {name} = {expected}"),
         _ if setting.is_dynamic => format!("SET PERSIST {name} = '{expected}'; -- then let the clients connect anew"),
         _ => format!("start the server with {name} = {expected}"),
     }

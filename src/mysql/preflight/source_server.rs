@@ -195,7 +195,7 @@ pub(super) async fn check_chain(
     upstream: &[Upstream],
 ) -> Result<Finding, Error> {
     let object = "jobs that write to the source";
-    let schema = &spec.sink.mysql().meta_schema;
+    let schema = spec.sink.meta_schema();
     if !upstream.is_empty() {
         let mut jobs: Vec<String> = upstream
             .iter()

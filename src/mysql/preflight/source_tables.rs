@@ -71,6 +71,10 @@ pub(super) async fn check(
         let Some(mut schema) = check_table(session, &table.name, known, grants, findings).await? else {
             continue;
         };
+        if spec.sink.as_kafka().is_some() {
+            findings.extend(unlogged_cascade(&schema));
+            schema.cascades.clear();
+        }
         if is_placed(&schema.create_sql) {
             tables.placed.push(schema.name.to_string());
         }
@@ -94,6 +98,22 @@ pub(super) async fn check(
     schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
     tables.generated = schemas;
     Ok(tables)
+}
+
+/// Returns the warning that some changes of a table reach no topic; `None` if the binlog has all of them.
+fn unlogged_cascade(table: &TableSchema) -> Option<Finding> {
+    let cascade = table.cascades.iter().find(|cascade| cascade.is_unlogged)?;
+    Some(Finding::bad(
+        Severity::Warn,
+        "PEER1836",
+        format!("table {} of the source", table.name),
+        format!(
+            "foreign key `{}` cascades from {}, and the server does not log that: Kafka gets no records of those changes",
+            cascade.constraint, cascade.parent
+        ),
+        "every change in the binlog",
+        "let consumers apply the cascade, let the application change the child rows itself, or use MySQL 9.6 or later",
+    ))
 }
 
 fn facts(table: &TableSchema, chosen: &Chosen, collation: Option<String>) -> TableFacts {

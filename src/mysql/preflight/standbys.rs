@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::job::spec::{DatabaseSpec, SourceSpec};
+use crate::core::job::spec::{DatabaseSpec, JobSpec, SinkSpec};
 use crate::core::placement::reach::address;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::mysql::error::Error;
@@ -23,10 +23,15 @@ const LOOK_TIME_MAX: Duration = Duration::from_secs(3);
 type Obstacle = (String, String);
 
 /// Returns a finding for each server but `chosen`, to which `primary` is connected.
-pub(super) async fn check(primary: &mut Session, source: &SourceSpec, chosen: &DatabaseSpec) -> Vec<Finding> {
-    let mut others = source.servers();
+pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &DatabaseSpec) -> Vec<Finding> {
+    let mut others = spec.source.servers();
     others.retain(|server| server != chosen && server.group().is_none());
-    let answers = join_all(others.iter().map(|server| timeout(LOOK_TIME_MAX, inspect(server)))).await;
+    let answers = join_all(
+        others
+            .iter()
+            .map(|server| timeout(LOOK_TIME_MAX, inspect(server, &spec.sink))),
+    )
+    .await;
     let mut findings = Vec::new();
     for (server, answer) in others.iter().zip(answers) {
         let verdict = match answer {
@@ -44,9 +49,9 @@ pub(super) async fn check(primary: &mut Session, source: &SourceSpec, chosen: &D
 }
 
 /// Returns what a standby has executed, if its settings let a job read it.
-async fn inspect(server: &DatabaseSpec) -> Result<GtidSet, Obstacle> {
+async fn inspect(server: &DatabaseSpec, sink: &SinkSpec) -> Result<GtidSet, Obstacle> {
     let mut session = session::connect(server).await.map_err(obstacle)?;
-    let findings = settings::check(&mut session).await.map_err(obstacle)?;
+    let findings = settings::check(&mut session, sink).await.map_err(obstacle)?;
     let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', 'log_slave_updates') AND Value = 'ON'";
     let logs_updates = session.first::<(String, String)>(sql).await.map_err(obstacle)?.is_some();
     let executed = heartbeat::read(&mut session).await.map_err(obstacle)?.executed;

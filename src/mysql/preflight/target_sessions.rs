@@ -20,11 +20,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants
     if foreign.is_empty() {
         return Ok(Finding::ok("PEER1831", object, "none of another account"));
     }
-    let found = format!(
-        "{} of another account than `{}`",
-        list(&foreign),
-        spec.sink.mysql().endpoint.user
-    );
+    let found = format!("{} of another account than `{}`", list(&foreign), spec.sink.endpoint().user);
     if KILLERS.iter().any(|right| grants.has_global(right)) {
         return Ok(Finding::ok("PEER1831", object, format!("{found}, which it may end")));
     }
@@ -45,7 +41,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants
 async fn foreign(session: &mut Session, spec: &JobSpec) -> Result<Vec<String>, Error> {
     let sql = format!(
         "SELECT conn_id FROM {} WHERE job = {} AND IS_USED_LOCK(lock_name) = conn_id",
-        quote::qualified(&spec.sink.mysql().meta_schema, "session"),
+        quote::qualified(spec.sink.meta_schema(), "session"),
         quote::text(&spec.name.0)
     );
     // Without its tables, or a look at them, the job has none.
@@ -60,7 +56,7 @@ async fn foreign(session: &mut Session, spec: &JobSpec) -> Result<Vec<String>, E
     let is_own = |conn_id: &u64| {
         rows.iter().any(|row| {
             let user = row.get::<Option<String>, _>("User").flatten();
-            row.get::<u64, _>("Id") == Some(*conn_id) && user.as_deref() == Some(spec.sink.mysql().endpoint.user.as_str())
+            row.get::<u64, _>("Id") == Some(*conn_id) && user.as_deref() == Some(spec.sink.endpoint().user.as_str())
         })
     };
     Ok(alive

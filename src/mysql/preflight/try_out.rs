@@ -47,8 +47,8 @@ pub(super) async fn check(
     findings.extend(check_rights(&missing, grants));
     findings.extend(check_names(session, &missing).await?);
     let schemas: Vec<TableSchema> = missing.iter().filter_map(|table| schema_of(table)).collect();
-    let meta = Meta::new(&spec.sink.mysql().meta_schema);
-    match try_out(&spec.sink.mysql().endpoint, &meta, &schemas, TIME_MAX).await {
+    let meta = Meta::new(spec.sink.meta_schema());
+    match try_out(spec.sink.endpoint(), &meta, &schemas, TIME_MAX).await {
         Ok(mut answers) => {
             // Their definitions were too long to be told.
             answers.untried += missing.len() - schemas.len();
@@ -108,7 +108,7 @@ fn refusal(refused: &Refused, name: &TableName) -> Finding {
 }
 
 fn not_tried(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
-    let schema = shadow_schema(&spec.sink.mysql().meta_schema);
+    let schema = shadow_schema(spec.sink.meta_schema());
     let fix = match error {
         Error::Server { .. } => grant(SCRATCH_PRIVILEGES, &grants.scope(&schema), grants),
         other => other.fix(),

@@ -19,13 +19,11 @@ use crate::core::copy::scope_change::ScopeChange;
 use crate::core::ddl::policy::DdlAction;
 use crate::core::ddl::schema_change::Ddl;
 use crate::core::ids::Seq;
-use crate::core::job::spec::StartPoint;
 use crate::core::job::status::LargeTransaction;
 use crate::core::row::row_counter;
 use crate::core::stream::change::{BinlogPosition, Chunk, CopyPlan, CopyRow, Item, TxnPart};
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::position::Position;
-use crate::core::table::job_scope::JobScope;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::core::table::wanted::Wanted;
 use crate::flow::byte_channel::Weighed;
@@ -83,7 +81,7 @@ impl<'a> Applier<'a> {
         self.settle_tables(stop).await?;
         self.find_row_event_tables().await?;
         loop {
-            if self.ends_with_copy() && self.target.progress().is_copied() {
+            if self.job.ends_with_copy(self.target.progress()) && self.target.progress().is_copied() {
                 return Err(FlowError::Completed);
             }
             self.submit_due(&items).await?;
@@ -135,17 +133,10 @@ impl<'a> Applier<'a> {
         Ok(self.target.clear_tables(stop).await?)
     }
 
-    /// The copy is all the job is to do: it ends with `FlowError::Completed` when every table is there, unless others are about to come.
-    fn ends_with_copy(&self) -> bool {
-        let has_other_scope = |scope: &JobScope| self.job.limits.has_other_scope(scope);
-        self.job.spec.source.start == StartPoint::SnapshotOnly
-            && !self.target.progress().scope.as_deref().is_some_and(has_other_scope)
-    }
-
     /// Nothing more is taken when the group is full or enough chunks are in flight, when a table must not be written to, and behind a copy
     /// that is all there is to do.
     fn takes_items(&self) -> bool {
-        let is_over = self.ends_with_copy() && self.target.progress().has_all_rows();
+        let is_over = self.job.ends_with_copy(self.target.progress()) && self.target.progress().has_all_rows();
         let is_full = self.grouper.is_full() || (self.target.has_chunks_in_flight() && !self.target.has_room_for_chunk());
         !is_full && !self.target.is_building_exclusively() && !is_over
     }

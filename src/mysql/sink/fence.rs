@@ -78,23 +78,8 @@ pub(super) fn refuse_foreign(
     if found.cluster_id == *cluster_id && found.instance == *instance {
         return Ok(());
     }
-    let name = &job.name;
-    let of_whom = if found.cluster_id == *cluster_id {
-        "an earlier job of this name"
-    } else {
-        "another cluster"
-    };
-    let by = if found.owner_name.is_empty() {
-        "nobody yet".to_owned()
-    } else {
-        format!("`{}`", found.owner_name)
-    };
     Err(Error::ForeignProgress {
-        text: format!(
-            "the target holds progress of `{name}` made by {of_whom} (owner {by}) at {} UTC; `peer submit --adopt` resumes from it, \
-             `peer purge --target` forgets it",
-            found.since
-        ),
+        text: found.foreign_progress(&job.name, cluster_id),
     })
 }
 

@@ -60,6 +60,7 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch)
         skips: GtidSet::default(),
         target_uuid: String::new(),
         takes_origins: false,
+        unfinished: GtidSet::default(),
     })
 }
 
@@ -151,7 +152,7 @@ fn open_state(old_rows: OldRows) -> &'static str {
         OldRows::Replaced => "replacing",
         OldRows::Emptied => "emptying",
         OldRows::Dropped => "dropping",
-        OldRows::Merged => "merging",
+        OldRows::Merged | OldRows::Published => "merging",
     }
 }
 

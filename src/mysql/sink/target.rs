@@ -398,14 +398,14 @@ impl Sink for Target {
     }
 
     async fn examine(spec: &JobSpec) -> Result<Vec<Finding>, FlowError> {
-        let mut session = Session::connect(&spec.sink.mysql().endpoint).await?;
+        let mut session = Session::connect(spec.sink.endpoint()).await?;
         let findings = preflight::examine_target(&mut session, spec).await;
         session.close().await;
         Ok(findings?)
     }
 
     async fn unreachable(spec: &SinkSpec) -> FlowError {
-        target_reachability::lost(&spec.mysql().endpoint).await.into()
+        target_reachability::lost(spec.endpoint()).await.into()
     }
 
     async fn watch_locks(spec: &SinkSpec, job: &JobId, meter: &SinkMeter) -> Infallible {

@@ -108,7 +108,7 @@ async fn drop_trigger(owner: &mut Owner, trigger: &Trigger) -> Result<(), Error>
     owner.control().execute(sql).await?;
     let sql = format!("DROP TRIGGER IF EXISTS {}", trigger.quoted());
     owner.control().execute(sql).await?;
-    warn!(job = %owner.job(), object = %trigger.quoted(), statement = %definition, "trigger of the target dropped");
+    warn!(job = %owner.job(), object = %trigger.quoted(), "trigger of the target dropped");
     Ok(())
 }
 

@@ -293,6 +293,7 @@ impl TransactionWriter {
             skips: GtidSet::default(),
             target_uuid: String::new(),
             takes_origins: false,
+            unfinished: GtidSet::default(),
             acknowledged: None,
         });
         self.commit(&[], next, 0).await
@@ -488,7 +489,7 @@ impl TransactionWriter {
                 removing.push(old.delete());
                 removing
             }
-            OldRows::Merged => sql.make_way(chunk.rows.iter(), limits)?,
+            OldRows::Merged | OldRows::Published => sql.make_way(chunk.rows.iter(), limits)?,
             OldRows::None | OldRows::Emptied | OldRows::Dropped => Vec::new(),
         };
         let statements = [removing.as_slice(), &sql.insert(chunk.rows.iter(), limits)?].concat();

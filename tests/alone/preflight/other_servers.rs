@@ -111,7 +111,7 @@ async fn a_server_that_is_not_supported_is_told_by_its_version_and_nothing_else(
     for (version, has_uuid) in [("5.5.5-10.11.18-MariaDB", false), ("5.7.44-log", true)] {
         let port = stand_in(version, has_uuid).await;
         let mut spec = bed.spec.clone();
-        (spec.source.endpoint.port, spec.sink.mysql_mut().endpoint.port) = (port, port);
+        (spec.source.endpoint.port, spec.sink.endpoint_mut().port) = (port, port);
         let source = check_source(&CheckQuestion::of(Part::Source, &spec), &now_us).await.unwrap();
         let target = check_target(&CheckQuestion::of(Part::Target, &spec), &now_us).await.unwrap();
         for findings in [source.findings, target.findings] {

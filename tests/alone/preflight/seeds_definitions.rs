@@ -164,13 +164,13 @@ fn others(bed: &Bed) -> Vec<Seed> {
     let user = bed.user.clone();
     let as_user = move |spec: &mut JobSpec| {
         spec.tables[0].table = "c".into();
-        spec.sink.mysql_mut().endpoint.user = user.clone();
-        spec.sink.mysql_mut().endpoint.password = Secret::Text("right".into());
-        spec.sink.mysql_mut().endpoint.tls_certificate = Some(servers().target.certificate());
+        spec.sink.endpoint_mut().user = user.clone();
+        spec.sink.endpoint_mut().password = Secret::Text("right".into());
+        spec.sink.endpoint_mut().tls_certificate = Some(servers().target.certificate());
     };
     let swapped = |spec: &mut JobSpec| {
         let (source, target) = (servers().source.port, servers().target.port);
-        (spec.source.endpoint.port, spec.sink.mysql_mut().endpoint.port) = (target, source);
+        (spec.source.endpoint.port, spec.sink.endpoint_mut().port) = (target, source);
     };
     const ROWS: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, INDEX, DROP";
     let vector = |name: &'static str| {

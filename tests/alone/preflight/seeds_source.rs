@@ -238,7 +238,7 @@ fn starts() -> Vec<Seed> {
             .undone(On::Target, &["DROP DATABASE IF EXISTS {s}"])
             .spec(move |spec| {
                 gtid("")(spec);
-                std::mem::swap(&mut spec.source.endpoint, &mut spec.sink.mysql_mut().endpoint);
+                std::mem::swap(&mut spec.source.endpoint, spec.sink.endpoint_mut());
             })
             .fails("is purged"),
         seed("a prepared transaction", "PEER1808")
@@ -334,12 +334,12 @@ fn tables(bed: &Bed) -> Vec<Seed> {
             .warns("not visible to this account")
             .mended(On::Source),
         seed("one address on both sides", "PEER1364")
-            .spec(|spec| spec.sink.mysql_mut().endpoint.port = servers().source.port)
+            .spec(|spec| spec.sink.endpoint_mut().port = servers().source.port)
             .fails("both 127.0.0.1"),
         seed("one server under two names", "PEER1365")
             .spec(|spec| {
-                spec.sink.mysql_mut().endpoint.port = servers().source.port;
-                spec.sink.mysql_mut().endpoint.host = "127.1".into();
+                spec.sink.endpoint_mut().port = servers().source.port;
+                spec.sink.endpoint_mut().host = "127.1".into();
             })
             .fails("one server"),
     ]

@@ -19,11 +19,11 @@ pub fn seeds(bed: &Bed) -> Vec<Seed> {
 fn server(bed: &Bed) -> Vec<Seed> {
     let (user, certificate) = (bed.user.clone(), servers().target.certificate());
     let as_user = move |spec: &mut JobSpec| {
-        spec.sink.mysql_mut().endpoint.user = user.clone();
-        spec.sink.mysql_mut().endpoint.tls = TlsMode::Required;
-        spec.sink.mysql_mut().endpoint.tls_certificate = Some(certificate.clone());
-        spec.sink.mysql_mut().endpoint.password = Secret::Text("right".into());
-        spec.sink.mysql_mut().endpoint.tls_certificate = Some(servers().target.certificate());
+        spec.sink.endpoint_mut().user = user.clone();
+        spec.sink.endpoint_mut().tls = TlsMode::Required;
+        spec.sink.endpoint_mut().tls_certificate = Some(certificate.clone());
+        spec.sink.endpoint_mut().password = Secret::Text("right".into());
+        spec.sink.endpoint_mut().tls_certificate = Some(servers().target.certificate());
     };
     vec![
         seed("a target that is read only", "PEER1363")

@@ -97,11 +97,11 @@ async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
     let user = bed.user.clone();
     let certificate = servers().target.certificate();
     let seed = super::bed::seed("a session of another account", "PEER1831").spec(move |spec| {
-        spec.sink.mysql_mut().endpoint.user = user.clone();
-        spec.sink.mysql_mut().endpoint.tls = peer::core::job::spec::TlsMode::Required;
-        spec.sink.mysql_mut().endpoint.tls_certificate = Some(certificate.clone());
-        spec.sink.mysql_mut().endpoint.password = Secret::Text("right".into());
-        spec.sink.mysql_mut().endpoint.tls_certificate = Some(servers().target.certificate());
+        spec.sink.endpoint_mut().user = user.clone();
+        spec.sink.endpoint_mut().tls = peer::core::job::spec::TlsMode::Required;
+        spec.sink.endpoint_mut().tls_certificate = Some(certificate.clone());
+        spec.sink.endpoint_mut().password = Secret::Text("right".into());
+        spec.sink.endpoint_mut().tls_certificate = Some(servers().target.certificate());
     });
     let findings = bed.check(&seed).await;
     let found = of_id(&findings, "PEER1831");

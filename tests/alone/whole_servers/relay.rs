@@ -90,10 +90,11 @@ fn p3_a_stopped_job_goes_on_from_its_encrypted_relay_log_which_stays_within_its_
     sites.ask(&["pause", "0-1"]);
     sites.bed.await_other("0-1", "paused");
     sites.write(0, &[MANY_ROWS, MANY_ROWS]);
-    let warned = until("the status warns", LIMIT, || {
-        Some(sites.ask(&["status", "0-1"])).filter(|status| status["headline"].to_string().contains("may purge binlog"))
+    until("the status warns, and says that the relay log is full", LIMIT, || {
+        Some(sites.ask(&["status", "0-1"])).filter(|status| {
+            status["headline"].to_string().contains("may purge binlog") && status["binlog"]["relay_fault"] == "it is full"
+        })
     });
-    assert_eq!(warned["binlog"]["relay_fault"], "it is full");
     assert!(contents(&folder).concat().len() <= 5 << 20);
     sites.ask(&["purge", "0-1", "--yes"]);
     until("the relay log is deleted", LIMIT, || (!folder.exists()).then_some(()));

@@ -94,19 +94,13 @@ async fn wrong_usage_is_exit_code_2() {
         &[],
         &["purge", "orders"],
         &["set", "orders"],
+        &["start", "--log", "yaml"],
         &["revert", "orders", "first"],
     ] {
         let (code, stdout, stderr) = peer(args).await;
         assert_eq!((code, stdout.as_str()), (2, ""), "{args:?}");
         assert!(!stderr.is_empty(), "{args:?}");
     }
-}
-
-#[tokio::test]
-async fn a_command_of_a_later_version_says_so() {
-    let (code, _, stderr) = peer(&["snapshot", "save"]).await;
-    assert_eq!(code, 1);
-    assert!(stderr.contains("not yet in this version"), "{stderr}");
 }
 
 #[tokio::test]

@@ -293,6 +293,7 @@ impl Scripted {
         Ok(match command {
             Command::Members(_) => CommandAnswer::Members(members()),
             Command::Jobs(_) => CommandAnswer::Jobs(jobs()),
+            Command::Overview(_) => return Err(CommandError::not_ready("`overview`", "it is not scripted")),
             Command::Status(status) => CommandAnswer::Status(known(&status.job, self.status())?),
             Command::Submit(submit) => CommandAnswer::Submit(submitted(&submit)?),
             Command::Set(set) => {
@@ -335,7 +336,10 @@ impl Scripted {
                 CommandAnswer::Leave(peer_change(leave.peer.as_deref().unwrap_or("sh-1"), action)?)
             }
             Command::Wait(_) | Command::Move(_) | Command::Switch(_) | Command::Group(_) | Command::Elect(_) => {
-                return Err(CommandError::not_yet("`wait`"));
+                return Err(CommandError::not_ready("`wait`", "it is not scripted"));
+            }
+            Command::Alerts(_) | Command::Mute(_) | Command::Log(_) | Command::Snapshot(_) => {
+                return Err(CommandError::not_ready("`alerts`", "it is not scripted"));
             }
             Command::Revoke(_) => CommandAnswer::Revoke(Default::default()),
             Command::Forget(forget) => CommandAnswer::Forget(peer_change(&forget.peer, "forget")?),

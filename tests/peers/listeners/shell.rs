@@ -70,13 +70,13 @@ async fn a_job_is_submitted_inline() {
 async fn an_error_in_the_shell_says_what_to_do_and_the_session_goes_on() {
     let listeners = TestListeners::open().await;
     let text = listeners
-        .nc("explode\nstatus\nstatus nope\nsnapshot save\npurge orders\n# a comment\nversion\nquit\n")
+        .nc("explode\nstatus\nstatus nope\nsnapshot save a.snap\npurge orders\n# a comment\nversion\nquit\n")
         .await;
     for expected in [
         "no such command",
         "status JOB",
         "PEER1051",
-        "not yet in this version",
+        "has no files",
         "--yes",
         "peer 0.1.0 on sh-1",
     ] {

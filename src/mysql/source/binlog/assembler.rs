@@ -17,6 +17,7 @@ use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::mysql::error::Error;
+use crate::mysql::source::binlog::details::DetailReader;
 use crate::mysql::source::binlog::event::{self, Damaged, FLAG_IGNORABLE, Query, Verb, kind};
 use crate::mysql::source::binlog::origin_mark;
 use crate::mysql::source::binlog::prepared::PreparedTransactions;
@@ -65,6 +66,8 @@ pub(crate) struct Assembler {
     reverse_job: Option<(String, JobName)>,
     /// See `only_observe`.
     is_observing: bool,
+    /// `None` unless the sink publishes where rows stand in the binlog.
+    details: Option<DetailReader>,
 }
 
 /// What one event gives. `None` if it gives nothing yet.
@@ -85,12 +88,18 @@ impl Assembler {
             tells_origins: false,
             reverse_job: None,
             is_observing: false,
+            details: None,
         }
     }
 
     /// Tells from now on where transactions were before.
     pub fn tell_origins(&mut self) {
         self.tells_origins = true;
+    }
+
+    /// Tells from now on who wrote each transaction and where its rows stand, and gives schema changes in their original text.
+    pub fn tell_details(&mut self, with_queries: bool) {
+        self.details = Some(DetailReader::new(with_queries));
     }
 
     /// Reports from now on how far this job, which writes into the server, has come.
@@ -168,6 +177,22 @@ impl Assembler {
     }
 
     fn read(&mut self, event: &Event, end: u64) -> Assembled {
+        let Some(details) = &mut self.details else {
+            return self.assemble(event, end);
+        };
+        details.note(event);
+        let Some(assembled) = self.assemble(event, end)? else {
+            return Ok(None);
+        };
+        let before = self
+            .details
+            .as_ref()
+            .and_then(|details| details.before(&assembled, event, end));
+        self.ready.push_front(assembled);
+        Ok(before.or_else(|| self.ready.pop_front()))
+    }
+
+    fn assemble(&mut self, event: &Event, end: u64) -> Assembled {
         let (header, body) = (event.header(), event.data());
         let event_kind = header.event_type_raw();
         match event_kind {
@@ -365,7 +390,10 @@ impl Assembler {
             }
             Effect::None { .. } => self.commit(end),
             Effect::SchemaChange(_) if open.has_changes => Err(self.broken("a schema change behind rows of its transaction")),
-            Effect::SchemaChange(ddl) => {
+            Effect::SchemaChange(mut ddl) => {
+                if let Some(details) = &self.details {
+                    (ddl.author, ddl.statement) = (Some(details.author()), statement.text().to_vec());
+                }
                 self.open = None;
                 Ok(Some(ReaderEvent::Ddl(ddl)))
             }

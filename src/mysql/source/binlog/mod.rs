@@ -2,6 +2,7 @@
 
 pub(crate) mod assembler;
 pub(crate) mod client_charset;
+mod details;
 pub(crate) mod dump_connection;
 pub(crate) mod dump_feed;
 pub(crate) mod event;
@@ -9,6 +10,7 @@ pub mod extent;
 #[cfg(fuzzing)]
 pub mod fuzz_entry;
 pub mod heartbeat;
+pub mod lookahead;
 pub mod offline;
 pub(crate) mod origin_mark;
 pub(crate) mod partial_image;
@@ -18,6 +20,7 @@ pub mod prepared_search;
 pub(crate) mod query_session;
 pub mod reader;
 pub(crate) mod recording;
+mod row_metadata;
 pub(crate) mod rows_event;
 pub(crate) mod scope;
 pub mod start_position;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::core::ddl::schema_change::Ddl;
 use crate::core::ids::{ClusterId, JobId};
-use crate::core::job::spec::{DatabaseSpec, MysqlSink};
+use crate::core::job::spec::{DatabaseSpec, MysqlSink, SinkSpec};
 use crate::core::sql::versioned_comment;
 use crate::core::stable_hash::{hash64, hex256};
 use crate::core::stream::change::BinlogPosition;
@@ -19,6 +19,7 @@ use crate::core::stream::gtid_set::{GtidSet, SourceId};
 use crate::core::stream::reader_event::ReaderEvent;
 pub use crate::core::table::wanted::Wanted;
 use crate::mysql::error::Error;
+use crate::mysql::session::Session;
 use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::client_charset;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
@@ -29,7 +30,7 @@ use crate::mysql::source::binlog::system_zone;
 use crate::mysql::source::session;
 
 /// Longest wait for the first event: the server scans a binlog file for the position (0.2 s per 300 MB, measured).
-const FIRST_EVENT_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const FIRST_EVENT_LIMIT: Duration = Duration::from_secs(60);
 /// Heartbeats that may be missed before the stream counts as dead.
 const HEARTBEATS_MISSED_MAX: u32 = 3;
 /// Shortest silence after which a stream counts as dead, however frequent its heartbeats are: a server under load is late.
@@ -38,7 +39,7 @@ const SILENCE_MIN: Duration = Duration::from_secs(3);
 /// died is evicted by the next one with its id, not by this.
 const NET_WRITE_TIMEOUT_S: u32 = 3600;
 /// The server ended the dump; the text says why.
-const SERVER_ENDED_DUMP: u16 = 1236;
+pub(super) const SERVER_ENDED_DUMP: u16 = 1236;
 
 /// How the reader presents itself to the server, and where it begins.
 #[derive(Clone, Debug)]
@@ -108,10 +109,7 @@ impl BinlogReader {
         replay: Option<ReplayedEvents>,
     ) -> Result<Self, Error> {
         let mut session = session::connect(database).await?;
-        let folding: Option<u32> = session.first("SELECT @@GLOBAL.lower_case_table_names").await?;
-        let version: Option<String> = session.first("SELECT VERSION()").await?;
-        let version = version.as_deref().and_then(versioned_comment::number).unwrap_or(0);
-        let scope = scope.on_server(folding.unwrap_or(0) != 0, version);
+        let scope = scope_on_server(&mut session, scope).await?;
         let (address, server_uuid) = (session.address().to_owned(), session.server_uuid().to_owned());
         session.close().await;
         let input = match replay {
@@ -156,11 +154,17 @@ impl BinlogReader {
         self
     }
 
-    /// The same reader, which also reports how far the sink's `reverse_job` has come, if it has one.
+    /// The same reader, which also reports what only some sinks need: how far a `reverse_job` has come, or where rows stand in the binlog.
     #[must_use]
-    pub fn with_reverse_job_of(mut self, sink: &MysqlSink) -> Self {
-        if let Some(job) = &sink.reverse_job {
-            self.assembler.follow_job(sink.meta_schema.clone(), job.clone());
+    pub fn for_sink(mut self, sink: &SinkSpec) -> Self {
+        match sink {
+            SinkSpec::Mysql(MysqlSink {
+                reverse_job: Some(job),
+                meta_schema,
+                ..
+            }) => self.assembler.follow_job(meta_schema.clone(), job.clone()),
+            SinkSpec::Mysql(_) => {}
+            SinkSpec::Kafka(sink) => self.assembler.tell_details(sink.records.wants_query()),
         }
         self
     }
@@ -194,7 +198,10 @@ impl BinlogReader {
                 },
             };
             match assembled {
-                Ok(Some(ReaderEvent::Ddl(ddl))) if system_zone::is_needed(&ddl) => self.unzoned = Some(ddl),
+                // A statement with its author is published and never executed, so its time zone does not matter.
+                Ok(Some(ReaderEvent::Ddl(ddl))) if ddl.author.is_none() && system_zone::is_needed(&ddl) => {
+                    self.unzoned = Some(ddl)
+                }
                 Ok(Some(event)) => return Ok(event),
                 Ok(None) => {}
                 Err(error) => {
@@ -279,6 +286,14 @@ impl BinlogReader {
     }
 }
 
+/// Returns the scope, knowing how this server spells names and which versioned comments it executes.
+pub(super) async fn scope_on_server(session: &mut Session, scope: Scope) -> Result<Scope, Error> {
+    let folding: Option<u32> = session.first("SELECT @@GLOBAL.lower_case_table_names").await?;
+    let version: Option<String> = session.first("SELECT VERSION()").await?;
+    let version = version.as_deref().and_then(versioned_comment::number).unwrap_or(0);
+    Ok(scope.on_server(folding.unwrap_or(0) != 0, version))
+}
+
 /// Connects, and asks for everything that is not in `options.from`.
 pub(crate) async fn open_dump(database: &DatabaseSpec, options: &ReaderOptions) -> Result<DumpConnection, Error> {
     let opening = async {
@@ -296,7 +311,7 @@ pub(crate) async fn open_dump(database: &DatabaseSpec, options: &ReaderOptions) 
 }
 
 /// A reader that was evicted by another with its id tries again (docs/algorithms/fenced-commit.md#identity); every other end of a dump needs an operator.
-fn explain(error: Error) -> Error {
+pub(super) fn explain(error: Error) -> Error {
     match error {
         Error::Server {
             address,

@@ -10,6 +10,7 @@ use crate::core::ddl::policy::DdlKind;
 use crate::core::ddl::rewrite;
 use crate::core::ddl::schema_change::{Ddl, DdlSession, DdlStep};
 use crate::core::ddl::scope::Touch;
+use crate::core::ddl::table_history::{TableEvent, TableHistory};
 use crate::core::sql::client_charset::is_to_be_written_anew;
 use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::Gtid;
@@ -98,6 +99,12 @@ impl<'a> Statement<'a> {
         self
     }
 
+    /// What the statement does to the columns and the key of one table.
+    pub fn effect_on(&self, scope: &Scope, history: &TableHistory) -> Option<TableEvent> {
+        let text = scope.executed(&self.text, self.session.reading());
+        history.event_of(&text, &self.session, &|name| scope.spelled(name))
+    }
+
     /// What the statement does to the tables in `scope`, as transaction `gtid` that ends at `position`.
     pub fn effect(&self, scope: &Scope, gtid: &Gtid, commit_us: u64, position: BinlogPosition) -> Effect {
         let text = scope.executed(&self.text, self.session.reading());
@@ -128,6 +135,8 @@ impl<'a> Statement<'a> {
             steps,
             schemas,
             indexes: None,
+            author: None,
+            resolution: None,
             origin: Origin::of_statement(&String::from_utf8_lossy(&self.text)).unwrap_or_default(),
         }))
     }

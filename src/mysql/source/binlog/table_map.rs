@@ -122,22 +122,32 @@ pub(crate) fn table_id(body: &[u8]) -> Result<u64, Damaged> {
 }
 
 /// The content of a table map event, not checked yet.
-struct TableMapEvent<'a> {
-    schema: &'a [u8],
-    table: &'a [u8],
-    types: &'a [u8],
-    metadata: &'a [u8],
-    /// SIGNEDNESS of the optional metadata: a bit per numeric column, set for UNSIGNED.
-    unsigned: Option<&'a [u8]>,
+pub(super) struct TableMapEvent<'a> {
+    pub schema: &'a [u8],
+    pub table: &'a [u8],
+    pub types: &'a [u8],
+    pub metadata: &'a [u8],
+    /// A bit per column, set if it may be NULL.
+    pub nullable: &'a [u8],
+    /// The fields of the optional metadata by their numbers.
+    pub optional: [Option<&'a [u8]>; 12],
 }
 
+/// The field of the optional metadata with a bit per numeric column, set for UNSIGNED.
+const SIGNEDNESS: usize = 1;
+
 impl<'a> TableMapEvent<'a> {
-    fn read(body: &'a [u8]) -> Result<Self, Damaged> {
+    /// Whether the numeric column with this index among the numeric ones is UNSIGNED; `None` if the server does not log that.
+    pub fn is_unsigned(&self, numeric_at: usize) -> Option<bool> {
+        let byte = self.optional[SIGNEDNESS]?.get(numeric_at / 8);
+        Some(byte.is_some_and(|byte| byte & (0x80 >> (numeric_at % 8)) != 0))
+    }
+
+    pub fn read(body: &'a [u8]) -> Result<Self, Damaged> {
         Self::read_parts(body).ok_or(Damaged("table map event"))
     }
 
     fn read_parts(body: &'a [u8]) -> Option<Self> {
-        const SIGNEDNESS: usize = 1;
         let mut cursor = ByteCursor::new(body);
         cursor.skip(8)?;
         let mut name = || {
@@ -151,14 +161,14 @@ impl<'a> TableMapEvent<'a> {
         let types = cursor.take(columns)?;
         let length = cursor.packed()?;
         let metadata = cursor.take(length)?;
-        cursor.skip(columns.div_ceil(8))?;
-        let mut unsigned = None;
+        let nullable = cursor.take(columns.div_ceil(8))?;
+        let mut optional = [None; 12];
         while !cursor.rest().is_empty() {
             let field = cursor.uint(1)?;
             let length = cursor.packed()?;
             let value = cursor.take(length)?;
-            if field == SIGNEDNESS {
-                unsigned = Some(value);
+            if let Some(known) = optional.get_mut(field) {
+                *known = Some(value);
             }
         }
         Some(Self {
@@ -166,7 +176,8 @@ impl<'a> TableMapEvent<'a> {
             table,
             types,
             metadata,
-            unsigned,
+            nullable,
+            optional,
         })
     }
 }
@@ -217,10 +228,7 @@ fn check(table: &TableSchema, map: &TableMapEvent<'_>) -> Result<(), MapError> {
             );
         }
         if is_numeric(*kind) {
-            let is_unsigned = map.unsigned.map(|bits| {
-                bits.get(numeric_at / 8)
-                    .is_some_and(|byte| byte & (0x80 >> (numeric_at % 8)) != 0)
-            });
+            let is_unsigned = map.is_unsigned(numeric_at);
             numeric_at += 1;
             if let (ColumnKind::Int { unsigned, .. }, Some(found)) = (&column.kind, is_unsigned)
                 && *unsigned != found
@@ -246,14 +254,14 @@ impl std::fmt::Debug for Brief<'_> {
     }
 }
 
-fn is_numeric(kind: u8) -> bool {
+pub(super) fn is_numeric(kind: u8) -> bool {
     matches!(
         kind,
         TYPE_SHORT_DECIMAL..=TYPE_DOUBLE | TYPE_LONGLONG | TYPE_INT24 | TYPE_YEAR | TYPE_DECIMAL
     )
 }
 
-fn metadata_bytes(kind: u8) -> usize {
+pub(super) fn metadata_bytes(kind: u8) -> usize {
     match kind {
         TYPE_FLOAT | TYPE_DOUBLE | TYPE_TIMESTAMP2 | TYPE_DATETIME2 | TYPE_TIME2 | TYPE_VECTOR | TYPE_JSON | TYPE_BLOB
         | TYPE_GEOMETRY => 1,
@@ -286,9 +294,7 @@ fn fits(kind: &ColumnKind, found: u8, meta: &[u8]) -> bool {
         (ColumnKind::DateTime { fsp }, TYPE_DATETIME2, [found]) => fsp == found,
         (ColumnKind::Timestamp { fsp }, TYPE_TIMESTAMP2, [found]) => fsp == found,
         (ColumnKind::Char { bytes_max } | ColumnKind::Binary { bytes: bytes_max }, TYPE_STRING, [high, low]) => {
-            // The length's bits 8 and 9 hide, inverted, in bits 4 and 5 of the type byte.
-            let length = (u32::from(!high & 0x30) << 4) | u32::from(*low);
-            high | 0x30 == TYPE_STRING && *bytes_max == length
+            high | 0x30 == TYPE_STRING && *bytes_max == string_bytes(*high, *low)
         }
         (ColumnKind::VarChar { bytes_max } | ColumnKind::VarBinary { bytes_max }, TYPE_VARCHAR, [low, high]) => {
             *bytes_max == u32::from(u16::from_le_bytes([*low, *high]))
@@ -302,6 +308,46 @@ fn fits(kind: &ColumnKind, found: u8, meta: &[u8]) -> bool {
         }
         _ => false,
     }
+}
+
+/// The kind that a type byte and its metadata name, as far as they tell it: a number is signed, a string is binary, and ENUM and SET have no
+/// labels. `None` if the type is unknown.
+pub(super) fn logged_kind(found: u8, meta: &[u8]) -> Option<ColumnKind> {
+    use ColumnKind as K;
+    let int = |bytes| K::Int { bytes, unsigned: false };
+    Some(match (found, meta) {
+        (TYPE_TINY..TYPE_LONG, _) => int(found),
+        (TYPE_INT24, _) => int(3),
+        (TYPE_LONG, _) => int(4),
+        (TYPE_LONGLONG, _) => int(8),
+        (TYPE_DECIMAL, &[precision @ 1..=65, scale]) if scale <= precision => K::Decimal { precision, scale },
+        (TYPE_FLOAT, _) => K::Float,
+        (TYPE_DOUBLE, _) => K::Double,
+        (TYPE_BIT, &[rest @ 0..8, whole @ 0..=8]) => K::Bit { bits: whole * 8 + rest },
+        (TYPE_YEAR, _) => K::Year,
+        (TYPE_DATE | TYPE_NEWDATE, _) => K::Date,
+        (TYPE_TIME2, &[fsp @ 0..=6]) => K::Time { fsp },
+        (TYPE_DATETIME2, &[fsp @ 0..=6]) => K::DateTime { fsp },
+        (TYPE_TIMESTAMP2, &[fsp @ 0..=6]) => K::Timestamp { fsp },
+        (TYPE_STRING, [TYPE_ENUM, _]) => K::Enum { members: Vec::new() },
+        (TYPE_STRING, [TYPE_SET, _]) => K::Set { members: Vec::new() },
+        (TYPE_STRING, &[high, low]) => K::Binary {
+            bytes: string_bytes(high, low),
+        },
+        (TYPE_VARCHAR, &[low, high]) => K::VarBinary {
+            bytes_max: u16::from_le_bytes([low, high]).into(),
+        },
+        (TYPE_BLOB, &[length_bytes @ 1..=4]) => K::Blob { length_bytes },
+        (TYPE_JSON, _) => K::Json,
+        (TYPE_GEOMETRY, _) => K::Geometry,
+        (TYPE_VECTOR, _) => K::Vector,
+        _ => return None,
+    })
+}
+
+/// The length of a CHAR or BINARY column. Its bits 8 and 9 hide, inverted, in bits 4 and 5 of the first byte of the metadata.
+fn string_bytes(high: u8, low: u8) -> u32 {
+    (u32::from(!high & 0x30) << 4) | u32::from(low)
 }
 
 /// The type byte and metadata by which a table map names this kind. `None` if the binlog has no type for it.

@@ -9,13 +9,12 @@ use std::collections::BTreeMap;
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use mysql_async::{Row, Value};
 
-use crate::core::table::definition::literal_default;
+use crate::core::table::definition::{labels, literal_default};
 use crate::core::table::schema::{Column, ColumnKind, TableName};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::chunks::canonical;
-use crate::mysql::source::schema::inspect::labels;
 
 /// Stands for a value that cannot be written: an image that needs it is refused.
 const UNKNOWN: &str = "?";

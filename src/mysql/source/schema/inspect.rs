@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use mysql_async::prelude::FromValue;
 
 use crate::core::disposition::Disposition;
+use crate::core::table::definition::labels;
 use crate::core::table::schema::{Column, ColumnKind, RowKey, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -423,35 +424,6 @@ fn kind(described: &Described) -> Option<ColumnKind> {
         },
         _ => return None,
     })
-}
-
-/// The labels of `enum('a','b''c')`: quotes are doubled, and `\`, NUL, newline and carriage return are escaped.
-pub(crate) fn labels(column_type: &str) -> Vec<String> {
-    let mut labels = Vec::new();
-    let mut characters = column_type.chars().skip_while(|c| *c != '\'').peekable();
-    while characters.next_if_eq(&'\'').is_some() {
-        let mut label = String::new();
-        while let Some(character) = characters.next() {
-            match character {
-                '\'' if characters.next_if_eq(&'\'').is_some() => label.push('\''),
-                '\'' => break,
-                '\\' => label.extend(characters.next().map(unescape)),
-                other => label.push(other),
-            }
-        }
-        labels.push(label);
-        characters.next_if_eq(&',');
-    }
-    labels
-}
-
-fn unescape(character: char) -> char {
-    match character {
-        '0' => '\0',
-        'n' => '\n',
-        'r' => '\r',
-        other => other,
-    }
 }
 
 /// One column of a unique index.

@@ -39,7 +39,7 @@ pub async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<
     compile_patterns(&spec.selection).await?;
     let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
     let found = if is_exact { Vec::new() } else { candidates(session).await? };
-    let protected = ProtectedSchemas::of_job(&spec.sink.mysql().meta_schema);
+    let protected = ProtectedSchemas::of_job(spec.sink.meta_schema());
     Ok(choose(&spec.tables, &spec.selection, &found).and_then(|chosen| {
         let refused = chosen.iter().filter_map(|table| protected.allow(&table.to).err());
         Faults(refused.collect()).or(chosen)
@@ -71,7 +71,7 @@ pub async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &TableName)
     if is_of_peer(session, &name.schema).await? {
         return Ok(None);
     }
-    let protected = ProtectedSchemas::of_job(&spec.sink.mysql().meta_schema);
+    let protected = ProtectedSchemas::of_job(spec.sink.meta_schema());
     protected.allow(&chosen.to).map_err(Error::unsuitable)?;
     Ok(Some(chosen))
 }
@@ -118,6 +118,10 @@ pub async fn definitions_of(
     let mut all = Faults::default();
     for (table, chosen) in tables.iter_mut().zip(chosen) {
         table.schema_collation = collations.get(&table.name.schema).cloned();
+        if spec.sink.as_mysql().is_none() {
+            // Only a MySQL target can repeat a cascade. `peer check` warns of the rows that other targets do not get.
+            table.cascades.clear();
+        }
         match TableMap::of(table, chosen, &spec.selection.skip) {
             Ok(map) => table.map = map.map(Box::new),
             Err(faults) => all.0.extend(faults),
@@ -168,7 +172,7 @@ async fn is_there(session: &mut Session, name: &TableName) -> Result<bool, Error
 }
 
 /// The schema holds peer's own tables (docs/algorithms/fenced-commit.md).
-async fn is_of_peer(session: &mut Session, schema: &str) -> Result<bool, Error> {
+pub(crate) async fn is_of_peer(session: &mut Session, schema: &str) -> Result<bool, Error> {
     let sql = format!(
         "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND {MARKS} LIMIT 1",
         quote::text(schema)

@@ -1,0 +1,30 @@
+# What the .deb and the .rpm do around an installation. scripts/package copies this into their scripts.
+
+has_systemd() { [ -d /run/systemd/system ]; }
+
+reload_units() { if has_systemd; then systemctl daemon-reload || true; fi; }
+
+# Nothing is started: without its key a new peer would found a cluster of its own, and peers are upgraded one at a time.
+after_install() {
+    getent group peer >/dev/null || groupadd --system peer
+    getent passwd peer >/dev/null || useradd --system --gid peer --home-dir /var/lib/peer --no-create-home --shell /usr/sbin/nologin peer
+    [ -d /var/lib/peer ] || install -d -o peer -g peer -m 700 /var/lib/peer
+    reload_units
+    if has_systemd && systemctl --quiet is-active peer; then
+        echo "The old version of peer still runs. Restart it: peer leave --restart && systemctl restart peer"
+    else
+        echo "To run peer as a service, see /usr/share/doc/peer/operations/first-day.md."
+    fi
+}
+
+before_removal() {
+    if has_systemd; then systemctl stop peer; fi
+    if command -v systemctl >/dev/null; then systemctl --quiet disable peer || true; fi
+}
+
+after_removal() {
+    reload_units
+    if [ -d /var/lib/peer ]; then
+        echo "/var/lib/peer was kept, with the key, the secrets and the jobs. To delete it: rm -r /var/lib/peer && userdel peer"
+    fi
+}

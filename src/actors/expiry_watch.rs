@@ -1,0 +1,88 @@
+//! Learns when the certificates and passwords expire that this peer's tasks use, and puts that into its health for the `expiry` rule.
+//!
+//! Only jobs that run are looked at: servers count wrong passwords, and may lock the account for them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use crate::actors::handle::PeerHandle;
+use crate::core::ids::NodeId;
+use crate::core::job::record::JobRecord;
+use crate::core::job::spec::DatabaseSpec;
+use crate::mysql::expiry::login_end_ms;
+
+/// Time between two looks at the jobs.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// Time between two questions with one login, and thus how late a renewal is noticed.
+const ASK_EVERY: Duration = Duration::from_secs(3_600);
+
+/// Watches until it is dropped.
+pub async fn run(peer: PeerHandle) {
+    let mut logins = Logins::default();
+    loop {
+        sleep(LOOK_EVERY).await;
+        let (table, view, mut ends) = (peer.jobs.view(), peer.view(), BTreeMap::new());
+        for record in table.records() {
+            let Some(servers) = own_servers(record, &peer.me.node) else {
+                continue;
+            };
+            if !view.sinks(&record.name).any(|(_, brief)| brief.error.is_none()) {
+                continue;
+            }
+            let mut answers = Vec::new();
+            for server in &servers {
+                let login = logins.ask(server).await;
+                answers.extend(login.has_answered.then_some(login.end_ms));
+            }
+            // A standby that is down must not hide what the other servers say.
+            if !answers.is_empty() || servers.is_empty() {
+                ends.insert(record.name.clone(), answers.into_iter().flatten().min());
+            }
+        }
+        peer.health.send_modify(|health| health.login_end_ms = ends);
+    }
+}
+
+/// Returns the MySQL servers of those tasks of a job that run here; `None` if no task does.
+fn own_servers(record: &JobRecord, me: &NodeId) -> Option<Vec<DatabaseSpec>> {
+    let claim = record.claim.as_ref()?;
+    let (has_source, has_sink) = (claim.source.as_ref() == Some(me), claim.owner == *me);
+    let spec = (has_source || has_sink).then(|| record.job_spec())??;
+    let mut servers = if has_source { spec.source.servers() } else { Vec::new() };
+    servers.extend(spec.sink.as_mysql().filter(|_| has_sink).map(|sink| sink.endpoint.clone()));
+    Some(servers)
+}
+
+/// The answers of the last hour. Jobs with the same login share one.
+#[derive(Default)]
+struct Logins(Vec<(DatabaseSpec, Answer)>);
+
+#[derive(Clone, Copy)]
+struct Answer {
+    asked_at: Instant,
+    has_answered: bool,
+    end_ms: Option<u64>,
+}
+
+impl Logins {
+    async fn ask(&mut self, server: &DatabaseSpec) -> Answer {
+        let now = Instant::now();
+        self.0.retain(|(_, answer)| now < answer.asked_at + ASK_EVERY);
+        if let Some((_, answer)) = self.0.iter().find(|(known, _)| known == server) {
+            return *answer;
+        }
+        let end = login_end_ms(server)
+            .await
+            .inspect_err(|error| warn!(%error, "the expiry of a login was not read; it will be retried in an hour"));
+        let answer = Answer {
+            asked_at: now,
+            has_answered: end.is_ok(),
+            end_ms: end.ok().flatten(),
+        };
+        self.0.push((server.clone(), answer));
+        answer
+    }
+}

@@ -1,0 +1,67 @@
+//! The health of peers as alerts need it: asked of all peers, and answered here for this one.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use crate::actors::handle::PeerHandle;
+use crate::core::alert::health::{ClusterHealth, PeerHealth};
+use crate::core::member::Member;
+use crate::wire::message::{Request, Response};
+
+/// How long a peer may take to answer. A shorter time repeats notifications of a busy peer, a longer one delays those of a dead peer.
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Returns the live peers whose version has alerts.
+pub fn alerting_peers(roster: &[Member]) -> impl Iterator<Item = &Member> {
+    roster
+        .iter()
+        .filter(|member| member.is_live() && member.has_feature("alerts"))
+}
+
+/// Returns the health of this peer.
+#[must_use]
+pub fn own(peer: &PeerHandle) -> PeerHealth {
+    PeerHealth {
+        wall_ms: peer.me.clock.wall_ms(),
+        binlog_left_ms: peer.reports.binlog_left_ms(),
+        is_table_stale: peer.jobs.view().is_stale(),
+        ..peer.health.borrow().clone()
+    }
+}
+
+/// Whether this peer evaluates the rules. The first by name does, but one with a stale job table only if all have one.
+pub async fn is_evaluator(peer: &PeerHandle) -> bool {
+    let view = peer.view();
+    let mut members = Vec::from_iter(alerting_peers(&view.roster));
+    members.sort_by_key(|member| (&member.name, &member.id));
+    for member in &members {
+        if ask(peer, member).await.is_none_or(|(_, health, _)| !health.is_table_stale) {
+            return member.is_self;
+        }
+    }
+    members.first().is_some_and(|first| first.is_self)
+}
+
+/// Asks all peers at once.
+pub async fn ask_all(peer: &PeerHandle) -> ClusterHealth {
+    let (view, mut all) = (peer.view(), ClusterHealth::default());
+    let questions: Vec<_> = alerting_peers(&view.roster).map(|member| ask(peer, member)).collect();
+    let asked_ms = peer.me.clock.wall_ms();
+    for (name, health, answered_ms) in join_all(questions).await.into_iter().flatten() {
+        all.add(name, health, (asked_ms, answered_ms));
+    }
+    all
+}
+
+/// Returns a peer's name, its answer, and when that came; `None` if none came.
+async fn ask<'a>(peer: &PeerHandle, member: &'a Member) -> Option<(&'a str, PeerHealth, u64)> {
+    let health = if member.is_self {
+        own(peer)
+    } else if let Response::Health { health } = peer.me.ask(&member.id, &Request::Health, ANSWER_TIME_MAX).await? {
+        health.into_inner()
+    } else {
+        return None;
+    };
+    Some((&member.name, health, peer.me.clock.wall_ms()))
+}

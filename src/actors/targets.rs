@@ -1,0 +1,119 @@
+//! The one place that chooses between the kinds of target, MySQL and Kafka.
+//!
+//! Tasks, placement and requests come here with a job's sink, and need not know its kind.
+
+use tokio_util::sync::CancellationToken;
+
+use crate::core::apply::conflict::TargetLook;
+use crate::core::check::report::{CheckQuestion, CheckReport, NotReached};
+use crate::core::disposition::Disposition;
+use crate::core::fault::Fault;
+use crate::core::ids::{JobId, JobInstanceId};
+use crate::core::job::spec::SinkSpec;
+use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
+use crate::core::placement::reach::ServerLogin;
+use crate::flow::error::FlowError;
+use crate::flow::sink::OwnershipStore;
+use crate::flow::sink_flow::{self, SinkArgs};
+use crate::kafka;
+use crate::kafka::ownership::KafkaOwnership;
+use crate::kafka::target::KafkaTarget;
+use crate::mysql::error::Error;
+use crate::mysql::preflight::{self, WallClock};
+use crate::mysql::sink::ownership::Ownership;
+use crate::mysql::sink::target::Target;
+
+/// Runs a sink task, see [`sink_flow::run`].
+pub async fn run_sink(args: SinkArgs, stop: CancellationToken) -> Result<(), FlowError> {
+    match args.spec.sink.kind {
+        SinkSpec::Mysql(_) => Box::pin(sink_flow::run::<Target>(args, stop)).await,
+        SinkSpec::Kafka(_) => Box::pin(sink_flow::run::<KafkaTarget>(args, stop)).await,
+    }
+}
+
+/// Logs in and out. Returns why that failed; `None` if it did not.
+pub async fn try_login(login: ServerLogin) -> Option<NotReached> {
+    match login {
+        ServerLogin::Mysql(database) => preflight::reach(&database).await,
+        ServerLogin::Kafka(sink) => {
+            let error = Box::pin(kafka::connection::connect(&sink)).await.err()?;
+            Some(NotReached {
+                fault: error.fault(),
+                is_refused: error.disposition() == Disposition::Fatal,
+            })
+        }
+    }
+}
+
+/// Looks at a job's target for `peer check`.
+///
+/// # Errors
+/// The connection to a MySQL broke on the way.
+pub async fn check(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
+    match &question.spec.sink.kind {
+        SinkSpec::Mysql(_) => preflight::check_target(question, now_us).await,
+        SinkSpec::Kafka(sink) => Ok(CheckReport {
+            findings: Box::pin(kafka::check::check(sink, question)).await,
+            ..CheckReport::default()
+        }),
+    }
+}
+
+/// Asks a job's target which other jobs write its tables. Kafka does not know who writes a topic.
+///
+/// # Errors
+/// As `check`.
+pub async fn writers(question: &CheckQuestion) -> Result<CheckReport, Error> {
+    let writers = match question.spec.sink.kind {
+        SinkSpec::Mysql(_) => preflight::writers(&question.spec, &question.own).await?,
+        SinkSpec::Kafka(_) => Vec::new(),
+    };
+    Ok(CheckReport {
+        writers,
+        ..CheckReport::default()
+    })
+}
+
+/// Fence and progress of jobs in a target of any kind.
+#[derive(Clone, Copy, Debug)]
+pub struct TargetOwnership<'a>(pub &'a SinkSpec);
+
+/// Calls the method of the target's own store.
+macro_rules! of_kind {
+    ($self:ident.$method:ident($argument:ident)) => {
+        match $self.0 {
+            SinkSpec::Mysql(sink) => Ownership::of(sink).$method($argument).await.map_err(|error| error.fault()),
+            SinkSpec::Kafka(sink) => Box::pin(KafkaOwnership::of(sink).$method($argument))
+                .await
+                .map_err(|error| error.fault()),
+        }
+    };
+}
+
+impl OwnershipStore for TargetOwnership<'_> {
+    type Error = Fault;
+
+    async fn inspect(&self, job: &JobId) -> Result<Option<FenceRow>, Fault> {
+        of_kind!(self.inspect(job))
+    }
+
+    async fn inspect_progress(&self, job: &JobId) -> Result<TargetLook, Fault> {
+        of_kind!(self.inspect_progress(job))
+    }
+
+    async fn earlier(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Fault> {
+        of_kind!(self.earlier(request))
+    }
+
+    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, Fault> {
+        of_kind!(self.fence_out(request))
+    }
+
+    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, Fault> {
+        of_kind!(self.adopt(request))
+    }
+
+    async fn purge(&self, job: &JobId) -> Result<bool, Fault> {
+        of_kind!(self.purge(job))
+    }
+}

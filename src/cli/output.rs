@@ -1,0 +1,16 @@
+//! Prints a view on stdout, as text or as JSON.
+
+use serde::Serialize;
+
+use crate::commands::AnswerText;
+use crate::commands::text::WIDTH_DEFAULT;
+use crate::telemetry::terminal;
+
+/// Prints a view with the fields that this version knows.
+pub fn print_view(view: &(impl AnswerText + Serialize), is_json: bool) {
+    if is_json {
+        terminal::line(&serde_json::to_string(view).expect("strings always serialize"));
+    } else {
+        terminal::put(&view.text(WIDTH_DEFAULT));
+    }
+}

@@ -1,0 +1,182 @@
+//! The files of `peer snapshot`: writes, reads and rotates them. What a peer does is in `commands::snapshot`.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::cli::client::Client;
+use crate::cli::output::print_view;
+use crate::commands::AnswerText;
+use crate::commands::error::CommandError;
+use crate::commands::snapshot::{SnapshotAction, SnapshotAnswer, SnapshotCommand};
+use crate::commands::text::{put, put_names};
+use crate::core::job::record::JobRecord;
+use crate::core::snapshot::{ClusterSnapshot, SNAPSHOT_BYTES_MAX, SnapshotOrigin};
+use crate::telemetry::terminal;
+
+/// The agent's files are named after the second in which they were taken.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// The longest wait for a peer that did not answer; a guess.
+const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// Runs a subcommand. The agent returns only with an error that waiting does not mend.
+pub fn run(client: &Client, command: &SnapshotCommand, is_json: bool) -> Result<(), CommandError> {
+    match &command.action {
+        SnapshotAction::Inspect { file } => print_view(&Contents::of(&decode(&read(file)?)?), is_json),
+        SnapshotAction::Save(save) => {
+            let (text, snapshot) = fetch(client, command)?;
+            write(&save.path, &text).map_err(|error| unusable(&save.path, &error))?;
+            print_view(&Contents::of(&snapshot), is_json);
+        }
+        SnapshotAction::Restore(restore) => {
+            let mut restore = restore.clone();
+            restore.text = read(&restore.file)?;
+            decode(&restore.text)?;
+            let action = SnapshotAction::Restore(restore);
+            print_view(&client.run(&SnapshotCommand { action })?, is_json);
+        }
+        SnapshotAction::Agent { save, interval, retain } => loop {
+            let pause = match save_into(client, command, &save.path, retain.get()) {
+                Ok(()) => *interval,
+                Err(error) if error.kind.may_pass() => {
+                    terminal::talk_line(&error.to_string());
+                    RETRY_MAX.min(*interval)
+                }
+                Err(error) => return Err(error),
+            };
+            std::thread::sleep(pause.max(INTERVAL_MIN));
+        },
+    }
+    Ok(())
+}
+
+fn save_into(client: &Client, command: &SnapshotCommand, folder: &Path, retain: usize) -> Result<(), CommandError> {
+    let (text, snapshot) = fetch(client, command)?;
+    if snapshot.records().is_empty() {
+        terminal::talk_line("nothing was saved: the cluster has no jobs");
+        return Ok(());
+    }
+    let origin = snapshot.origin();
+    // A cluster that has lost its jobs must not push out the snapshots that have them.
+    let kind = if snapshot.records().iter().any(JobRecord::is_alive) {
+        "peer"
+    } else {
+        "no-jobs"
+    };
+    let prefix = format!("{kind}-{:.8}-", origin.cluster_id.0);
+    let name = format!("{prefix}{}.snap", origin.at.replace([':', '-'], "")).replace('/', "");
+    let path = folder.join(name);
+    let stored = fs::create_dir_all(folder)
+        .and_then(|()| write(&path, &text))
+        .and_then(|()| prune(folder, &prefix, retain));
+    stored.map_err(|error| unusable(folder, &error))?;
+    terminal::talk_line(&format!("saved {}", path.display()));
+    Ok(())
+}
+
+/// Deletes all but the newest snapshots of one cluster.
+fn prune(folder: &Path, prefix: &str, retain: usize) -> io::Result<()> {
+    let names = fs::read_dir(folder)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let own: BTreeSet<String> = names
+        .filter(|name| name.starts_with(prefix) && name.ends_with(".snap"))
+        .collect();
+    own.iter()
+        .rev()
+        .skip(retain)
+        .try_for_each(|name| fs::remove_file(folder.join(name)))
+}
+
+/// Returns a new snapshot with the text that the peer sent, which keeps the fields of a newer version.
+fn fetch(client: &Client, command: &SnapshotCommand) -> Result<(String, ClusterSnapshot), CommandError> {
+    let SnapshotAnswer::Saved { snapshot: text } = client.run(command)? else {
+        return Err(client.not_a_peer("no snapshot"));
+    };
+    decode(&text).map(|snapshot| (text, snapshot))
+}
+
+fn decode(text: &str) -> Result<ClusterSnapshot, CommandError> {
+    ClusterSnapshot::decode(text).map_err(CommandError::invalid)
+}
+
+fn read(path: &Path) -> Result<String, CommandError> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| file.take(SNAPSHOT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+    read.map_err(|error| unusable(path, &error))?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Replaces a file atomically and durably by one that only its owner can read.
+fn write(path: &Path, text: &str) -> io::Result<()> {
+    if fs::symlink_metadata(path).is_ok_and(|found| !found.is_file()) {
+        return Err(io::Error::other("it is no ordinary file"));
+    }
+    let draft = path.with_extension(format!("{}.draft", std::process::id()));
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
+    let written = file
+        .write_all(text.as_bytes())
+        .and_then(|()| file.sync_all())
+        .and_then(|()| fs::rename(&draft, path));
+    written.inspect_err(|_| drop(fs::remove_file(&draft)))?;
+    File::open(path.with_file_name("."))?.sync_all()
+}
+
+fn unusable(path: &Path, error: &io::Error) -> CommandError {
+    let what = format!("`{}`", path.display());
+    CommandError::local(
+        &what,
+        &error.to_string(),
+        "a place for snapshots",
+        "check the path, its permissions and the disk",
+    )
+}
+
+/// What `save` and `inspect` print.
+#[derive(Serialize)]
+struct Contents<'a> {
+    #[serde(flatten)]
+    origin: &'a SnapshotOrigin,
+    jobs: BTreeSet<String>,
+    settings: BTreeSet<String>,
+    tokens: BTreeSet<String>,
+    revoked: BTreeSet<String>,
+    secrets: &'a BTreeSet<String>,
+}
+
+impl<'a> Contents<'a> {
+    fn of(snapshot: &'a ClusterSnapshot) -> Self {
+        let names = |is_job: bool| {
+            let records = snapshot
+                .records()
+                .iter()
+                .filter(|record| !record.is_purged() && record.is_alive() == is_job);
+            records.map(|record| record.name.to_string()).collect()
+        };
+        Self {
+            origin: snapshot.origin(),
+            jobs: names(true),
+            settings: names(false),
+            tokens: snapshot.tokens().living().map(|(name, _)| name.to_owned()).collect(),
+            revoked: snapshot.revocations().names(),
+            secrets: snapshot.secrets(),
+        }
+    }
+}
+
+impl AnswerText for Contents<'_> {
+    fn text(&self, width: u16) -> String {
+        let mut text = String::new();
+        put(&mut text, "cluster", &self.origin.cluster_id.0);
+        put(&mut text, "taken", &self.origin.at);
+        put_names(&mut text, "jobs", &self.jobs, width);
+        put_names(&mut text, "settings", &self.settings, width);
+        put_names(&mut text, "tokens", &self.tokens, width);
+        put_names(&mut text, "revoked", &self.revoked, width);
+        put_names(&mut text, "passwords", self.secrets, width);
+        text
+    }
+}

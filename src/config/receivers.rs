@@ -1,0 +1,359 @@
+//! `[receiver.NAME]` of cluster.toml: where this machine sends alerts (docs/alerts.md#receivers).
+//!
+//! `config::cluster` reads it, `commands::alerting` uses it. A URL, a header or a command may hold a credential, so no fault repeats one.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+use url::{Position, Url};
+
+use crate::config::cluster_rules::{LABEL_FORM, is_label};
+use crate::config::document::{Found, Section};
+use crate::config::fault_list::FaultList;
+use crate::core::access::job_pattern::JobPattern;
+use crate::core::alert::delivery::AlertFilter;
+use crate::core::alert::notification::{NOTIFICATION_FIELDS, fill_template};
+use crate::core::alert::rule::AlertRule;
+use crate::core::size::{TIME_FORM, parse_time_ms};
+
+/// Stands for the content of `secret_file` in a URL, a header or a body.
+pub const SECRET_PLACEHOLDER: &str = "{{secret}}";
+/// The default time between reminders, which is that of Prometheus Alertmanager.
+const REMIND_MS: u64 = 4 * 3_600_000;
+
+const FILTER_KEYS: &[&str] = &["jobs", "rules", "remind"];
+const COMMAND_KEYS: &[&str] = &["command"];
+const SERVER_KEYS: &[&str] = &["url", "ca", "secret_file"];
+const HTTP_KEYS: &[&str] = &["headers", "body"];
+const MAIL_KEYS: &[&str] = &["from", "to", "user"];
+
+/// The schemes of `url`, each with its usual port.
+const SCHEMES: [(&str, u16, ReceiverTls); 5] = [
+    ("https", 443, ReceiverTls::Implicit),
+    ("http", 80, ReceiverTls::None),
+    ("smtps", 465, ReceiverTls::Implicit),
+    ("smtp+starttls", 587, ReceiverTls::StartTls),
+    ("smtp", 25, ReceiverTls::None),
+];
+
+/// One receiver.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ReceiverConfig {
+    /// Peers that have a receiver of the same name stand in for each other.
+    pub name: String,
+    /// What it wants.
+    pub filter: AlertFilter,
+    /// How it is reached.
+    pub channel: ReceiverChannel,
+}
+
+impl fmt::Debug for ReceiverConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ReceiverConfig")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
+    }
+}
+
+/// How a receiver is reached.
+#[derive(Clone, PartialEq, Eq)]
+pub enum ReceiverChannel {
+    /// A program is run with these arguments.
+    Command(String, Vec<String>),
+    /// JSON is posted.
+    Http(ReceiverServer, WebhookConfig),
+    /// A mail is sent.
+    Mail(ReceiverServer, MailConfig),
+}
+
+/// A web or mail server.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ReceiverServer {
+    /// Its name or address.
+    pub host: String,
+    /// Its port.
+    pub port: u16,
+    /// When TLS begins.
+    pub tls: ReceiverTls,
+    /// The CAs that prove it; `None` if the public ones do.
+    pub ca: Option<PathBuf>,
+    /// The file with its password or token; `None` if it needs none.
+    pub secret_file: Option<PathBuf>,
+}
+
+/// When TLS begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ReceiverTls {
+    /// It never does.
+    None,
+    /// It begins with the connection.
+    Implicit,
+    /// It begins after STARTTLS, which the server must accept.
+    StartTls,
+}
+
+/// The request for a web server.
+#[derive(Clone, PartialEq, Eq)]
+pub struct WebhookConfig {
+    /// The value of the `Host` header.
+    pub authority: String,
+    /// The path and the query.
+    pub target: String,
+    /// More headers.
+    pub headers: Vec<(String, String)>,
+    /// The template of the body; `None` if all fields are sent.
+    pub body: Option<String>,
+}
+
+/// The envelope of a mail.
+#[derive(Clone, PartialEq, Eq)]
+pub struct MailConfig {
+    /// The sender's address.
+    pub from: String,
+    /// At least one recipient.
+    pub to: Vec<String>,
+    /// Who logs in; `None` if nobody does.
+    pub user: Option<String>,
+}
+
+/// Reads all receivers. Relative paths start at `folder`.
+pub(super) fn receivers(root: &Section<'_, '_>, folder: &Path, faults: &mut FaultList) -> Vec<ReceiverConfig> {
+    let keys = [FILTER_KEYS, COMMAND_KEYS, SERVER_KEYS, HTTP_KEYS, MAIL_KEYS].concat();
+    let sections = root.named_sections("receiver", &keys, faults).into_iter();
+    sections
+        .filter_map(|(name, section)| {
+            Reader {
+                name,
+                section,
+                folder,
+                faults,
+            }
+            .receiver()
+        })
+        .collect()
+}
+
+struct Reader<'r, 't, 'a> {
+    name: Found<String>,
+    section: Section<'t, 'a>,
+    folder: &'r Path,
+    faults: &'r mut FaultList,
+}
+
+impl Reader<'_, '_, '_> {
+    fn receiver(mut self) -> Option<ReceiverConfig> {
+        if !is_label(&self.name.value) {
+            self.faults
+                .value(&self.name, "another kind of name", LABEL_FORM, "[receiver.ops]");
+        }
+        Some(ReceiverConfig {
+            filter: self.filter(),
+            channel: self.channel()?,
+            name: self.name.value,
+        })
+    }
+
+    fn filter(&mut self) -> AlertFilter {
+        let jobs = self
+            .section
+            .unit("jobs", JobPattern::parse, "names of jobs with * and ?", "shop-*", self.faults);
+        let remind = self.section.unit("remind", parse_time_ms, TIME_FORM, "4 h", self.faults);
+        let rules = self.section.texts("rules", "failed", self.faults).unwrap_or_default();
+        for rule in rules.iter().filter(|rule| AlertRule::parse(&rule.value).is_none()) {
+            self.faults.value(
+                rule,
+                &format!("`{}`", rule.value),
+                &AlertRule::expected(),
+                "rules = [\"failed\"]",
+            );
+        }
+        AlertFilter {
+            jobs: jobs.map(|found| found.value).unwrap_or_default(),
+            rules: values(rules),
+            remind_ms: remind.map_or(REMIND_MS, |found| found.value),
+        }
+    }
+
+    fn channel(&mut self) -> Option<ReceiverChannel> {
+        if self.section.node("command").is_some() {
+            self.refuse_keys(&[SERVER_KEYS, HTTP_KEYS, MAIL_KEYS].concat(), "a command");
+            let mut words = values(self.required_texts("command", "/usr/local/bin/page")).into_iter();
+            return Some(ReceiverChannel::Command(words.next()?, words.collect()));
+        }
+        let text = self.section.required_text("url", "https://example.com/hook", self.faults)?;
+        let url = Url::parse(&text.value)
+            .ok()
+            .filter(|url| !url.authority().contains(['@', '{']));
+        let Some((server, url)) = url.and_then(|url| Some((self.server(&url)?, url))) else {
+            let expected = format!(
+                "a URL without a login, whose scheme is one of {}",
+                SCHEMES.map(|row| row.0).join(", ")
+            );
+            self.faults
+                .value(&text, "another kind of text", &expected, "url = \"https://example.com/hook\"");
+            return None;
+        };
+        let is_local = server.host == "localhost" || server.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        if server.secret_file.is_some() && server.tls == ReceiverTls::None && !is_local {
+            self.faults.value(
+                &text,
+                "no TLS",
+                "TLS, since a secret is sent",
+                "use https, smtps or smtp+starttls",
+            );
+        }
+        Some(match url.scheme().starts_with("http") {
+            true => ReceiverChannel::Http(server, self.webhook(&url)),
+            false => ReceiverChannel::Mail(server, self.mail()?),
+        })
+    }
+
+    fn server(&mut self, url: &Url) -> Option<ReceiverServer> {
+        let (_, port, tls) = SCHEMES.into_iter().find(|row| row.0 == url.scheme())?;
+        let mut path = |key| {
+            Some(
+                self.folder
+                    .join(self.section.filled_text(key, "/etc/peer/FILE", self.faults)?.value),
+            )
+        };
+        Some(ReceiverServer {
+            host: url.host_str()?.trim_matches(['[', ']']).to_owned(),
+            port: url.port().unwrap_or(port),
+            tls,
+            ca: path("ca"),
+            secret_file: path("secret_file"),
+        })
+    }
+
+    fn webhook(&mut self, url: &Url) -> WebhookConfig {
+        self.refuse_keys(MAIL_KEYS, "a web server");
+        let headers = self
+            .section
+            .text_map("headers", "{ Authorization = \"Bearer {{secret}}\" }", self.faults);
+        let webhook = WebhookConfig {
+            authority: url.authority().to_owned(),
+            // The parser has escaped the braces in the path.
+            target: url[Position::BeforePath..Position::AfterQuery].replace("%7B%7Bsecret%7D%7D", SECRET_PLACEHOLDER),
+            headers: headers
+                .into_iter()
+                .flatten()
+                .map(|(name, found)| (name, found.value))
+                .collect(),
+            body: self.template(),
+        };
+        let texts = webhook.headers.iter().map(|(_, value)| value).chain(&webhook.body);
+        if texts.chain([&webhook.target]).any(|text| text.contains(SECRET_PLACEHOLDER)) {
+            self.require_secret();
+        }
+        webhook
+    }
+
+    fn template(&mut self) -> Option<String> {
+        let body = self.section.text("body", "{}", self.faults)?;
+        let sample = fill_template(&body.value, |name| {
+            (name == "secret" || NOTIFICATION_FIELDS.contains(&name)).then(|| "x".to_owned())
+        });
+        let found = match serde_json::from_str::<serde_json::Value>(&sample) {
+            _ if sample.contains("{{") => "an unknown placeholder",
+            Err(_) => "a text that is not JSON",
+            Ok(_) => return Some(body.value),
+        };
+        let expected = format!("JSON whose strings may name secret, {}", NOTIFICATION_FIELDS.join(", "));
+        self.faults.value(&body, found, &expected, r#"body = '{"text": "{{text}}"}'"#);
+        None
+    }
+
+    fn mail(&mut self) -> Option<MailConfig> {
+        self.refuse_keys(HTTP_KEYS, "a mail server");
+        let from = self.section.required_text("from", "peer@example.com", self.faults);
+        let to = self.required_texts("to", "dba@example.com");
+        let is_address = |text: &str| text.contains('@') && text.chars().all(|c| c.is_ascii_graphic() && !"<>,".contains(c));
+        for address in from.iter().chain(&to).filter(|address| !is_address(&address.value)) {
+            let found = format!("`{}`", address.value.escape_debug());
+            self.faults.value(
+                address,
+                &found,
+                "one mail address without a name",
+                "write it as dba@example.com",
+            );
+        }
+        let user = self.section.filled_text("user", "peer", self.faults).map(|found| found.value);
+        if user.is_some() {
+            self.require_secret();
+        }
+        Some(MailConfig {
+            from: from?.value,
+            to: values(to),
+            user,
+        })
+    }
+
+    fn require_secret(&mut self) {
+        if self.section.node("secret_file").is_none() {
+            self.missing("secret_file", "the file with the secret", "\"/etc/peer/ops.secret\"");
+        }
+    }
+
+    fn required_texts(&mut self, key: &str, example: &str) -> Vec<Found<String>> {
+        let texts = self.section.texts(key, example, self.faults).unwrap_or_default();
+        if texts.is_empty() {
+            self.missing(key, "an array of at least one string", &format!("[\"{example}\"]"));
+        }
+        texts
+    }
+
+    fn missing(&mut self, key: &str, expected: &str, example: &str) {
+        self.faults.missing(
+            &self.section.full(key),
+            Some(self.name.at),
+            expected,
+            &format!("{key} = {example}"),
+        );
+    }
+
+    fn refuse_keys(&mut self, keys: &[&str], kind: &str) {
+        for key in keys.iter().filter(|key| self.section.node(key).is_some()) {
+            self.faults.value(
+                &self.name,
+                &format!("`{key}`"),
+                &format!("only keys for {kind}"),
+                "remove that key",
+            );
+        }
+    }
+}
+
+fn values(texts: Vec<Found<String>>) -> Vec<String> {
+    texts.into_iter().map(|found| found.value).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::cluster::parse_cluster;
+    use crate::config::flags::Overrides;
+
+    #[test]
+    fn a_receiver_that_cannot_work_is_refused_without_repeating_its_credentials() {
+        for (keys, expected) in [
+            ("", "receiver.ops.url"),
+            ("command = []", "at least one string"),
+            (
+                "command = ['page', 'hush']\nurl = 'https://a/hush'",
+                "only keys for a command",
+            ),
+            ("command = ['page']\nrules = ['late']", "one of lag"),
+            ("url = 'ftp://a/hush'", "whose scheme"),
+            ("url = 'https://me:hush@a/'", "without a login"),
+            ("url = 'http://a/hush'\nsecret_file = 's'", "no TLS"),
+            ("url = 'https://a/{{secret}}'", "receiver.ops.secret_file"),
+            ("url = 'https://a'\nbody = '\"hush {{txet}}\"'", "unknown placeholder"),
+            ("url = 'https://a'\nbody = 'hush {{text}}'", "not JSON"),
+            ("url = 'smtp://a'\nfrom = 'a@b'\nto = [\"c@d\\nDATA\"]", "one mail address"),
+        ] {
+            let refused = parse_cluster(&format!("[receiver.ops]\n{keys}"), None, &Overrides::default(), "host");
+            let text = refused.expect_err(keys).to_string();
+            assert!(text.contains(expected) && !text.contains("hush"), "{keys}: {text}");
+        }
+    }
+}

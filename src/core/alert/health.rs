@@ -1,0 +1,132 @@
+//! What only a peer itself knows and alerts need: its clock, its certificate, the binlogs that it watches, and its receivers.
+//!
+//! `actors::requests::health` collects it. It holds no address, command or credential of a receiver.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::alert::delivery::AlertFilter;
+use crate::core::ids::JobName;
+
+/// One peer's answer. Moments are milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PeerHealth {
+    /// Its wall clock.
+    pub wall_ms: u64,
+    /// When the certificate of its listeners expires; `None` if that is not known.
+    pub certificate_end_ms: Option<u64>,
+    /// For how long sources keep the binlog that jobs still need; `None` if nothing threatens it. A job that is not measured is absent.
+    pub binlog_left_ms: BTreeMap<JobName, Option<u64>>,
+    /// When the first certificate or password expires that its tasks of a job use; `None` if none does. A job that is not measured is absent.
+    pub login_end_ms: BTreeMap<JobName, Option<u64>>,
+    /// Whether its disk refuses changes of the job table.
+    pub is_table_stale: bool,
+    /// Its receivers, by name.
+    pub receivers: BTreeMap<String, ReceiverHealth>,
+}
+
+/// One receiver on one peer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReceiverHealth {
+    /// What it wants.
+    pub filter: AlertFilter,
+    /// Whether the last attempt of this peer to send to it failed.
+    pub is_failing: bool,
+}
+
+/// The answers of all peers that gave one.
+#[derive(Debug, Default)]
+pub struct ClusterHealth {
+    peers: BTreeMap<String, PeerHealth>,
+    clock_offsets_ms: BTreeMap<String, i128>,
+}
+
+impl ClusterHealth {
+    /// Adds an answer that was given between two readings of this peer's wall clock. The time on the way does not count as an offset.
+    pub fn add(&mut self, peer: &str, health: PeerHealth, (asked_ms, answered_ms): (u64, u64)) {
+        let nearest_ms = health.wall_ms.max(asked_ms).min(answered_ms);
+        self.clock_offsets_ms
+            .insert(peer.to_owned(), i128::from(health.wall_ms) - i128::from(nearest_ms));
+        self.peers.insert(peer.to_owned(), health);
+    }
+
+    /// Returns the answers by the names of their peers.
+    #[must_use]
+    pub fn peers(&self) -> &BTreeMap<String, PeerHealth> {
+        &self.peers
+    }
+
+    /// Returns how far a peer's clock is from the median of all; `None` if it did not answer.
+    #[must_use]
+    pub fn clock_skew_ms(&self, peer: &str) -> Option<u64> {
+        let own = self.clock_offsets_ms.get(peer)?;
+        let mut all: Vec<i128> = self.clock_offsets_ms.values().copied().collect();
+        all.sort_unstable();
+        u64::try_from(own.abs_diff(all[all.len() / 2])).ok()
+    }
+
+    /// Whether `me` sends to a receiver. The first peer that has it with the same filter and does not fail sends; if all fail, all try.
+    #[must_use]
+    pub fn is_sender(&self, me: &str, receiver: &str, filter: &AlertFilter) -> bool {
+        let works = |health: &PeerHealth| {
+            health
+                .receivers
+                .get(receiver)
+                .is_some_and(|found| found.filter == *filter && !found.is_failing)
+        };
+        self.peers
+            .iter()
+            .find(|(_, health)| works(health))
+            .is_none_or(|(first, _)| first == me)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PEERS: [&str; 3] = ["a", "b", "c"];
+
+    fn cluster(answers: [PeerHealth; 3]) -> ClusterHealth {
+        let mut cluster = ClusterHealth::default();
+        for (peer, answer) in PEERS.into_iter().zip(answers) {
+            cluster.add(peer, answer, (100, 200));
+        }
+        cluster
+    }
+
+    #[test]
+    fn the_odd_clock_is_blamed_even_if_it_is_the_one_that_asks() {
+        let cluster = cluster([150, 9_200, 9_200].map(|wall_ms| PeerHealth {
+            wall_ms,
+            ..PeerHealth::default()
+        }));
+        assert_eq!(PEERS.map(|peer| cluster.clock_skew_ms(peer)), [Some(9_000), Some(0), Some(0)]);
+    }
+
+    #[test]
+    fn the_first_peer_that_reaches_a_receiver_sends() {
+        let filter = AlertFilter::default();
+        let senders = |failing: [bool; 3]| {
+            let cluster = cluster(failing.map(|is_failing| {
+                PeerHealth {
+                    receivers: [(
+                        "ops".into(),
+                        ReceiverHealth {
+                            filter: filter.clone(),
+                            is_failing,
+                        },
+                    )]
+                    .into(),
+                    ..PeerHealth::default()
+                }
+            }));
+            PEERS.map(|peer| cluster.is_sender(peer, "ops", &filter))
+        };
+        assert_eq!(senders([false; 3]), [true, false, false]);
+        assert_eq!(senders([true, false, false]), [false, true, false]);
+        assert_eq!(senders([true; 3]), [true; 3]);
+    }
+}

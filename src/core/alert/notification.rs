@@ -1,0 +1,93 @@
+//! What a receiver gets: a few texts, as one JSON object or filled into a template.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use crate::core::alert::delivery::AlertEvent;
+use crate::core::alert::incident::Incident;
+
+/// The fields of a notification, which a template names as `{{text}}`.
+pub const NOTIFICATION_FIELDS: [&str; 9] = [
+    "id", "cluster", "subject", "rule", "event", "action", "since", "title", "text",
+];
+
+/// One message about one incident.
+#[derive(Debug)]
+pub struct AlertNotification(BTreeMap<&'static str, String>);
+
+impl AlertNotification {
+    /// `since` is when the incident was opened, as RFC 3339 text.
+    #[must_use]
+    pub fn new(cluster: &str, incident: &Incident, event: AlertEvent, since: &str) -> Self {
+        let (subject, rule) = (incident.subject.to_string(), incident.rule.as_str());
+        let (event, action) = match event {
+            AlertEvent::Firing => ("firing", "trigger"),
+            AlertEvent::Reminder => ("reminder", "trigger"),
+            AlertEvent::Resolved => ("resolved", "resolve"),
+        };
+        let id = format!("{cluster}/{subject}/{rule}");
+        let label = format!("[peer {cluster}] {}:", event.to_uppercase());
+        let title = format!("{label} {subject} {rule}");
+        let text = format!("{label} {} Opened at {since}.", incident.summary);
+        let values = [&id, cluster, &subject, rule, event, action, since, &title, &text].map(str::to_owned);
+        Self(NOTIFICATION_FIELDS.into_iter().zip(values).collect())
+    }
+
+    /// Returns a few words for the subject line of a mail.
+    #[must_use]
+    pub fn title(&self) -> &str {
+        &self.0["title"]
+    }
+
+    /// Returns the whole message for people.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        &self.0["text"]
+    }
+
+    /// Returns all fields as a JSON object.
+    #[must_use]
+    pub fn to_json(&self) -> String {
+        json!(self.0).to_string()
+    }
+
+    /// Fills a JSON template. Values are escaped, and placeholders inside them are left alone.
+    #[must_use]
+    pub fn render(&self, template: &str, secret: &str) -> String {
+        fill_template(template, |name| {
+            let value = if name == "secret" { secret } else { self.0.get(name)? };
+            let quoted = json!(value).to_string();
+            Some(quoted[1..quoted.len() - 1].to_owned())
+        })
+    }
+}
+
+/// Replaces each `{{name}}` that has a value.
+pub fn fill_template(template: &str, value_of: impl Fn(&str) -> Option<String>) -> String {
+    let mut parts = template.split("{{");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |text, part| {
+        match part.split_once("}}").and_then(|(name, rest)| Some((value_of(name)?, rest))) {
+            Some((value, rest)) => text + &value + rest,
+            None => text + "{{" + part,
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::alert::rule::AlertRule;
+    use crate::core::alert::settings::tests::orders;
+
+    #[test]
+    fn a_value_can_neither_leave_its_string_nor_ask_for_the_secret() {
+        let incident = Incident::open(orders(), AlertRule::Lag, "\"{{secret}}\n".into(), None, 0);
+        let notification = AlertNotification::new("prod", &incident, AlertEvent::Firing, "noon");
+        assert_eq!(
+            notification.render(r#"{"key":"{{secret}}","a":{"b":"{{text}}"}}"#, "k"),
+            r#"{"key":"k","a":{"b":"[peer prod] FIRING: \"{{secret}}\n Opened at noon."}}"#
+        );
+    }
+}

@@ -1,0 +1,198 @@
+//! Thresholds, profiles and mutes. A subject inherits from its profile, and then from the cluster.
+//!
+//! `peer alerts set` and `peer mute` write them. Those of a job are in the job's record, so a purge removes them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::alert::rule::AlertRule;
+use crate::core::alert::subject::AlertSubject;
+use crate::core::ids::JobName;
+use crate::core::job::record::JobRecord;
+use crate::core::job::register::Register;
+use crate::core::size::show_time;
+
+/// Stands before a subject that is no job in the name of its record.
+const RECORD_PREFIX: &str = "alerts:";
+/// Stands for the rule in a mute of all rules.
+const ALL_RULES: &str = "all";
+
+/// What operators have set for one subject. Rules are kept by name, so those of a newer version survive a change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AlertSettings {
+    version: u64,
+    profile: Option<String>,
+    thresholds_ms: BTreeMap<String, Option<u64>>,
+    /// An end that has passed stays: it tells that an incident before it was muted.
+    muted_until_ms: BTreeMap<String, u64>,
+}
+
+/// One change of the settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AlertSettingChange {
+    /// Uses a profile; `None` if it is to use none.
+    Profile(Option<String>),
+    /// Sets a threshold in milliseconds; `None` if the rule is turned off.
+    Threshold(AlertRule, Option<u64>),
+    /// Inherits a threshold again.
+    Inherit(AlertRule),
+    /// Mutes one rule or all of them for so many milliseconds. 0 ends the mutes.
+    Mute(Option<AlertRule>, u64),
+}
+
+impl AlertSettings {
+    /// Returns the name of the record that holds a subject's settings.
+    #[must_use]
+    pub fn record_name(subject: &AlertSubject) -> JobName {
+        match subject {
+            AlertSubject::Job(job) => job.clone(),
+            other => JobName(format!("{RECORD_PREFIX}{other}")),
+        }
+    }
+
+    /// Makes one change at this time of the wall clock.
+    pub fn change(&mut self, change: AlertSettingChange, now_ms: u64) {
+        self.version = now_ms.max(self.version + 1);
+        match change {
+            AlertSettingChange::Profile(profile) => self.profile = profile,
+            AlertSettingChange::Threshold(rule, ms) => _ = self.thresholds_ms.insert(rule.as_str().to_owned(), ms),
+            AlertSettingChange::Inherit(rule) => _ = self.thresholds_ms.remove(rule.as_str()),
+            AlertSettingChange::Mute(None, 0) => self.muted_until_ms.values_mut().for_each(|end| *end = now_ms.min(*end)),
+            AlertSettingChange::Mute(rule, ms) => {
+                let rule = rule.map_or(ALL_RULES, AlertRule::as_str);
+                self.muted_until_ms.insert(rule.to_owned(), now_ms.saturating_add(ms));
+            }
+        }
+    }
+
+    /// Returns the profile and the thresholds as `peer alerts set` takes them.
+    pub fn assignments(&self) -> impl Iterator<Item = String> {
+        let thresholds = self.thresholds_ms.iter().map(|(rule, ms)| match ms {
+            Some(ms) => format!("{rule}={}", show_time(Duration::from_millis(*ms)).replace(' ', "")),
+            None => format!("{rule}=off"),
+        });
+        self.profile.iter().map(|name| format!("profile={name}")).chain(thresholds)
+    }
+
+    /// Returns the rules whose mutes end after this time, each with the milliseconds that are left.
+    pub fn mutes(&self, at_ms: u64) -> impl Iterator<Item = (&str, u64)> {
+        let lasting = self.muted_until_ms.iter().filter(move |(_, end)| **end > at_ms);
+        lasting.map(move |(rule, end)| (rule.as_str(), end - at_ms))
+    }
+}
+
+impl Register for AlertSettings {
+    const FIELD: &'static str = "alerts";
+
+    fn version(&self) -> u64 {
+        self.version
+    }
+}
+
+/// The settings of all subjects.
+#[derive(Debug, Default)]
+pub struct AlertPolicy(BTreeMap<AlertSubject, AlertSettings>);
+
+impl AlertPolicy {
+    /// Reads them from the job table.
+    pub fn of<'a>(records: impl Iterator<Item = &'a JobRecord>) -> Self {
+        let read = |record: &JobRecord| {
+            let settings = AlertSettings::of(record)?;
+            Some((
+                record
+                    .name
+                    .0
+                    .strip_prefix(RECORD_PREFIX)
+                    .unwrap_or(&record.name.0)
+                    .to_owned()
+                    .into(),
+                settings,
+            ))
+        };
+        Self(records.filter_map(read).collect())
+    }
+
+    /// Returns the subjects that have settings of their own.
+    pub fn iter(&self) -> impl Iterator<Item = (&AlertSubject, &AlertSettings)> {
+        self.0.iter()
+    }
+
+    /// Returns the threshold in force; `None` if the rule is turned off.
+    #[must_use]
+    pub fn threshold_ms(&self, subject: &AlertSubject, rule: AlertRule) -> Option<u64> {
+        let nearest = self
+            .inherited(subject)
+            .find_map(|settings| settings.thresholds_ms.get(rule.as_str()));
+        nearest.copied().unwrap_or(Some(rule.default_ms()))
+    }
+
+    /// Whether an operator has set the threshold in force, or has turned the rule off.
+    #[must_use]
+    pub fn is_set(&self, subject: &AlertSubject, rule: AlertRule) -> bool {
+        self.inherited(subject)
+            .any(|settings| settings.thresholds_ms.contains_key(rule.as_str()))
+    }
+
+    /// Whether a mute lasts beyond this time. A test is never muted.
+    #[must_use]
+    pub fn is_muted(&self, subject: &AlertSubject, rule: AlertRule, at_ms: u64) -> bool {
+        let mut mutes = self.inherited(subject).flat_map(|settings| settings.mutes(at_ms));
+        rule != AlertRule::Test && mutes.any(|(muted, _)| muted == ALL_RULES || muted == rule.as_str())
+    }
+
+    fn inherited(&self, subject: &AlertSubject) -> impl Iterator<Item = &AlertSettings> {
+        let own = self.0.get(subject);
+        let profile = own.and_then(|own| self.0.get(&AlertSubject::Profile(own.profile.clone()?)));
+        [own, profile, self.0.get(&AlertSubject::Cluster)].into_iter().flatten()
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::AlertRule::{Failed, Lag};
+    use super::AlertSettingChange::{Inherit, Mute, Profile, Threshold};
+    use super::*;
+
+    pub fn orders() -> AlertSubject {
+        "orders".to_owned().into()
+    }
+
+    /// Returns the policy after these changes, all made at time 0.
+    pub fn policy(changes: &[(&str, AlertSettingChange)]) -> AlertPolicy {
+        let mut policy = AlertPolicy::default();
+        for (subject, change) in changes {
+            policy
+                .0
+                .entry((*subject).to_owned().into())
+                .or_default()
+                .change(change.clone(), 0);
+        }
+        policy
+    }
+
+    #[test]
+    fn the_nearest_threshold_holds() {
+        let changes = [
+            ("*", Threshold(Lag, Some(1))),
+            ("profile:batch", Threshold(Lag, Some(2))),
+            ("orders", Profile(Some("batch".into()))),
+            ("orders", Threshold(Lag, None)),
+            ("orders", Inherit(Lag)),
+        ];
+        let found = [0, 1, 2, 3, 4, 5].map(|made| policy(&changes[..made]).threshold_ms(&orders(), Lag));
+        assert_eq!(found, [Some(300_000), Some(1), Some(1), Some(2), None, Some(2)]);
+    }
+
+    #[test]
+    fn a_mute_covers_its_rule_until_it_ends() {
+        let changes = [("*", Mute(Some(Lag), 10)), ("*", Mute(None, 0))];
+        let is_muted = |made, rule, at_ms| policy(&changes[..made]).is_muted(&orders(), rule, at_ms);
+        assert!(is_muted(1, Lag, 9));
+        assert_eq!(
+            [is_muted(1, Lag, 10), is_muted(1, Failed, 9), is_muted(2, Lag, 9)],
+            [false; 3]
+        );
+    }
+}

@@ -1,0 +1,65 @@
+//! What `peer verify` found last. It is kept in the job's record, so the `verify` rule needs no database and survives a takeover.
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::job::record::JobRecord;
+use crate::core::job::register::Register;
+use crate::core::verify::report::VerifyReport;
+
+/// Any comparison can find a difference, but only one of all rows shows that none is left.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct VerifyVerdict {
+    version: u64,
+    differs: bool,
+}
+
+impl VerifyVerdict {
+    /// Whether a difference was found in this job and may still be there.
+    #[must_use]
+    pub fn differs(record: &JobRecord) -> bool {
+        Self::of(record).is_some_and(|verdict| verdict.differs)
+    }
+
+    /// Returns the verdict after a comparison has ended; `None` if it stays.
+    #[must_use]
+    pub fn after(&self, report: &VerifyReport) -> Option<Self> {
+        let is_of_all = report.order.tables.is_empty() && report.order.one_of <= 1;
+        let is_complete = is_of_all && report.is_done && report.tables.iter().all(|table| table.failure.is_none());
+        let differs = report.differences() > 0 || (self.differs && !is_complete);
+        (differs != self.differs).then_some(Self {
+            version: self.version + 1,
+            differs,
+        })
+    }
+}
+
+impl Register for VerifyVerdict {
+    const FIELD: &'static str = "verdict";
+
+    fn version(&self) -> u64 {
+        self.version
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_a_sample_nor_an_interrupted_comparison_clears_a_difference() {
+        let is_cleared = |(is_done, one_of)| {
+            let mut report = VerifyReport {
+                is_done,
+                ..VerifyReport::default()
+            };
+            report.order.one_of = one_of;
+            VerifyVerdict {
+                version: 1,
+                differs: true,
+            }
+            .after(&report)
+            .is_some()
+        };
+        assert_eq!([(true, 1), (true, 20), (false, 1)].map(is_cleared), [true, false, false]);
+    }
+}

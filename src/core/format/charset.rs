@@ -1,0 +1,101 @@
+//! MySQL's character sets as UTF-8. Bytes that are no character become U+FFFD, as they do in Java.
+
+use std::borrow::Cow;
+
+use encoding_rs::Encoding;
+
+/// No character set has a character of more bytes.
+const CHARACTER_BYTES_MAX: usize = 4;
+
+/// The character sets in which the Encoding Standard reads some characters otherwise than MySQL 9.7, with their count.
+/// Compared were all characters below U+FFFD, except controls and those for private use.
+pub(super) const DEVIATIONS: [(&str, u16); 9] = [
+    ("big5", 260),
+    ("eucjpms", 94),
+    ("sjis", 7),
+    ("ujis", 6),
+    ("koi8u", 3),
+    ("cp866", 2),
+    ("gb2312", 2),
+    ("greek", 2),
+    ("hebrew", 1),
+];
+
+/// A character set whose texts can be converted.
+#[derive(Clone, Copy, Debug)]
+pub enum Charset {
+    /// The Encoding Standard has it.
+    Standard(&'static Encoding),
+    /// Each character is its code point in four bytes.
+    Utf32,
+}
+
+impl Charset {
+    /// Returns the character set that MySQL calls so. `None` if it cannot be converted.
+    pub fn named(charset: &str) -> Option<Self> {
+        let label = match charset {
+            "utf32" => return Some(Self::Utf32),
+            "utf8mb4" | "utf8mb3" | "ascii" => "utf-8",
+            "utf16" | "ucs2" => "utf-16be",
+            "utf16le" => "utf-16le",
+            "latin1" => "windows-1252",
+            "latin7" => "iso-8859-13",
+            "koi8r" => "koi8-r",
+            "koi8u" => "koi8-u",
+            "tis620" => "tis-620",
+            "macroman" => "macintosh",
+            "cp932" => "windows-31j",
+            "ujis" | "eucjpms" => "euc-jp",
+            "euckr" => "euc-kr",
+            // The Encoding Standard knows the others by MySQL's name, or not at all.
+            other => other,
+        };
+        Encoding::for_label(label.as_bytes()).map(Self::Standard)
+    }
+
+    /// Returns a text in UTF-8.
+    pub fn decode(self, bytes: &[u8]) -> Cow<'_, str> {
+        let character = |unit: &[u8]| char::from_u32(u32::from_be_bytes(unit.try_into().ok()?));
+        match self {
+            Self::Standard(encoding) => encoding.decode_without_bom_handling(bytes).0,
+            Self::Utf32 => bytes
+                .chunks(4)
+                .map(|unit| character(unit).unwrap_or(char::REPLACEMENT_CHARACTER))
+                .collect(),
+        }
+    }
+
+    /// Returns a text that was cut anywhere without the part of a character at its end.
+    pub fn whole_characters(self, bytes: &[u8]) -> &[u8] {
+        let mut prefixes = (0..=bytes.len()).rev().take(CHARACTER_BYTES_MAX).map(|end| &bytes[..end]);
+        prefixes
+            .find(|prefix| !self.decode(prefix).ends_with(char::REPLACEMENT_CHARACTER))
+            .unwrap_or(bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_is_cut_between_its_characters() {
+        let texts: [(&str, &[u8]); 4] = [
+            ("utf8mb4", b"\xe4\xb8\xad\xf0\x9f\x98"),
+            ("gbk", b"\xd6\xd0\xce"),
+            ("utf16", b"\x4e\x2d\xd8\x3d\xde"),
+            ("utf32", b"\0\0\x4e\x2d\0\0"),
+        ];
+        for (charset, bytes) in texts {
+            let known = Charset::named(charset).unwrap();
+            assert_eq!(known.decode(known.whole_characters(bytes)), "中", "{charset}");
+        }
+    }
+
+    #[test]
+    fn the_documented_character_sets_are_known() {
+        let names = "utf8 utf8mb3 ascii ucs2 utf16le latin1 latin2 latin5 latin7 cp1250 cp1251 cp1256 cp1257 cp866 koi8r koi8u \
+                     greek hebrew tis620 macroman gb2312 gb18030 big5 sjis cp932 ujis eucjpms euckr";
+        assert_eq!(names.split(' ').find(|name| Charset::named(name).is_none()), None);
+    }
+}

@@ -1,0 +1,145 @@
+//! Kafka Connect's schemas, and the `{"schema":…,"payload":…}` in which a key or value carries its own.
+
+use crate::core::format::json_writer::{JsonWriter, ToJson};
+
+/// The schema of a value. It is required unless it is made `optional`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ConnectSchema {
+    kind: &'static str,
+    /// The members `items`, or `keys` and `values`.
+    elements: Vec<(&'static str, Self)>,
+    fields: Vec<Self>,
+    is_optional: bool,
+    name: Option<String>,
+    version: Option<u8>,
+    doc: Option<String>,
+    parameters: Vec<(&'static str, String)>,
+    default: Option<JsonWriter>,
+    /// Its name in the struct around it. `None` if there is no such struct.
+    field: Option<String>,
+}
+
+impl ConnectSchema {
+    pub fn of(kind: &'static str) -> Self {
+        Self { kind, ..Self::default() }
+    }
+
+    /// Returns version 1 of a logical type.
+    pub fn logical(kind: &'static str, name: impl Into<String>) -> Self {
+        Self::of(kind).named(name, Some(1))
+    }
+
+    pub fn array(items: Self) -> Self {
+        Self {
+            elements: vec![("items", items)],
+            ..Self::of("array")
+        }
+    }
+
+    pub fn string_map() -> Self {
+        Self {
+            elements: vec![("keys", Self::of("string")), ("values", Self::of("string"))],
+            ..Self::of("map")
+        }
+    }
+
+    pub fn named(self, name: impl Into<String>, version: Option<u8>) -> Self {
+        Self {
+            name: Some(name.into()),
+            version,
+            ..self
+        }
+    }
+
+    pub fn optional(self) -> Self {
+        Self {
+            is_optional: true,
+            ..self
+        }
+    }
+
+    pub fn doc(mut self, doc: &str) -> Self {
+        self.doc = Some(doc.to_owned());
+        self
+    }
+
+    /// Adds a parameter unless its value is `None`.
+    pub fn parameter(mut self, name: &'static str, value: Option<impl ToString>) -> Self {
+        self.parameters.extend(value.map(|value| (name, value.to_string())));
+        self
+    }
+
+    pub fn with_default(self, default: Option<JsonWriter>) -> Self {
+        Self { default, ..self }
+    }
+
+    pub fn field(mut self, name: &str, mut schema: Self) -> Self {
+        schema.field = Some(name.to_owned());
+        self.fields.push(schema);
+        self
+    }
+
+    pub fn required_fields(self, kind: &'static str, names: &[&str]) -> Self {
+        names.iter().fold(self, |all, name| all.field(name, Self::of(kind)))
+    }
+
+    pub fn optional_fields(self, kind: &'static str, names: &[&str]) -> Self {
+        names
+            .iter()
+            .fold(self, |all, name| all.field(name, Self::of(kind).optional()))
+    }
+}
+
+impl ToJson for ConnectSchema {
+    fn write(&self, json: &mut JsonWriter) {
+        json.raw("{").member("type", self.kind);
+        for (name, schema) in &self.elements {
+            json.member(name, schema);
+        }
+        if self.kind == "struct" {
+            json.name("fields").array(&self.fields);
+        }
+        json.member("optional", self.is_optional)
+            .member_if_some("name", self.name.as_ref())
+            .member_if_some("version", self.version)
+            .member_if_some("doc", self.doc.as_ref());
+        if !self.parameters.is_empty() {
+            json.name("parameters").raw("{");
+            for (name, value) in &self.parameters {
+                json.member(name, value);
+            }
+            json.raw("}");
+        }
+        json.member_if_some("default", self.default.as_ref())
+            .member_if_some("field", self.field.as_ref())
+            .raw("}");
+    }
+}
+
+/// What stands around a payload: its schema, or nothing if the job writes no schemas.
+#[derive(Debug)]
+pub(super) struct PayloadWrapper(Option<JsonWriter>);
+
+impl PayloadWrapper {
+    pub fn new(has_schemas: bool, schema: impl FnOnce() -> ConnectSchema) -> Self {
+        Self(has_schemas.then(|| JsonWriter::of(schema())))
+    }
+
+    /// Wraps what `write_payload` writes, and returns its result.
+    pub fn write<T>(&self, json: &mut JsonWriter, write_payload: impl FnOnce(&mut JsonWriter) -> T) -> T {
+        let Some(schema) = &self.0 else { return write_payload(json) };
+        let result = write_payload(json.raw("{").member("schema", schema).name("payload"));
+        json.raw("}");
+        result
+    }
+
+    /// Returns the wrapped object with the members that `write_members` adds.
+    pub fn object(&self, write_members: impl FnOnce(&mut JsonWriter)) -> JsonWriter {
+        let mut json = JsonWriter::default();
+        self.write(&mut json, |json| {
+            write_members(json.raw("{"));
+            json.raw("}");
+        });
+        json
+    }
+}

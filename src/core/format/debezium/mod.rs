@@ -1,0 +1,12 @@
+//! What Debezium's MySQL connector writes through Kafka Connect's JSON converter (docs/kafka-formats.md#debezium).
+//!
+//! The reference is the connector's real output in `tests/kafka/golden`.
+
+mod connect_schema;
+mod control_topic;
+pub(super) mod envelope;
+mod field;
+mod schema_change;
+mod source_block;
+mod table;
+mod time_mode;

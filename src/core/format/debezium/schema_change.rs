@@ -1,0 +1,264 @@
+//! Debezium's schema change topic: each statement with the definition that its table has afterwards.
+//!
+//! Definitions come from `SHOW CREATE TABLE`, never from the words of the statement.
+
+use std::collections::BTreeMap;
+
+use crate::core::ddl::policy::DdlKind;
+use crate::core::format::column::members;
+use crate::core::format::debezium::connect_schema::ConnectSchema;
+use crate::core::format::debezium::control_topic::ControlTopic;
+use crate::core::format::debezium::field::length;
+use crate::core::format::debezium::source_block::{EventSubject, SourceBlock};
+use crate::core::format::declaration::{ColumnDeclaration, DeclaredDefault, TableDeclaration};
+use crate::core::format::error::FormatError;
+use crate::core::format::jdbc_type::JdbcType;
+use crate::core::format::json_writer::JsonWriter;
+use crate::core::format::record::{ChunkPlace, Record, RecordSource, SchemaEvent};
+use crate::core::format::spec::{DebeziumSpec, DebeziumVersion, RecordSpec};
+use crate::core::format::table::{RecordTable, own_key_names};
+use crate::core::format::topic::{TopicList, sanitized};
+use crate::core::sql::token::{Escapes, tokens};
+use crate::core::table::definition::quoted;
+use crate::core::table::schema::{Column, TableName, TableSchema};
+
+/// The topic of schema changes.
+#[derive(Debug)]
+pub(super) struct SchemaChangeTopic {
+    topic: ControlTopic,
+    source_block: SourceBlock,
+    spec: DebeziumSpec,
+}
+
+/// The content of one record.
+struct Statement<'a> {
+    sql: String,
+    database: &'a str,
+    /// The `source.table`. `None` if the statement is about a whole database.
+    table: Option<String>,
+    /// The type of change, the table, and its definition unless it is dropped. `None` if no columns are concerned.
+    change: Option<(&'static str, &'a TableName, Option<&'a TableSchema>)>,
+}
+
+impl SchemaChangeTopic {
+    pub fn new(spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
+        let topic = topics.add(sanitized(&spec.topic_prefix), "the schema changes", true)?;
+        let key = ("io.debezium.connector.mysql.SchemaChangeKey", "databaseName");
+        let source_block = SourceBlock::new(spec);
+        Ok(Self {
+            topic: ControlTopic::new(spec, topic, key, value_schema(&source_block)),
+            source_block,
+            spec: spec.debezium.clone(),
+        })
+    }
+
+    /// Returns the records that drop and create the copied tables.
+    pub fn copy_begins(&self, copied: &[&RecordTable], all: &[RecordTable], source: &RecordSource<'_>) -> Vec<Record> {
+        let record = |statement: &Statement<'_>| self.record(statement, Some(ChunkPlace::default()), source);
+        Statement::of_copy(copied, all).iter().map(record).collect()
+    }
+
+    /// Returns the records of a statement in the binlog.
+    pub fn schema_change(&self, event: &SchemaEvent<'_>, source: &RecordSource<'_>) -> Vec<Record> {
+        if event.kind == DdlKind::Truncate && self.spec.compat != DebeziumVersion::V2_5 {
+            return Vec::new();
+        }
+        Statement::of_event(event)
+            .iter()
+            .map(|statement| self.record(statement, None, source))
+            .collect()
+    }
+
+    fn record(&self, statement: &Statement<'_>, place: Option<ChunkPlace>, source: &RecordSource<'_>) -> Record {
+        let subject = EventSubject {
+            database: statement.database,
+            table: statement.table.as_deref(),
+            place,
+        };
+        let change = statement.change.map(|(kind, name, table)| {
+            let [schema, name] = [&name.schema, &name.table].map(|name| name.replace('"', "\"\""));
+            JsonWriter::object(|json| {
+                json.member("type", kind).member("id", format!("\"{schema}\".\"{name}\""));
+                json.member("table", table.map(|table| self.table(table)));
+            })
+        });
+        self.topic.record(statement.database, |json| {
+            self.source_block
+                .write(subject, source, source.gtid.map(ToString::to_string), json);
+            json.member("ts_ms", source.now_us / 1000)
+                .member("databaseName", statement.database)
+                .null_member("schemaName")
+                .member("ddl", &statement.sql);
+            json.name("tableChanges").array(change);
+        })
+    }
+
+    fn table(&self, table: &TableSchema) -> JsonWriter {
+        let declared = TableDeclaration::of(table);
+        let columns = table.columns.iter().zip(&declared.columns).zip(1..);
+        let columns = columns.map(|((column, declared), position)| self.column(column, declared, position));
+        JsonWriter::object(|json| {
+            json.member("defaultCharsetName", &declared.charset);
+            json.name("primaryKeyColumnNames").array(own_key_names(table));
+            json.name("columns").array(columns);
+            json.member("comment", declared.comment.as_ref().filter(|_| self.spec.comments));
+        })
+    }
+
+    fn column(&self, column: &Column, declared: &ColumnDeclaration, position: usize) -> JsonWriter {
+        let is_latest = self.spec.compat == DebeziumVersion::V3_7;
+        let jdbc_type = match JdbcType::of(&column.kind) {
+            JdbcType::TinyInt if !is_latest => JdbcType::SmallInt,
+            other => other,
+        };
+        let is_automatic = declared.is_auto_increment || (declared.has_on_update && is_latest);
+        let literal = |label: &String| format!("'{}'", label.replace('\\', "\\\\").replace('\'', "''"));
+        JsonWriter::object(|json| {
+            json.member("name", &column.name)
+                .member("jdbcType", jdbc_type as i32)
+                .null_member("nativeType")
+                .member("typeName", &declared.type_name)
+                .member("typeExpression", &declared.type_name)
+                .member("charsetName", &column.charset)
+                .member("length", length(&column.kind, declared))
+                .member("scale", declared.scale)
+                .member("position", position)
+                .member("optional", column.is_nullable)
+                .member("autoIncremented", is_automatic)
+                .member("generated", is_automatic)
+                .member("comment", declared.comment.as_ref().filter(|_| self.spec.comments))
+                .member("defaultValueExpression", declared.default.as_ref().map(default_expression));
+            match members(&column.kind) {
+                Some(labels) => json.name("enumValues").array(labels.iter().map(literal)),
+                None => json.null_member("enumValues"),
+            };
+        })
+    }
+}
+
+impl<'a> Statement<'a> {
+    fn of_copy(copied: &[&'a RecordTable], all: &[RecordTable]) -> Vec<Self> {
+        let by_name: BTreeMap<_, _> = copied.iter().map(|table| (table.name(), table.schema())).collect();
+        let mut statements: Vec<_> = by_name.keys().map(|name| Self::drop_table(name, true)).collect();
+        let tables: Vec<_> = by_name.values().copied().collect();
+        for tables in tables.chunk_by(|a, b| a.name.schema == b.name.schema) {
+            let database = &tables[0].name.schema;
+            let mut siblings = all.iter().map(RecordTable::name).filter(|name| name.schema == *database);
+            // A consumer that executes the statements must keep the tables that are not copied now.
+            if siblings.all(|name| by_name.contains_key(name)) {
+                let recreate = [
+                    format!("DROP DATABASE IF EXISTS {}", quoted(database)),
+                    create_database(tables[0]),
+                ];
+                statements.extend(recreate.map(|sql| Self::of_database(sql, database)));
+            }
+            statements.push(Self::of_database(format!("USE {}", quoted(database)), database));
+            let create = |table: &&'a TableSchema| Self::of_table(&table.create_sql, "CREATE", &table.name, Some(table));
+            statements.extend(tables.iter().map(create));
+        }
+        statements
+    }
+
+    fn of_event(event: &SchemaEvent<'a>) -> Vec<Self> {
+        let names: Vec<_> = event.named_tables().map(|(name, ..)| name.table.as_str()).collect();
+        let database = event.named_tables().next().map_or(event.database, |(name, ..)| &name.schema);
+        let without_change = |table| {
+            vec![Self {
+                table,
+                ..Self::of_database(event.sql.to_owned(), database)
+            }]
+        };
+        match event.kind {
+            DdlKind::DropDatabase => return without_change(None),
+            DdlKind::CreateIndex | DdlKind::DropIndex => return without_change(Some(String::new())),
+            kind if kind == DdlKind::Truncate || names.is_empty() => return without_change(Some(names.join(","))),
+            _ => {}
+        }
+        let if_exists = tokens(event.sql, Escapes::Strings)
+            .iter()
+            .any(|token| token.is_word("EXISTS"));
+        let statements = event.named_tables().map(|(name, before, after)| match (before, after) {
+            (_, None) => Self::drop_table(name, if_exists),
+            (None, _) => Self::of_table(event.sql, "CREATE", name, after),
+            _ => Self::of_table(event.sql, "ALTER", name, after),
+        });
+        statements
+            .map(|statement| Self {
+                table: Some(names.join(",")),
+                ..statement
+            })
+            .collect()
+    }
+
+    fn of_database(sql: String, database: &'a str) -> Self {
+        Self {
+            sql,
+            database,
+            table: None,
+            change: None,
+        }
+    }
+
+    fn of_table(sql: &str, kind: &'static str, name: &'a TableName, after: Option<&'a TableSchema>) -> Self {
+        Self {
+            sql: sql.to_owned(),
+            database: &name.schema,
+            table: Some(name.table.clone()),
+            change: Some((kind, name, after)),
+        }
+    }
+
+    fn drop_table(name: &'a TableName, if_exists: bool) -> Self {
+        let condition = if if_exists { "IF EXISTS " } else { "" };
+        let sql = format!("DROP TABLE {condition}{}.{}", quoted(&name.schema), quoted(&name.table));
+        Self::of_table(&sql, "DROP", name, None)
+    }
+}
+
+fn create_database(table: &TableSchema) -> String {
+    let options = table.schema_collation.as_ref().map(|collation| {
+        let charset = collation.split('_').next().unwrap_or_default();
+        format!(" CHARSET {charset} COLLATE {collation}")
+    });
+    format!(
+        "CREATE DATABASE {}{}",
+        quoted(&table.name.schema),
+        options.unwrap_or_default()
+    )
+}
+
+fn default_expression(default: &DeclaredDefault) -> String {
+    match default {
+        DeclaredDefault::Text(text) => text.replace('\0', "\\0"),
+        DeclaredDefault::Hex(digits) => format!("0x{digits}"),
+        DeclaredDefault::CurrentTimestamp => "1970-01-01 00:00:00".into(),
+    }
+}
+
+fn value_schema(source_block: &SourceBlock) -> ConnectSchema {
+    let strings = ConnectSchema::array(ConnectSchema::of("string")).optional();
+    let column = ConnectSchema::logical("struct", "io.debezium.connector.schema.Column")
+        .required_fields("string", &["name"])
+        .required_fields("int32", &["jdbcType"])
+        .optional_fields("int32", &["nativeType"])
+        .required_fields("string", &["typeName"])
+        .optional_fields("string", &["typeExpression", "charsetName"])
+        .optional_fields("int32", &["length", "scale"])
+        .required_fields("int32", &["position"])
+        .optional_fields("boolean", &["optional", "autoIncremented", "generated"])
+        .optional_fields("string", &["comment", "defaultValueExpression"])
+        .field("enumValues", strings.clone());
+    let table = ConnectSchema::logical("struct", "io.debezium.connector.schema.Table")
+        .optional_fields("string", &["defaultCharsetName"])
+        .field("primaryKeyColumnNames", strings)
+        .field("columns", ConnectSchema::array(column))
+        .optional_fields("string", &["comment"]);
+    let change = ConnectSchema::logical("struct", "io.debezium.connector.schema.Change")
+        .required_fields("string", &["type", "id"])
+        .field("table", table.optional());
+    ConnectSchema::logical("struct", "io.debezium.connector.mysql.SchemaChangeValue")
+        .field("source", source_block.schema())
+        .required_fields("int64", &["ts_ms"])
+        .optional_fields("string", &["databaseName", "schemaName", "ddl"])
+        .field("tableChanges", ConnectSchema::array(change))
+}

@@ -1,0 +1,357 @@
+//! What the golden files do not show: Canal and Maxwell, partitions, limits and refusals.
+
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::core::ddl::policy::DdlKind;
+use crate::core::format::partition::partition_hash;
+use crate::core::format::spec::{NameAdjustment, Oversized, Partitioning, TimeMode};
+use crate::core::format::topic::TopicTemplate;
+use crate::core::row::image::PartialRow;
+use crate::core::row::layout::RowLayout;
+use crate::core::row::layout::tests::{any_kind, table_of};
+use crate::core::table::schema::{ColumnKind, Storage};
+
+const ID: SchemaId = SchemaId(0);
+
+/// Returns `s.t` with the key `c0` and the text `c1`. It has no `create_sql`.
+fn table() -> TableSchema {
+    table_of(
+        vec![
+            ColumnKind::Int {
+                bytes: 1,
+                unsigned: true,
+            },
+            ColumnKind::Text { length_bytes: 3 },
+        ],
+        1,
+    )
+}
+
+fn named(name: &str) -> TableSchema {
+    TableSchema {
+        name: TableName::new("s", name),
+        ..table()
+    }
+}
+
+fn row((id, text): (u8, &str)) -> Row {
+    RowLayout::new(&table()).build(&[Some(&[id]), Some(text.as_bytes())]).unwrap()
+}
+
+fn update(before: (u8, &str), after: (u8, &str)) -> Change {
+    Change::Update {
+        table: ID,
+        before: row(before),
+        after: row(after),
+    }
+}
+
+fn spec(format: RecordFormat) -> RecordSpec {
+    RecordSpec {
+        format,
+        ..RecordSpec::new("p")
+    }
+}
+
+fn source() -> RecordSource<'static> {
+    RecordSource {
+        commit_us: 5_500_000,
+        now_us: 6_000_000,
+        query: Some("the statement"),
+        ..RecordSource::default()
+    }
+}
+
+fn encoder(spec: &RecordSpec) -> Encoder {
+    let mut encoder = Encoder::new(spec, &[table()]).unwrap();
+    encoder.limit_record_bytes(0, 2000);
+    encoder
+}
+
+fn transaction(encoder: &mut Encoder, changes: &[Change]) -> Result<Vec<Record>, FormatError> {
+    let mut out = Vec::new();
+    for change in changes {
+        encoder.change(change, &source(), &mut out)?;
+    }
+    encoder.end_transaction(
+        &RecordSource {
+            xid: Some(77),
+            ..source()
+        },
+        &mut out,
+    )?;
+    Ok(out)
+}
+
+fn records(spec: &RecordSpec, change: Change) -> Vec<Record> {
+    transaction(&mut encoder(spec), &[change]).unwrap()
+}
+
+fn text(record: &Record) -> &str {
+    std::str::from_utf8(record.value.as_deref().unwrap_or(b"null")).unwrap()
+}
+
+/// Returns the array of what each record has at a JSON pointer.
+fn each(records: &[Record], pointer: &str) -> Value {
+    let member = |record| serde_json::from_str::<Value>(text(record)).unwrap().pointer(pointer).cloned();
+    records.iter().map(member).collect()
+}
+
+fn refusal(spec: &RecordSpec, tables: &[TableSchema]) -> String {
+    Encoder::new(spec, tables).unwrap_err().to_string()
+}
+
+#[test]
+fn canal_writes_the_changed_columns_as_old_and_widens_large_unsigned_values() {
+    let found = records(&spec(RecordFormat::CanalJson), update((200, "a"), (200, "b")));
+    let expected = concat!(
+        r#"{"data":[{"c0":"200","c1":"b"}],"database":"s","es":5000,"gtid":"","id":0,"isDdl":false,"#,
+        r#""mysqlType":{"c0":"tinyint unsigned","c1":"mediumtext"},"old":[{"c1":"a"}],"pkNames":["c0"],"sql":"","#,
+        r#""sqlType":{"c0":5,"c1":2005},"table":"t","ts":6000,"type":"UPDATE"}"#
+    );
+    assert_eq!(text(&found[0]), expected);
+    assert_eq!((&found[0].key, found[0].partition_hash), (&None, partition_hash(b"\"200\"")));
+}
+
+#[test]
+fn maxwell_marks_the_last_row_of_each_transaction() {
+    let mut encoder = encoder(&spec(RecordFormat::MaxwellJson));
+    let changes = [
+        update((1, "a"), (1, "b")),
+        Change::Cascade(Box::new(Change::Delete {
+            table: ID,
+            before: row((1, "b")),
+        })),
+    ];
+    let found = transaction(&mut encoder, &changes).unwrap();
+    let expected = [
+        r#"{"database":"s","table":"t","type":"update","ts":5,"xoffset":0,"data":{"c0":1,"c1":"b"},"old":{"c1":"a"}}"#,
+        r#"{"database":"s","table":"t","type":"delete","ts":5,"xid":77,"commit":true,"data":{"c0":1,"c1":"b"}}"#,
+    ];
+    assert_eq!(found.iter().map(text).collect::<Vec<_>>(), expected);
+    assert_eq!(found[0].key, Some(r#"{"database":"s","table":"t","pk.c0":1}"#.into()));
+    assert_eq!(
+        transaction(&mut encoder, &changes),
+        Ok(found),
+        "the same changes give the same records"
+    );
+}
+
+#[test]
+fn maxwell_writes_its_optional_members_in_their_order() {
+    let mut spec = spec(RecordFormat::MaxwellJson);
+    (spec.maxwell.query, spec.maxwell.position, spec.maxwell.primary_key) = (true, true, true);
+    let expected = concat!(
+        r#""query":"the statement","type":"update","ts":5,"xid":77,"commit":true,"position":":0","gtid":null,"server_id":0,"#,
+        r#""primary_key":[1],"primary_key_columns":["c0"],"data""#
+    );
+    let found = records(&spec, update((1, "a"), (1, "b")));
+    assert!(text(&found[0]).contains(expected), "{}", text(&found[0]));
+}
+
+#[test]
+fn maxwell_frames_the_copy_of_a_table_unless_told_not_to() {
+    let framed = json!(["bootstrap-start", "bootstrap-insert", "bootstrap-complete"]);
+    for (bootstrap, expected) in [(true, framed), (false, json!(["insert"]))] {
+        let (mut spec, mut out) = (spec(RecordFormat::MaxwellJson), Vec::new());
+        spec.maxwell.bootstrap = bootstrap;
+        let place = ChunkPlace {
+            is_first_of_table: true,
+            is_last_of_table: true,
+            ..ChunkPlace::default()
+        };
+        encoder(&spec)
+            .chunk(ID, &[row((1, "a"))], place, &source(), &mut out)
+            .unwrap();
+        assert_eq!(each(&out, "/type"), expected);
+    }
+}
+
+#[test]
+fn canal_and_maxwell_write_each_statement_at_most_once() {
+    let table = table();
+    let of = |format| {
+        let (mut spec, mut out) = (spec(format), Vec::new());
+        spec.maxwell.schema_changes = true;
+        for kind in [DdlKind::AlterTable, DdlKind::Truncate] {
+            let event = SchemaEvent {
+                sql: "ALTER",
+                database: "s",
+                kind,
+                tables: &[(Some(&table), Some(&table))],
+            };
+            encoder(&spec).schema_change(&event, &source(), &mut out).unwrap();
+        }
+        encoder(&spec).truncate(ID, &source(), &mut out).unwrap();
+        out
+    };
+    assert_eq!(each(&of(RecordFormat::CanalJson), "/type"), json!(["ALTER", "TRUNCATE"]));
+    let column = json!([{"type": "tinyint", "name": "c0", "signed": false}]);
+    assert_eq!(each(&of(RecordFormat::MaxwellJson), "/old/columns/0"), column);
+}
+
+#[test]
+fn the_copy_of_one_more_table_does_not_drop_its_database() {
+    let mut encoder = Encoder::new(&RecordSpec::new("p"), &[named("a"), named("b")]).unwrap();
+    let mut out = Vec::new();
+    encoder.copy_begins(&[ID], &source(), &mut out).unwrap();
+    assert_eq!(each(&out, "/ddl"), json!(["DROP TABLE IF EXISTS `s`.`a`", "USE `s`", ""]));
+}
+
+#[test]
+fn a_row_that_moves_is_deleted_in_its_old_partition() {
+    let mut spec = RecordSpec::new("p");
+    let hashes = |spec: &RecordSpec, change| Vec::from_iter(records(spec, change).iter().map(|record| record.partition_hash));
+    let moved = |old: &str, new: &str| [old, old, new].map(|text| partition_hash(text.as_bytes()));
+    assert_eq!(hashes(&spec, update((1, "a"), (2, "a"))), moved(r#"{"c0":1}"#, r#"{"c0":2}"#));
+    spec.partition = Partitioning::Table;
+    assert_eq!(hashes(&spec, update((1, "a"), (2, "a"))), moved("s.t", "s.t"));
+    spec.partition_columns.insert("s.t".into(), vec!["C1".into()]);
+    assert_eq!(hashes(&spec, update((1, "a"), (1, "b"))), moved("\"a\"", "\"b\""));
+}
+
+#[test]
+fn a_key_change_stays_an_update_for_maxwell_within_one_partition() {
+    let mut spec = spec(RecordFormat::MaxwellJson);
+    let types = |spec: &RecordSpec| each(&records(spec, update((1, "a"), (2, "a"))), "/type");
+    assert_eq!(types(&spec), json!(["delete", "insert"]));
+    spec.partition = Partitioning::Table;
+    assert_eq!(types(&spec), json!(["update"]));
+}
+
+#[test]
+fn an_oversized_row_fails_or_is_shortened_as_the_job_says() {
+    let long = "ü".repeat(20_000);
+    let with = |oversized| {
+        let mut encoder = encoder(&RecordSpec {
+            oversized,
+            ..RecordSpec::new("p")
+        });
+        transaction(&mut encoder, &[update((1, &long), (1, "short"))])
+    };
+    assert!(matches!(
+        with(Oversized::Fail),
+        Err(FormatError::TooLarge { bytes_max: 2000, .. })
+    ));
+    for (policy, header, before) in [
+        (Oversized::Skeleton, "__peer.omitted", None),
+        (Oversized::Truncate, "__peer.truncated", Some(&long[..1500])),
+    ] {
+        let found = with(policy).unwrap();
+        assert_eq!(each(&found, "/before"), json!([{"c0": 1, "c1": before}]));
+        assert_eq!(each(&found, "/after/c1"), json!(["short"]));
+        assert_eq!(found[0].headers, [(header, r#"["c1"]"#.into())]);
+    }
+}
+
+#[test]
+fn a_key_is_never_shortened() {
+    let (mut spec, long) = (RecordSpec::new("p"), "x".repeat(2000));
+    spec.oversized = Oversized::Truncate;
+    spec.key_columns.insert("s.t".into(), vec!["c1".into()]);
+    let found = transaction(&mut encoder(&spec), &[update((1, &long), (2, &long))]);
+    assert!(matches!(found, Err(FormatError::TooLarge { .. })), "{found:?}");
+}
+
+#[test]
+fn a_partial_image_is_refused() {
+    let before = PartialRow {
+        row: row((1, "")),
+        present: vec![1].into(),
+    };
+    let found = transaction(
+        &mut encoder(&RecordSpec::new("p")),
+        &[Change::Partial {
+            table: ID,
+            before,
+            after: None,
+        }],
+    );
+    assert!(found.unwrap_err().fix().contains("binlog_row_image=FULL"));
+}
+
+#[test]
+fn tables_share_a_topic_on_purpose_but_never_by_accident() {
+    let mut spec = RecordSpec::new("p");
+    let topics = |spec: &RecordSpec, tables: &[TableSchema]| {
+        let encoder = Encoder::new(spec, tables).unwrap();
+        json!(Vec::from_iter(
+            encoder.topics().iter().map(|topic| (&topic.name, topic.has_keyless_records))
+        ))
+    };
+    assert_eq!(topics(&spec, &[table(), table()]), json!([["p.s.t", false], ["p", false]]));
+    assert!(refusal(&spec, &["ä", "ö"].map(named)).contains(r#"both table "s"."ä" and table "s"."ö""#));
+    assert!(refusal(&spec, &["a.b", "a_b"].map(named)).contains("topic `p.s.a_b`"));
+    assert!(refusal(&spec, &[named(&"x".repeat(246))]).contains("1 to 249"));
+    spec.topic = TopicTemplate::parse("{schema}").unwrap();
+    let keyless = TableSchema { key: None, ..named("u") };
+    assert_eq!(topics(&spec, &[table(), keyless]), json!([["s", true], ["p", false]]));
+    spec.topic = TopicTemplate::parse("{prefix}").unwrap();
+    assert!(refusal(&spec, &[table()]).contains("the schema changes"));
+}
+
+#[test]
+fn columns_that_cannot_be_written_are_refused_before_any_row() {
+    let (mut spec, mut odd) = (RecordSpec::new("p"), table());
+    (spec.debezium.time, spec.debezium.names) = (TimeMode::Connect, NameAdjustment::Avro);
+    assert!(refusal(&spec, &[table_of(vec![ColumnKind::Time { fsp: 0 }], 0)]).contains("outside of 0 to 24 hours"));
+    (odd.columns[0].name, odd.columns[1].name) = ("a-b".into(), "a b".into());
+    assert!(refusal(&spec, &[odd.clone()]).contains("Avro name `a_b`"));
+    odd.columns[1].charset = Some("swe7".into());
+    assert!(refusal(&spec, &[odd]).contains("character set `swe7`"));
+    spec.key_columns.insert("s.t".into(), vec!["c9".into()]);
+    assert!(refusal(&spec, &[table()]).contains("found `c9`"));
+}
+
+#[test]
+fn what_may_surprise_consumers_is_warned_of() {
+    let (mut spec, mut table) = (RecordSpec::new("p"), table());
+    assert_eq!(encoder(&spec).warnings(), []);
+    table.columns[0].kind = ColumnKind::Int {
+        bytes: 8,
+        unsigned: true,
+    };
+    table.columns[1].charset = Some("big5".into());
+    spec.topic = TopicTemplate::parse("all").unwrap();
+    spec.partition_columns
+        .extend(["s.t", "s.typo"].map(|name| (name.into(), vec!["c1".into()])));
+    let warnings = format!("{:?}", Encoder::new(&spec, &[table, named("u")]).unwrap().warnings());
+    for expected in [
+        "negative numbers",
+        "is in big5",
+        "`c1` is not in the key",
+        "does not have it",
+        "shares a topic",
+    ] {
+        assert!(warnings.contains(expected), "{expected}: {warnings}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_name_and_any_bytes_give_json_or_an_error(
+        kind in any_kind(),
+        name in "(?s).{1,9}",
+        mut raw in prop::collection::vec(any::<u8>(), 40),
+        time in prop::sample::select(TimeMode::ALL),
+    ) {
+        if let Storage::Fixed(bytes) = kind.storage() {
+            raw.truncate(bytes.into());
+        }
+        let mut table = table_of(vec![kind], 1);
+        table.create_sql = format!("CREATE TABLE `t` (\n  `{name}` {name} DEFAULT '{name}'\n) {name}");
+        (table.name.table, table.columns[0].name) = (name.clone(), name);
+        let changes = [Change::Insert { table: ID, after: RowLayout::new(&table).build(&[Some(&raw)]).unwrap() }];
+        for (_, format) in RecordFormat::ALL {
+            let mut spec = spec(*format);
+            (spec.debezium.schemas, spec.debezium.lossy_times, spec.debezium.time) = (true, true, time.1);
+            let mut encoder = Encoder::new(&spec, std::slice::from_ref(&table)).unwrap();
+            match transaction(&mut encoder, &changes) {
+                Ok(found) => prop_assert!(each(&found, "")[0].is_object()),
+                Err(error) => prop_assert!(matches!(error, FormatError::DamagedRow { .. }), "{}", error),
+            }
+        }
+    }
+}

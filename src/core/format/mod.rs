@@ -1,0 +1,26 @@
+//! Rows as Kafka records, in the JSON formats of Debezium, Canal and Maxwell (docs/kafka-formats.md).
+//!
+//! `encoder` is the entrance and decides what is the same in all formats: topic, partition, order and size.
+//! Each format is an `envelope::Envelope`.
+
+mod canal;
+pub mod charset;
+mod column;
+mod debezium;
+mod declaration;
+pub mod encoder;
+mod envelope;
+pub mod error;
+mod geometry;
+mod jdbc_type;
+mod json_writer;
+mod maxwell;
+mod oversized;
+pub mod partition;
+pub mod record;
+mod row_writer;
+pub mod spec;
+mod table;
+mod temporal;
+pub mod topic;
+mod transaction;

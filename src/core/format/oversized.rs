@@ -1,0 +1,84 @@
+//! Makes the record of a row smaller than the limit of its topic (docs/kafka-formats.md#oversized-rows).
+//!
+//! The row is shortened before it is written, so that the record stays valid in its format and under its schema.
+
+use crate::core::format::envelope::{DataEvent, DataOperation};
+use crate::core::format::json_writer::JsonWriter;
+use crate::core::format::record::{Record, RecordSource};
+use crate::core::format::spec::Oversized;
+use crate::core::format::table::RawValues;
+use crate::core::row::value::ValueError;
+
+/// Values of up to so many bytes always stay. Every number, date, time and point is among them.
+const KEPT_BYTES: usize = 32;
+
+/// One attempt to make a row fit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Shortening {
+    value_bytes_max: usize,
+    keeps_beginnings: bool,
+}
+
+impl Shortening {
+    /// Returns the attempts that a policy allows, the mildest first. The first one leaves out only the statement.
+    pub fn attempts(policy: Oversized, record_bytes_max: usize) -> impl Iterator<Item = Self> {
+        let keeps_beginnings = policy == Oversized::Truncate;
+        let next = move |bytes: &usize| {
+            let shorter = if keeps_beginnings { bytes / 4 * 3 } else { 0 };
+            (*bytes > KEPT_BYTES).then_some(shorter.min(record_bytes_max).max(KEPT_BYTES))
+        };
+        std::iter::successors((policy != Oversized::Fail).then_some(usize::MAX), next).map(move |value_bytes_max| Self {
+            value_bytes_max,
+            keeps_beginnings,
+        })
+    }
+
+    /// Lets `encode` make the record of the shortened event, and names the shortened columns in a header.
+    pub fn apply(
+        self,
+        event: &DataEvent<'_>,
+        encode: impl FnOnce(&DataEvent<'_>) -> Result<Record, ValueError>,
+    ) -> Result<Record, ValueError> {
+        let before = event.updated_from().map(|before| self.shorten(event, before));
+        let mut record = encode(&DataEvent {
+            operation: before
+                .as_ref()
+                .map_or(event.operation, |before| DataOperation::Update { before }),
+            row: &self.shorten(event, event.row),
+            source: &RecordSource {
+                query: None,
+                ..*event.source
+            },
+            ..*event
+        })?;
+        let rows = [event.row, event.updated_from().unwrap_or(event.row)];
+        let shortened = (0..event.row.len()).filter(|at| rows.iter().any(|row| self.is_too_long(event, row, *at)));
+        let mut names = JsonWriter::default();
+        names.array(shortened.map(|at| event.table.columns()[at].name()));
+        let header = if self.keeps_beginnings {
+            "__peer.truncated"
+        } else {
+            "__peer.omitted"
+        };
+        record.headers.push((header, names.into_bytes()));
+        Ok(record)
+    }
+
+    fn is_too_long(self, event: &DataEvent<'_>, row: &RawValues<'_>, at: usize) -> bool {
+        row[at].is_some_and(|raw| raw.len() > self.value_bytes_max) && event.table.routing_columns().all(|kept| kept != at)
+    }
+
+    fn shorten<'a>(self, event: &DataEvent<'_>, row: &RawValues<'a>) -> Vec<Option<&'a [u8]>> {
+        let value = |at: usize| {
+            if !self.is_too_long(event, row, at) {
+                return row[at];
+            }
+            let column = &event.table.columns()[at];
+            let beginning = column
+                .beginning(row[at]?, self.value_bytes_max)
+                .filter(|_| self.keeps_beginnings);
+            beginning.or((!column.is_nullable()).then_some(&[]))
+        };
+        (0..row.len()).map(value).collect()
+    }
+}

@@ -1,0 +1,113 @@
+//! Makes the record of one row: its key, its partition and its value, within the limit of its topic.
+//!
+//! Called by `encoder`. Keys and values are slices of shared blocks, so that a record needs no allocation of its own.
+
+use bytes::{Bytes, BytesMut};
+
+use crate::core::format::envelope::{DataEvent, Envelope};
+use crate::core::format::json_writer::JsonWriter;
+use crate::core::format::oversized::Shortening;
+use crate::core::format::partition::partition_hash;
+use crate::core::format::record::Record;
+use crate::core::format::spec::Oversized;
+use crate::core::format::table::{PartitionRule, RawValues, RecordTable};
+use crate::core::row::value::ValueError;
+
+/// The size of a shared block, which lives as long as any of its records. It is a guess: about a hundred ordinary records.
+const BLOCK_BYTES: usize = 64 << 10;
+
+/// Writes rows in a given format.
+#[derive(Debug)]
+pub(super) struct RowRecordWriter {
+    oversized: Oversized,
+    json: JsonWriter,
+    block: BytesMut,
+}
+
+impl RowRecordWriter {
+    pub fn new(oversized: Oversized) -> Self {
+        Self {
+            oversized,
+            json: JsonWriter::default(),
+            block: BytesMut::new(),
+        }
+    }
+
+    /// Returns the record of a row. It exceeds `bytes_max` only if `oversized` allows nothing smaller.
+    pub fn record(&mut self, format: &dyn Envelope, event: &DataEvent<'_>, bytes_max: usize) -> Result<Record, ValueError> {
+        let mut record = self.whole_record(format, event)?;
+        for attempt in Shortening::attempts(self.oversized, bytes_max) {
+            if record.bytes() + format.reserved_bytes() <= bytes_max {
+                break;
+            }
+            record = attempt.apply(event, |event| self.whole_record(format, event))?;
+        }
+        Ok(record)
+    }
+
+    /// Tells whether an update must be written as a delete and an insert, because its row moves to another key or partition.
+    pub fn moves_row(
+        &mut self,
+        format: &dyn Envelope,
+        table: &RecordTable,
+        before: &RawValues<'_>,
+        after: &RawValues<'_>,
+    ) -> Result<bool, ValueError> {
+        if table.routing_columns().all(|at| before[at] == after[at]) {
+            return Ok(false);
+        }
+        let (old_key, old_hash) = self.route(format, table, before)?;
+        let (new_key, new_hash) = self.route(format, table, after)?;
+        Ok(old_hash != new_hash || (format.splits_key_changes() && old_key != new_key))
+    }
+
+    fn whole_record(&mut self, format: &dyn Envelope, event: &DataEvent<'_>) -> Result<Record, ValueError> {
+        let (key, partition_hash) = self.route(format, event.table, event.row)?;
+        format.write_value(event, self.json.clear())?;
+        Ok(Record {
+            topic: event.table.topic(),
+            partition_hash,
+            key,
+            value: Some(self.take_bytes()),
+            headers: format.headers(event)?,
+        })
+    }
+
+    /// Returns the key and the partition hash of a row.
+    fn route(
+        &mut self,
+        format: &dyn Envelope,
+        table: &RecordTable,
+        row: &RawValues<'_>,
+    ) -> Result<(Option<Bytes>, u32), ValueError> {
+        let mut key = None;
+        if !table.key().is_empty() {
+            format.write_key(table, row, self.json.clear())?;
+            key = Some(self.take_bytes()).filter(|key| !key.is_empty());
+        }
+        let mut hash_of = |columns| {
+            format.write_list(table, row, columns, self.json.clear())?;
+            Ok(partition_hash(self.json.as_bytes()))
+        };
+        let hash = match (table.partition_rule(), &key) {
+            (PartitionRule::Table, _) => table.partition_hash(),
+            (PartitionRule::Key, Some(key)) => partition_hash(key),
+            (PartitionRule::Key, None) => hash_of(table.key())?,
+            (PartitionRule::Columns(columns), _) => hash_of(columns)?,
+        };
+        Ok((key, hash))
+    }
+
+    /// Returns what was written. A large text takes its buffer along, so that one large row does not keep memory for ever.
+    fn take_bytes(&mut self) -> Bytes {
+        let text = self.json.as_bytes();
+        if text.len() > BLOCK_BYTES / 2 {
+            return std::mem::take(&mut self.json).into_bytes();
+        }
+        if self.block.capacity() < text.len() {
+            self.block = BytesMut::with_capacity(BLOCK_BYTES);
+        }
+        self.block.extend_from_slice(text);
+        self.block.split().freeze()
+    }
+}

@@ -1,0 +1,491 @@
+//! What a job says about its Kafka records: format, topics, keys and partitions.
+//!
+//! Read by `config::job_format`, used by `encoder`. The stored text leaves defaults out, so that a new option changes no stored job.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::format::topic::TopicTemplate;
+
+/// Lists of column names by `schema.table`. All names are those of the records, after any renaming.
+pub type ColumnLists = BTreeMap<String, Vec<String>>;
+
+/// How the rows of a job become records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordSpec {
+    /// The `{prefix}` of topic names, and Debezium's logical name of the server.
+    pub topic_prefix: String,
+    /// The format of keys and values.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub format: RecordFormat,
+    /// The name of a table's topic.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub topic: TopicTemplate,
+    /// What chooses the partition for tables without `partition_columns`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub partition: Partitioning,
+    /// The columns whose values choose the partition.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub partition_columns: ColumnLists,
+    /// The columns that take the place of a table's own key.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub key_columns: ColumnLists,
+    /// What becomes of a row that is too large for its topic.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub oversized: Oversized,
+    /// The options of `debezium-json`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub debezium: DebeziumSpec,
+    /// The options of `canal-json`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub canal: CanalSpec,
+    /// The options of `maxwell-json`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub maxwell: MaxwellSpec,
+}
+
+impl RecordSpec {
+    /// Returns the defaults under this prefix.
+    #[must_use]
+    pub fn new(topic_prefix: impl Into<String>) -> Self {
+        Self {
+            topic_prefix: topic_prefix.into(),
+            format: RecordFormat::default(),
+            topic: TopicTemplate::default(),
+            partition: Partitioning::default(),
+            partition_columns: ColumnLists::default(),
+            key_columns: ColumnLists::default(),
+            oversized: Oversized::default(),
+            debezium: DebeziumSpec::default(),
+            canal: CanalSpec::default(),
+            maxwell: MaxwellSpec::default(),
+        }
+    }
+
+    /// Returns the time between two heartbeat records. `None` if the job writes none.
+    #[must_use]
+    pub fn heartbeat_interval(&self) -> Option<Duration> {
+        self.active_debezium()?.heartbeat_ms.map(Duration::from_millis)
+    }
+
+    /// Returns the topic of heartbeat records.
+    #[must_use]
+    pub fn heartbeat_topic(&self) -> String {
+        format!("__debezium-heartbeat.{}", self.topic_prefix)
+    }
+
+    /// Returns what the names of the topics begin with, whichever tables the job has.
+    #[must_use]
+    pub fn topic_prefixes(&self) -> Vec<String> {
+        let mut prefixes = vec![self.topic.common_prefix(&self.topic_prefix)];
+        if self
+            .active_debezium()
+            .is_some_and(|debezium| debezium.schema_changes || debezium.transactions)
+        {
+            prefixes.retain(|prefix| !prefix.starts_with(&self.topic_prefix));
+            prefixes.push(self.topic_prefix.clone());
+        }
+        prefixes.extend(self.heartbeat_interval().map(|_| self.heartbeat_topic()));
+        prefixes
+    }
+
+    /// Tells whether records carry the statement that changed their row.
+    #[must_use]
+    pub fn wants_query(&self) -> bool {
+        match self.format {
+            RecordFormat::DebeziumJson => self.debezium.query,
+            RecordFormat::CanalJson => false,
+            RecordFormat::MaxwellJson => self.maxwell.query,
+        }
+    }
+
+    /// Tells whether the key of some table would have other bytes, another partition or another topic under `other`.
+    /// The job's tables are not known here, so a mode counts even if no key has a column of its type. Lists of columns do not count:
+    /// they must be able to follow a column that is renamed, and to name a new table.
+    #[must_use]
+    pub fn moves_keys(&self, other: &Self) -> bool {
+        let settings = [self, other].map(|spec| {
+            (
+                (spec.format, &spec.topic_prefix, &spec.topic),
+                spec.partition,
+                spec.active_debezium().map(DebeziumSpec::key_settings),
+                (spec.canal.enum_as, spec.canal.zero_dates, spec.maxwell.zero_dates),
+            )
+        });
+        settings[0] != settings[1]
+    }
+
+    fn active_debezium(&self) -> Option<&DebeziumSpec> {
+        (self.format == RecordFormat::DebeziumJson).then_some(&self.debezium)
+    }
+}
+
+/// `[sink.debezium]` of job.toml.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DebeziumSpec {
+    /// The release whose records are written.
+    #[serde(skip_serializing_if = "is_default")]
+    pub compat: DebeziumVersion,
+    /// Each key and value carries its Kafka Connect schema.
+    #[serde(skip_serializing_if = "is_default")]
+    pub schemas: bool,
+    /// A record without a value follows each delete.
+    #[serde(skip_serializing_if = "is_true")]
+    pub tombstones: bool,
+    /// TRUNCATE is written as a record with `op` = `t`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub truncates: bool,
+    /// DDL is written to the topic that is named like the prefix.
+    #[serde(skip_serializing_if = "is_true")]
+    pub schema_changes: bool,
+    /// Transactions have BEGIN and END records, and their rows are numbered.
+    #[serde(skip_serializing_if = "is_default")]
+    pub transactions: bool,
+    /// The time between two heartbeat records. `None` if there are none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub heartbeat_ms: Option<u64>,
+    /// `source.query` holds the statement.
+    #[serde(skip_serializing_if = "is_default")]
+    pub query: bool,
+    /// Schemas and schema changes hold the comments of columns and tables.
+    #[serde(skip_serializing_if = "is_default")]
+    pub comments: bool,
+    /// Schemas name the MySQL type of each column.
+    #[serde(skip_serializing_if = "is_default")]
+    pub source_types: bool,
+    /// The headers that every record gets.
+    #[serde(skip_serializing_if = "is_default")]
+    pub headers: ContextHeaders,
+    /// How the names of schemas and fields are spelled.
+    #[serde(skip_serializing_if = "is_default")]
+    pub names: NameAdjustment,
+    /// How DECIMAL is written.
+    #[serde(skip_serializing_if = "is_default")]
+    pub decimal: DecimalMode,
+    /// How BIGINT UNSIGNED is written.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unsigned: UnsignedMode,
+    /// How BINARY, VARBINARY and BLOB are written.
+    #[serde(skip_serializing_if = "is_default")]
+    pub binary: BinaryMode,
+    /// How dates and times are written.
+    #[serde(skip_serializing_if = "is_default")]
+    pub time: TimeMode,
+    /// TINYINT(1) is written as a boolean.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tinyint1_as_bool: bool,
+    /// NULL is written as the column's default, as Debezium does by mistake.
+    #[serde(skip_serializing_if = "is_default")]
+    pub null_as_default: bool,
+    /// A `time` mode is accepted although it cannot hold every value of a column, as in Debezium.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lossy_times: bool,
+}
+
+impl Default for DebeziumSpec {
+    fn default() -> Self {
+        Self {
+            compat: DebeziumVersion::default(),
+            schemas: false,
+            tombstones: true,
+            truncates: false,
+            schema_changes: true,
+            transactions: false,
+            heartbeat_ms: None,
+            query: false,
+            comments: false,
+            source_types: false,
+            headers: ContextHeaders::default(),
+            names: NameAdjustment::default(),
+            decimal: DecimalMode::default(),
+            unsigned: UnsignedMode::default(),
+            binary: BinaryMode::default(),
+            time: TimeMode::default(),
+            tinyint1_as_bool: false,
+            null_as_default: false,
+            lossy_times: false,
+        }
+    }
+}
+
+impl DebeziumSpec {
+    fn key_settings(&self) -> impl PartialEq + use<> {
+        (
+            self.schemas.then_some((self.compat, self.comments)),
+            (self.names, self.decimal, self.unsigned, self.binary, self.time),
+            (self.tinyint1_as_bool, self.null_as_default),
+        )
+    }
+}
+
+/// `[sink.canal]` of job.toml.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CanalSpec {
+    /// DDL and TRUNCATE are written to the topic of their table.
+    #[serde(skip_serializing_if = "is_true")]
+    pub schema_changes: bool,
+    /// How ENUM and SET are written.
+    #[serde(skip_serializing_if = "is_default")]
+    pub enum_as: EnumMode,
+    /// How `0000-00-00` is written.
+    #[serde(skip_serializing_if = "is_default")]
+    pub zero_dates: ZeroDates,
+}
+
+impl Default for CanalSpec {
+    fn default() -> Self {
+        Self {
+            schema_changes: true,
+            enum_as: EnumMode::default(),
+            zero_dates: ZeroDates::default(),
+        }
+    }
+}
+
+/// `[sink.maxwell]` of job.toml.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MaxwellSpec {
+    /// DDL is written to the topic of its table.
+    #[serde(skip_serializing_if = "is_default")]
+    pub schema_changes: bool,
+    /// The copy is written as `bootstrap-…` records instead of plain inserts.
+    #[serde(skip_serializing_if = "is_true")]
+    pub bootstrap: bool,
+    /// Rows carry their statement.
+    #[serde(skip_serializing_if = "is_default")]
+    pub query: bool,
+    /// Rows carry `position`, `gtid`, `server_id` and `thread_id`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub position: bool,
+    /// Rows carry `primary_key` and `primary_key_columns`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub primary_key: bool,
+    /// How `0000-00-00` is written.
+    #[serde(skip_serializing_if = "is_default")]
+    pub zero_dates: ZeroDates,
+}
+
+impl Default for MaxwellSpec {
+    fn default() -> Self {
+        Self {
+            schema_changes: false,
+            bootstrap: true,
+            query: false,
+            position: false,
+            primary_key: false,
+            zero_dates: ZeroDates::default(),
+        }
+    }
+}
+
+/// Defines an option that is one of several words, which are the same in job.toml and in the stored job.
+macro_rules! choice {
+    ($(#[$doc:meta])* $name:ident { $($(#[$meta:meta])* $variant:ident = $word:literal,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum $name {
+            $($(#[$meta])* #[serde(rename = $word)] $variant,)*
+        }
+
+        impl $name {
+            /// All choices with their words, the default first.
+            pub const ALL: &[(&str, Self)] = &[$(($word, Self::$variant)),*];
+
+            /// Returns the word of job.toml.
+            #[must_use]
+            pub fn as_str(self) -> &'static str {
+                Self::ALL[self as usize].0
+            }
+        }
+    };
+}
+
+choice! {
+    /// The format of keys and values.
+    RecordFormat {
+        /// Debezium's envelope, as Kafka Connect's JSON converter writes it.
+        #[default]
+        DebeziumJson = "debezium-json",
+        /// Canal's flat message.
+        CanalJson = "canal-json",
+        /// Maxwell's JSON.
+        MaxwellJson = "maxwell-json",
+    }
+}
+
+choice! {
+    /// What chooses the partition of a row.
+    Partitioning {
+        /// Its key does. A table without a key stays in one partition.
+        #[default]
+        Key = "key",
+        /// Its table does.
+        Table = "table",
+    }
+}
+
+choice! {
+    /// What becomes of a row that is too large for its topic.
+    Oversized {
+        /// The job stops.
+        #[default]
+        Fail = "fail",
+        /// Its long values are left out.
+        Skeleton = "skeleton",
+        /// Its longest values are cut until it fits.
+        Truncate = "truncate",
+    }
+}
+
+choice! {
+    /// A release of Debezium.
+    DebeziumVersion {
+        /// Release 3.7.1.
+        #[default]
+        V3_7 = "3.7",
+        /// Release 3.3.0.
+        V3_3 = "3.3",
+        /// Release 2.5.4.
+        V2_5 = "2.5",
+    }
+}
+
+choice! {
+    /// The headers that every record gets.
+    ContextHeaders {
+        /// It gets none.
+        #[default]
+        None = "none",
+        /// It gets the `__debezium.context.…` headers of its release.
+        Debezium = "debezium",
+    }
+}
+
+choice! {
+    /// How the names of schemas and fields are spelled.
+    NameAdjustment {
+        /// They stay as they are.
+        #[default]
+        None = "none",
+        /// Characters that Avro forbids become `_`.
+        Avro = "avro",
+    }
+}
+
+choice! {
+    /// How DECIMAL is written.
+    DecimalMode {
+        /// As the bytes of the unscaled number.
+        #[default]
+        Precise = "precise",
+        /// As text.
+        String = "string",
+        /// As the nearest double.
+        Double = "double",
+    }
+}
+
+choice! {
+    /// How BIGINT UNSIGNED is written.
+    UnsignedMode {
+        /// As a signed number, which wraps at 2^63.
+        #[default]
+        Long = "long",
+        /// As the bytes of a decimal.
+        Precise = "precise",
+    }
+}
+
+choice! {
+    /// How binary strings are written.
+    BinaryMode {
+        /// As bytes, which are base64 in JSON.
+        #[default]
+        Bytes = "bytes",
+        /// As a string in base64.
+        Base64 = "base64",
+        /// As a string in the base64 alphabet of URLs.
+        Base64UrlSafe = "base64-url-safe",
+        /// As a string of hex digits.
+        Hex = "hex",
+    }
+}
+
+choice! {
+    /// How dates and times are written.
+    TimeMode {
+        /// In milliseconds or microseconds, as the column needs.
+        #[default]
+        Adaptive = "adaptive",
+        /// In Kafka Connect's own types, which count milliseconds.
+        Connect = "connect",
+        /// As text after ISO 8601.
+        IsoString = "isostring",
+        /// In microseconds.
+        Microseconds = "microseconds",
+        /// In nanoseconds.
+        Nanoseconds = "nanoseconds",
+        /// As structs of their parts.
+        Structured = "structured",
+    }
+}
+
+choice! {
+    /// How Canal writes ENUM and SET.
+    EnumMode {
+        /// As the index or the bit mask.
+        #[default]
+        Number = "number",
+        /// As the labels.
+        Label = "label",
+    }
+}
+
+choice! {
+    /// How Canal and Maxwell write `0000-00-00`.
+    ZeroDates {
+        /// As MySQL prints it.
+        #[default]
+        Text = "text",
+        /// As null.
+        Null = "null",
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+fn is_true(value: &bool) -> bool {
+    *value
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_text_holds_only_what_differs_from_the_defaults() {
+        let mut spec = RecordSpec::new("p");
+        assert_eq!(serde_json::to_string(&spec).unwrap(), r#"{"topic_prefix":"p"}"#);
+        (spec.debezium.compat, spec.debezium.tombstones) = (DebeziumVersion::V2_5, false);
+        let text = r#"{"topic_prefix":"p","debezium":{"compat":"2.5","tombstones":false}}"#;
+        assert_eq!(serde_json::to_string(&spec).unwrap(), text);
+        assert_eq!(serde_json::from_str::<RecordSpec>(text).unwrap(), spec);
+    }
+
+    #[test]
+    fn the_release_moves_keys_only_when_they_carry_their_schema() {
+        let (mut old, mut new) = (RecordSpec::new("p"), RecordSpec::new("p"));
+        (new.debezium.compat, new.oversized) = (DebeziumVersion::V3_3, Oversized::Skeleton);
+        assert!(!old.moves_keys(&new));
+        (old.debezium.schemas, new.debezium.schemas) = (true, true);
+        assert!(old.moves_keys(&new));
+        assert!(old.moves_keys(&RecordSpec::new("p")));
+    }
+}

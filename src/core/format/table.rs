@@ -1,0 +1,223 @@
+//! One table as all formats see it: its columns, its key, its topic and what chooses its partitions.
+
+use std::fmt::Display;
+
+use crate::core::format::column::RecordColumn;
+use crate::core::format::declaration::TableDeclaration;
+use crate::core::format::error::FormatError;
+use crate::core::format::json_writer::JsonWriter;
+use crate::core::format::partition::partition_hash;
+use crate::core::format::record::{FormatWarning, Record};
+use crate::core::format::spec::{ColumnLists, Partitioning, RecordSpec};
+use crate::core::format::topic::TopicList;
+use crate::core::row::layout::RowLayout;
+use crate::core::stream::change::Row;
+use crate::core::table::definition::{identifier_bytes, listed_columns, quoted};
+use crate::core::table::schema::{TableName, TableSchema};
+
+/// The bytes of each value of a row. `None` if it is NULL.
+pub(super) type RawValues<'a> = [Option<&'a [u8]>];
+
+/// What chooses the partition of a row.
+#[derive(Debug)]
+pub(super) enum PartitionRule {
+    Table,
+    Key,
+    Columns(Vec<usize>),
+}
+
+/// A table, prepared for writing its rows.
+#[derive(Debug)]
+pub(super) struct RecordTable {
+    index: usize,
+    schema: TableSchema,
+    full_name: String,
+    layout: RowLayout,
+    columns: Vec<RecordColumn>,
+    key: Vec<usize>,
+    partition_rule: PartitionRule,
+    topic: usize,
+}
+
+impl RecordTable {
+    /// Prepares the table at `index` of an encoder's tables, and adds its topic.
+    pub fn new(index: usize, schema: &TableSchema, spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
+        let name = &schema.name;
+        let declared = schema.columns.iter().zip(TableDeclaration::of(schema).columns);
+        let columns = declared.map(|(column, declaration)| RecordColumn::new(name, column, declaration));
+        let key = chosen_columns(schema, &spec.key_columns, "key_columns")?.unwrap_or_else(|| own_key(schema));
+        let partition_rule = match chosen_columns(schema, &spec.partition_columns, "partition_columns")? {
+            Some(columns) => PartitionRule::Columns(columns),
+            None if key.is_empty() || spec.partition == Partitioning::Table => PartitionRule::Table,
+            None => PartitionRule::Key,
+        };
+        Ok(Self {
+            index,
+            schema: schema.clone(),
+            full_name: full_name(name),
+            layout: RowLayout::new(schema),
+            columns: columns.collect::<Result<_, _>>()?,
+            key,
+            partition_rule,
+            topic: topics.add(
+                spec.topic.render(&spec.topic_prefix, name),
+                &spec.topic.tables_like(name),
+                false,
+            )?,
+        })
+    }
+
+    /// Returns its place among the encoder's tables, under which a format keeps what it has prepared.
+    pub fn index(&self) -> usize {
+        self.index
+    }
+
+    pub fn schema(&self) -> &TableSchema {
+        &self.schema
+    }
+
+    pub fn name(&self) -> &TableName {
+        &self.schema.name
+    }
+
+    /// Returns `schema.table`.
+    pub fn full_name(&self) -> &str {
+        &self.full_name
+    }
+
+    pub fn columns(&self) -> &[RecordColumn] {
+        &self.columns
+    }
+
+    /// Returns the ordinals of the columns in a record's key. There are none if the table has no key.
+    pub fn key(&self) -> &[usize] {
+        &self.key
+    }
+
+    pub fn key_names(&self) -> impl Iterator<Item = &str> {
+        self.key.iter().map(|at| self.columns[*at].name())
+    }
+
+    pub fn partition_rule(&self) -> &PartitionRule {
+        &self.partition_rule
+    }
+
+    /// Returns the hash of the records that are partitioned by table.
+    pub fn partition_hash(&self) -> u32 {
+        partition_hash(self.full_name.as_bytes())
+    }
+
+    pub fn topic(&self) -> usize {
+        self.topic
+    }
+
+    /// Returns the ordinals of the columns that key and partition depend on.
+    pub fn routing_columns(&self) -> impl Iterator<Item = usize> {
+        let chosen = match &self.partition_rule {
+            PartitionRule::Columns(columns) => columns.as_slice(),
+            PartitionRule::Table | PartitionRule::Key => &[],
+        };
+        self.key.iter().chain(chosen).copied()
+    }
+
+    pub fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, FormatError> {
+        let mut values = Vec::with_capacity(self.columns.len());
+        self.layout.split(&row.0, &mut values).map_err(|error| self.damaged(error))?;
+        Ok(values)
+    }
+
+    /// Returns a record that is about the whole table. It stays in order with the rows if they are partitioned by table.
+    pub fn control_record(&self, key: Option<JsonWriter>, value: JsonWriter) -> Record {
+        Record {
+            topic: self.topic,
+            partition_hash: match self.partition_rule {
+                PartitionRule::Table => self.partition_hash(),
+                PartitionRule::Key | PartitionRule::Columns(_) => 0,
+            },
+            key: key.map(JsonWriter::into_bytes),
+            value: Some(value.into_bytes()),
+            headers: Vec::new(),
+        }
+    }
+
+    pub fn damaged(&self, reason: impl Display) -> FormatError {
+        FormatError::DamagedRow {
+            table: self.name().clone(),
+            reason: reason.to_string(),
+        }
+    }
+
+    /// Returns what may surprise consumers in any format.
+    pub fn warnings(&self) -> impl Iterator<Item = FormatWarning> {
+        let fix = "convert the column to utf8mb4 if it holds the characters that docs/kafka-formats.md names";
+        let of_charsets = self.columns.iter().filter_map(RecordColumn::charset_warning);
+        of_charsets
+            .map(move |what| (self.name().clone(), what, fix.into()))
+            .chain(self.partition_warning())
+    }
+
+    /// Warns if one key can appear in two partitions.
+    fn partition_warning(&self) -> Option<FormatWarning> {
+        let outside = self
+            .routing_columns()
+            .find(|at| !self.key.is_empty() && !self.key.contains(at))?;
+        let column = self.columns[outside].name();
+        Some((
+            self.name().clone(),
+            format!("partition column `{column}` is not in the key: when it changes, the records of a row lose their order"),
+            "partition only by columns that never change, or add the column to `key_columns`".into(),
+        ))
+    }
+}
+
+/// Returns the names of the columns of the key that the table has in MySQL.
+pub(super) fn own_key_names(table: &TableSchema) -> impl Iterator<Item = &str> {
+    own_key(table).into_iter().map(|at| table.columns[at].name.as_str())
+}
+
+/// Of several unique keys Debezium takes the first in the definition, which need not be the one by which peer copies the table.
+fn own_key(table: &TableSchema) -> Vec<usize> {
+    match &table.key {
+        None => Vec::new(),
+        Some(key) if key.index == "PRIMARY" => key.columns.clone(),
+        Some(key) => table
+            .create_sql
+            .lines()
+            .find_map(|line| unique_key(table, line))
+            .unwrap_or_else(|| key.columns.clone()),
+    }
+}
+
+/// Returns the ordinals in a line of the definition. `None` if it is no unique key of whole columns that are NOT NULL.
+fn unique_key(table: &TableSchema, line: &str) -> Option<Vec<usize>> {
+    let named = line.strip_prefix("  UNIQUE KEY ")?;
+    let list = &named[identifier_bytes(named)?..];
+    let names = listed_columns(list);
+    let is_whole = list.contains(&format!("{})", quoted(names.last()?)));
+    let ordinal = |name: &String| {
+        table
+            .columns
+            .iter()
+            .position(|column| column.name == *name && !column.is_nullable)
+    };
+    is_whole.then(|| names.iter().map(ordinal).collect())?
+}
+
+fn full_name(name: &TableName) -> String {
+    format!("{}.{}", name.schema, name.table)
+}
+
+/// Returns the ordinals of the columns that an option lists. `None` if it says nothing about the table.
+fn chosen_columns(table: &TableSchema, lists: &ColumnLists, option: &'static str) -> Result<Option<Vec<usize>>, FormatError> {
+    let ordinal = |name: &String| {
+        let mut columns = table.columns.iter();
+        let found = columns.position(|column| column.name.to_lowercase() == name.to_lowercase());
+        found.ok_or_else(|| FormatError::UnknownColumn {
+            table: table.name.clone(),
+            column: name.clone(),
+            option,
+        })
+    };
+    let names = lists.get(&full_name(&table.name));
+    names.map(|names| names.iter().map(ordinal).collect()).transpose()
+}

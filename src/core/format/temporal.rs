@@ -1,0 +1,133 @@
+//! Dates and times as numbers since the epoch and as text. A TIMESTAMP is always in UTC.
+
+use time::{Date, Month, OffsetDateTime};
+
+use crate::core::filter::temporal::{DateTimeParts, parse_date_time, parse_time};
+use crate::core::format::json_writer::JsonWriter;
+use crate::core::format::spec::ZeroDates;
+use crate::core::table::schema::ColumnKind;
+
+pub(super) const SECOND_US: i64 = 1_000_000;
+pub(super) const DAY_US: i64 = 86_400 * SECOND_US;
+
+/// The column types that hold a date, a time or both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TemporalKind {
+    Date,
+    Time,
+    DateTime,
+    Timestamp,
+}
+
+impl TemporalKind {
+    /// Returns the kind of a column and its digits after the second. `None` if it is of another type.
+    pub fn of(kind: &ColumnKind) -> Option<(Self, u8)> {
+        match *kind {
+            ColumnKind::Date => Some((Self::Date, 0)),
+            ColumnKind::Time { fsp } => Some((Self::Time, fsp)),
+            ColumnKind::DateTime { fsp } => Some((Self::DateTime, fsp)),
+            ColumnKind::Timestamp { fsp } => Some((Self::Timestamp, fsp)),
+            _ => None,
+        }
+    }
+}
+
+/// A value of one of these types.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TemporalValue {
+    pub kind: TemporalKind,
+    /// Year, month and day, each of which may be 0. A TIME has the day of the epoch.
+    pub date: (u16, u8, u8),
+    /// Microseconds since midnight. Only a TIME can be negative or longer than a day.
+    pub time_us: i64,
+}
+
+impl TemporalValue {
+    pub fn new(kind: TemporalKind, (year, month, day, hours, minutes, seconds, micros): DateTimeParts) -> Self {
+        let seconds = (i64::from(hours) * 60 + i64::from(minutes)) * 60 + i64::from(seconds);
+        Self {
+            kind,
+            date: (year, month, day),
+            time_us: seconds * SECOND_US + i64::from(micros),
+        }
+    }
+
+    pub fn epoch(kind: TemporalKind) -> Self {
+        Self::new(kind, (1970, 1, 1, 0, 0, 0, 0))
+    }
+
+    pub fn time(time_us: i64) -> Self {
+        Self {
+            time_us,
+            ..Self::epoch(TemporalKind::Time)
+        }
+    }
+
+    /// Reads a literal as MySQL prints it. What is no valid date or time becomes zero.
+    pub fn parse(kind: TemporalKind, text: &str) -> Self {
+        match kind {
+            TemporalKind::Time => Self::time(parse_time(text).unwrap_or_default()),
+            _ => Self::new(kind, parse_date_time(text).unwrap_or_default()),
+        }
+    }
+
+    /// Returns the microseconds since the epoch. `None` if the calendar has no such day.
+    pub fn since_epoch_us(self) -> Option<i64> {
+        let (year, month, day) = self.date;
+        let date = Date::from_calendar_date(year.into(), Month::try_from(month).ok()?, day).ok()?;
+        let days = date.to_julian_day() - const { OffsetDateTime::UNIX_EPOCH.to_julian_day() };
+        Some(i64::from(days) * DAY_US + self.time_us)
+    }
+
+    /// Returns hours, minutes, seconds and microseconds, each with the sign of the time.
+    pub fn clock(self) -> [i64; 4] {
+        let seconds = self.time_us / SECOND_US;
+        [seconds / 3600, seconds / 60 % 60, seconds % 60, self.time_us % SECOND_US]
+    }
+
+    /// Returns the fewest digits after the second that hold the value.
+    pub fn digits_needed(self) -> u8 {
+        (0..6).find(|digits| self.time_us % last_digit_us(*digits) == 0).unwrap_or(6)
+    }
+
+    /// Writes the text that MySQL prints.
+    pub fn write_sql(self, digits: u8, zero_dates: ZeroDates, json: &mut JsonWriter) -> &mut JsonWriter {
+        if zero_dates == ZeroDates::Null && self.date == (0, 0, 0) {
+            return json.raw("null");
+        }
+        self.write_parts(" ", digits, json.raw("\"")).raw("\"")
+    }
+
+    /// Writes the text of ISO 8601.
+    pub fn write_iso(self, digits: u8, json: &mut JsonWriter) -> &mut JsonWriter {
+        self.write_parts("T", digits, json.raw("\"")).raw("Z\"")
+    }
+
+    fn write_parts<'j>(self, separator: &str, digits: u8, json: &'j mut JsonWriter) -> &'j mut JsonWriter {
+        match self.kind {
+            TemporalKind::Date => self.write_date(json),
+            TemporalKind::Time => self.write_time(digits, json),
+            TemporalKind::DateTime | TemporalKind::Timestamp => self.write_time(digits, self.write_date(json).raw(separator)),
+        }
+    }
+
+    fn write_date(self, json: &mut JsonWriter) -> &mut JsonWriter {
+        let (year, month, day) = self.date;
+        json.padded(year, 4).raw("-").padded(month, 2).raw("-").padded(day, 2)
+    }
+
+    fn write_time(self, digits: u8, json: &mut JsonWriter) -> &mut JsonWriter {
+        let [hours, minutes, seconds, micros] = self.clock().map(i64::abs);
+        json.raw(if self.time_us < 0 { "-" } else { "" });
+        json.padded(hours, 2).raw(":").padded(minutes, 2).raw(":").padded(seconds, 2);
+        if digits > 0 {
+            json.raw(".").padded(micros / last_digit_us(digits), digits.into());
+        }
+        json
+    }
+}
+
+/// Returns what the last of so many digits after the second is worth.
+fn last_digit_us(digits: u8) -> i64 {
+    10i64.pow(6u8.saturating_sub(digits).into())
+}

@@ -1,0 +1,133 @@
+//! The names of topics: the template of job.toml, and the list of an encoder's topics, which refuses collisions.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::format::error::FormatError;
+use crate::core::format::record::{Record, TopicUse};
+use crate::core::table::schema::TableName;
+
+/// Kafka's limit for the name of a topic, in characters.
+const NAME_LENGTH_MAX: usize = 249;
+
+/// The name of a table's topic, with `{prefix}`, `{schema}` and `{table}` in it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct TopicTemplate(String);
+
+impl Default for TopicTemplate {
+    fn default() -> Self {
+        Self("{prefix}.{schema}.{table}".into())
+    }
+}
+
+impl TopicTemplate {
+    /// Reads a template. `None` if it has an unknown placeholder or gives no name that Kafka takes.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let template = Self(text.to_owned());
+        is_topic_name(&template.render("p", &TableName::new("s", "t"))).then_some(template)
+    }
+
+    /// Returns the topic of a table.
+    #[must_use]
+    pub fn render(&self, prefix: &str, table: &TableName) -> String {
+        self.0
+            .replace("{prefix}", &sanitized(prefix))
+            .replace("{schema}", &sanitized(&table.schema))
+            .replace("{table}", &sanitized(&table.table))
+    }
+
+    /// Returns what the topics of all tables begin with.
+    pub(super) fn common_prefix(&self, prefix: &str) -> String {
+        self.0.replace("{prefix}", prefix).chars().take_while(|c| *c != '{').collect()
+    }
+
+    /// Names the tables that share the topic of this one on purpose, because the template leaves out what tells them apart.
+    pub(super) fn tables_like(&self, table: &TableName) -> String {
+        let part = |placeholder, name| {
+            if self.0.contains(placeholder) {
+                format!("{name:?}")
+            } else {
+                "*".into()
+            }
+        };
+        format!("table {}.{}", part("{schema}", &table.schema), part("{table}", &table.table))
+    }
+}
+
+/// Tells whether Kafka takes this name for a topic.
+#[must_use]
+pub fn is_topic_name(name: &str) -> bool {
+    name.len() <= NAME_LENGTH_MAX && !["", ".", ".."].contains(&name) && sanitized(name) == name
+}
+
+/// Replaces what Kafka forbids in the name of a topic by `_`.
+pub(super) fn sanitized(name: &str) -> String {
+    name.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "_")
+}
+
+/// The topics of one encoder, with their limits.
+#[derive(Debug, Default)]
+pub(super) struct TopicList {
+    topics: Vec<TopicUse>,
+    /// The index and the content of each topic, by its name with `_` for `.`: a broker refuses two names that differ only so.
+    contents: BTreeMap<String, (usize, String)>,
+    record_bytes_max: BTreeMap<usize, usize>,
+}
+
+impl TopicList {
+    /// Adds a topic for `content`, unless it is there already, and returns its index.
+    pub fn add(&mut self, name: String, content: &str, needs_one_partition: bool) -> Result<usize, FormatError> {
+        if !is_topic_name(&name) {
+            return Err(FormatError::TopicName { topic: name });
+        }
+        let entry = self.contents.entry(name.replace('.', "_"));
+        let (at, first) = entry.or_insert_with(|| (self.topics.len(), content.to_owned()));
+        if first != content {
+            return Err(FormatError::TopicCollision {
+                topic: name,
+                first: first.clone(),
+                second: content.to_owned(),
+            });
+        }
+        if *at == self.topics.len() {
+            self.topics.push(TopicUse {
+                name,
+                needs_one_partition,
+                has_keyless_records: false,
+            });
+        }
+        Ok(*at)
+    }
+
+    pub fn as_slice(&self) -> &[TopicUse] {
+        &self.topics
+    }
+
+    pub fn note_keyless_records(&mut self, topic: usize) {
+        self.topics[topic].has_keyless_records = true;
+    }
+
+    pub fn limit(&mut self, topic: usize, bytes_max: usize) {
+        self.record_bytes_max.insert(topic, bytes_max);
+    }
+
+    /// Returns the limit of a topic, which is `usize::MAX` unless one was set.
+    pub fn bytes_max(&self, topic: usize) -> usize {
+        self.record_bytes_max.get(&topic).copied().unwrap_or(usize::MAX)
+    }
+
+    /// Refuses the first record that exceeds the limit of its topic.
+    pub fn check_sizes(&self, records: &[Record]) -> Result<(), FormatError> {
+        match records.iter().find(|record| record.bytes() > self.bytes_max(record.topic)) {
+            None => Ok(()),
+            Some(record) => Err(FormatError::TooLarge {
+                topic: self.topics[record.topic].name.clone(),
+                bytes: record.bytes(),
+                bytes_max: self.bytes_max(record.topic),
+            }),
+        }
+    }
+}

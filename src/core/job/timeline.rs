@@ -1,0 +1,223 @@
+//! The last hour of one job: its lag and speed every five seconds, and since when it is late or stalled.
+//!
+//! Fed by `actors::timelines` with what gossip says, read by `peer overview`. Times are monotonic.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU32;
+use std::time::Duration;
+
+/// Time between two samples.
+pub const STEP: Duration = Duration::from_secs(5);
+/// Samples of one minute.
+pub const STEPS_PER_MINUTE: usize = 60 / STEP.as_secs() as usize;
+/// Samples that are kept: an hour, which takes 8 KB.
+const STEPS_MAX: usize = 60 * STEPS_PER_MINUTE;
+/// The lag's trend is taken over so many steps. Trades a steady value against a late one; a guess.
+const TREND_STEPS: usize = 6;
+/// A lag from here on is late whatever its trend. A guess.
+const LATE_MS: u64 = 60_000;
+/// A lag from here on is late while it grows. A guess.
+const GROWING_LATE_MS: u64 = 10_000;
+/// A job that moves no rows for so long is stuck. Longer than a takeover or a start takes; a guess.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
+
+/// What is known of a job at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct JobSample {
+    /// `None` if it is not known.
+    pub lag_ms: Option<u64>,
+    /// `None` if no sink runs.
+    pub rows_per_s: Option<u64>,
+    /// The job should run, and has no sink or one that reports an error.
+    pub is_stalled: bool,
+}
+
+/// The samples of one job, oldest first.
+#[derive(Clone, Debug, Default)]
+pub struct Timeline {
+    points: VecDeque<Point>,
+    /// Number of the step after the newest point.
+    next_step: u64,
+    behind_since: Option<Duration>,
+    stalled_since: Option<Duration>,
+}
+
+impl Timeline {
+    /// Adds a sample. Steps that were missed, as by a frozen process, stay empty.
+    pub fn record(&mut self, now: Duration, sample: JobSample) {
+        let step = now.as_secs() / STEP.as_secs();
+        let Some(missed) = step.checked_sub(self.next_step) else {
+            return;
+        };
+        if !self.points.is_empty() {
+            (0..missed).take(STEPS_MAX).for_each(|_| self.push(Point::default()));
+        }
+        self.push(Point {
+            lag_ms: sample.lag_ms.map(pack),
+            rows_per_s: sample.rows_per_s.map(pack),
+        });
+        self.next_step = step + 1;
+        self.behind_since = (sample.lag_ms >= Some(GROWING_LATE_MS)).then(|| self.behind_since.unwrap_or(now));
+        self.stalled_since = sample.is_stalled.then(|| self.stalled_since.unwrap_or(now));
+    }
+
+    /// Returns the lag at each step.
+    #[must_use]
+    pub fn lags_ms(&self) -> Vec<Option<u64>> {
+        self.points.iter().map(|point| point.lag_ms.map(unpack)).collect()
+    }
+
+    /// Returns the rows per second at each step.
+    #[must_use]
+    pub fn rows_per_s(&self) -> Vec<Option<u64>> {
+        self.points.iter().map(|point| point.rows_per_s.map(unpack)).collect()
+    }
+
+    /// Returns the milliseconds by which the lag has grown per second lately; `None` without two samples of it.
+    #[must_use]
+    pub fn lag_trend(&self) -> Option<i64> {
+        let recent = self.points.iter().rev().take(TREND_STEPS + 1);
+        let mut lags = recent.map_while(|point| Some(i64::from(point.lag_ms?.get())));
+        let newest = lags.next()?;
+        let (steps, oldest) = (1..).zip(lags).last()?;
+        Some((newest - oldest) / (steps * STEP.as_secs().cast_signed()))
+    }
+
+    /// Whether this lag is worth an operator's look.
+    #[must_use]
+    pub fn is_late(&self, lag_ms: u64) -> bool {
+        lag_ms >= LATE_MS || (lag_ms >= GROWING_LATE_MS && self.lag_trend() > Some(0))
+    }
+
+    /// Whether no row was written for a whole minute.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        let is_empty = |point: &&Point| point.rows_per_s.map_or(0, unpack) == 0;
+        self.points.iter().rev().take_while(is_empty).count() >= STEPS_PER_MINUTE
+    }
+
+    /// Returns for how long the job has been clearly behind; `None` if it is not.
+    #[must_use]
+    pub fn behind_for(&self, now: Duration) -> Option<Duration> {
+        Some(now.saturating_sub(self.behind_since?))
+    }
+
+    /// Returns for how long the job has been stalled; `None` if it is not, or no longer than a takeover may take.
+    #[must_use]
+    pub fn stuck_for(&self, now: Duration) -> Option<Duration> {
+        Some(now.saturating_sub(self.stalled_since?)).filter(|stalled| *stalled >= STUCK_AFTER)
+    }
+
+    fn push(&mut self, point: Point) {
+        if self.points.len() == STEPS_MAX {
+            self.points.pop_front();
+        }
+        self.points.push_back(point);
+    }
+}
+
+/// Returns the largest value of every `steps` values. The last group is complete, the first one may not be.
+#[must_use]
+pub fn peaks(values: &[Option<u64>], steps: usize) -> Vec<Option<u64>> {
+    values
+        .rchunks(steps)
+        .rev()
+        .map(|group| group.iter().flatten().max().copied())
+        .collect()
+}
+
+/// Each number is stored plus one, so that a point takes 8 bytes instead of 32: every peer keeps those of all jobs.
+#[derive(Clone, Copy, Debug, Default)]
+struct Point {
+    lag_ms: Option<NonZeroU32>,
+    rows_per_s: Option<NonZeroU32>,
+}
+
+fn pack(number: u64) -> NonZeroU32 {
+    NonZeroU32::MIN.saturating_add(u32::try_from(number).unwrap_or(u32::MAX))
+}
+
+fn unpack(packed: NonZeroU32) -> u64 {
+    u64::from(packed.get() - 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lag(ms: u64) -> JobSample {
+        JobSample {
+            lag_ms: Some(ms),
+            ..JobSample::default()
+        }
+    }
+
+    fn timeline(lags_ms: impl IntoIterator<Item = u64>) -> Timeline {
+        let mut timeline = Timeline::default();
+        (0..)
+            .zip(lags_ms)
+            .for_each(|(step, ms)| timeline.record(STEP * step, lag(ms)));
+        timeline
+    }
+
+    #[test]
+    fn only_the_last_hour_is_kept() {
+        assert_eq!(timeline(0..1000).lags_ms(), (280..1000).map(Some).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn missed_steps_are_unknown_and_a_step_has_one_sample() {
+        let mut timeline = timeline([0]);
+        timeline.record(STEP * 3, lag(7));
+        timeline.record(STEP * 3, lag(8));
+        assert_eq!(timeline.lags_ms(), [Some(0), None, None, Some(7)]);
+        assert_eq!(timeline.lag_trend(), None);
+    }
+
+    #[test]
+    fn a_small_lag_is_late_only_while_it_grows() {
+        let (growing, falling) = (timeline([5_000, 10_000, 15_000]), timeline([90_000, 15_000]));
+        assert_eq!((growing.lag_trend(), falling.lag_trend()), (Some(1000), Some(-15_000)));
+        assert!(growing.is_late(15_000) && !growing.is_late(9_000));
+        assert!(falling.is_late(60_000) && !falling.is_late(15_000));
+        assert_eq!(growing.behind_for(STEP * 3), Some(STEP * 2));
+    }
+
+    #[test]
+    fn a_job_is_stuck_after_a_long_stall_and_until_it_runs() {
+        let mut timeline = Timeline::default();
+        for step in 0..2 {
+            timeline.record(
+                STEP * step,
+                JobSample {
+                    is_stalled: true,
+                    ..lag(0)
+                },
+            );
+        }
+        assert_eq!(timeline.stuck_for(STEP), None);
+        assert_eq!(timeline.stuck_for(STUCK_AFTER), Some(STUCK_AFTER));
+        timeline.record(STUCK_AFTER, lag(0));
+        assert_eq!(timeline.stuck_for(STUCK_AFTER), None);
+    }
+
+    #[test]
+    fn a_job_is_idle_after_a_minute_without_rows() {
+        assert!(!timeline([0; 11]).is_idle());
+        let mut timeline = timeline([0; 12]);
+        assert!(timeline.is_idle());
+        timeline.record(
+            STEP * 12,
+            JobSample {
+                rows_per_s: Some(1),
+                ..lag(0)
+            },
+        );
+        assert!(!timeline.is_idle());
+    }
+
+    #[test]
+    fn peaks_are_grouped_from_the_newest_value() {
+        assert_eq!(peaks(&[Some(1), None, None, Some(9), Some(2)], 2), [Some(1), None, Some(9)]);
+    }
+}

@@ -1,0 +1,62 @@
+//! The commands of Kafka's own tools that give a job its topics and its rights.
+//!
+//! Printed by `peer check` and `peer grants`; peer never runs them.
+
+use std::collections::BTreeMap;
+
+use crate::core::job::kafka_sink::KafkaSink;
+use crate::core::placement::reach::address;
+
+/// Returns the command that creates a topic.
+#[must_use]
+pub fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>, config: &BTreeMap<String, String>) -> String {
+    let mut words = vec![format!("{} --create --topic {}", tool("topics", sink), shell_word(name))];
+    words.extend(partitions.map(|count| format!("--partitions {count}")));
+    words.extend(sink.topics.replication.map(|count| format!("--replication-factor {count}")));
+    words.extend(
+        config
+            .iter()
+            .map(|(key, value)| format!("--config {}", shell_word(&format!("{key}={value}")))),
+    );
+    words.join(" ")
+}
+
+/// Returns the commands that grant the job's user the least rights that it needs.
+#[must_use]
+pub fn grant_rights(sink: &KafkaSink) -> Vec<String> {
+    let user = Some(sink.endpoint.user.as_str())
+        .filter(|user| !user.is_empty())
+        .unwrap_or("ANONYMOUS");
+    let allow = format!(
+        "{} --add --allow-principal {} --operation Write",
+        tool("acls", sink),
+        shell_word(&format!("User:{user}"))
+    );
+    let create = if sink.topics.create { " --operation Create" } else { "" };
+    let on_topic = format!("{allow} --operation DescribeConfigs{create}");
+    let by_prefix = "--resource-pattern-type prefixed";
+    let mut commands = vec![
+        format!(
+            "{allow} --transactional-id {} {by_prefix}",
+            shell_word(&sink.transactional_id())
+        ),
+        format!("{on_topic} --operation Read --topic {}", shell_word(&sink.meta_topic)),
+    ];
+    commands.extend(sink.records.topic_prefixes().iter().map(|prefix| match prefix.as_str() {
+        "" => format!("{on_topic} --topic '*'"),
+        prefix => format!("{on_topic} --topic {} {by_prefix}", shell_word(prefix)),
+    }));
+    commands
+}
+
+fn tool(name: &str, sink: &KafkaSink) -> String {
+    format!("kafka-{name}.sh --bootstrap-server {}", shell_word(&address(&sink.endpoint)))
+}
+
+/// Quotes a word if a shell would read more into it.
+fn shell_word(word: &str) -> String {
+    if word.chars().all(|c| c.is_ascii_alphanumeric() || "._-:=,".contains(c)) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', "'\\''").replace(char::is_control, "?"))
+}

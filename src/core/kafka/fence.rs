@@ -1,0 +1,338 @@
+//! The record `fence` of a job's meta topic, and who may replace it (docs/algorithms/kafka.md#takeover).
+//!
+//! The broker keeps an older owner from committing. This record keeps it from coming back, and keeps other jobs out.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
+use crate::core::ownership::crash_backoff::DEATH_AFTER_MAX;
+use crate::core::ownership::fence::{AcquireRequest, FenceRow};
+use crate::core::wall_time::rfc3339;
+
+/// Who owns the job. The fields that [`FenceRow`] has too mean the same as there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FenceRecord {
+    job: JobName,
+    incarnation: Incarnation,
+    cluster_id: ClusterId,
+    instance: JobInstanceId,
+    epoch: Epoch,
+    owner: Option<NodeId>,
+    owner_name: String,
+    generation: Generation,
+    src_epoch: SourceEpoch,
+    source: Option<NodeId>,
+    /// When the epoch began, in milliseconds since 1970 by the clock of its owner.
+    since_ms: u64,
+    /// When that owner last committed progress; `None` if it has not. It is stored with the progress.
+    #[serde(skip)]
+    committed_ms: Option<u64>,
+    /// How many owners before this one ended right after they took the job.
+    deaths: u32,
+    /// The job was purged. The record stays, so that a peer that has not heard of that does not begin anew.
+    is_purged: bool,
+}
+
+/// Why a peer may not take a job.
+#[derive(Debug, PartialEq, Eq)]
+pub enum FenceRefusal {
+    /// The job has had an owner, and the topic knows nothing of it.
+    Missing,
+    /// The topic belongs to this other job.
+    OtherJob(JobName),
+    /// It belongs to another cluster, or to another job of the same name; the text says which.
+    Foreign(String),
+    /// The job was fenced out or submitted anew, or another peer has just won it.
+    Superseded {
+        /// The newest epoch that the peer knew.
+        seen: Epoch,
+        /// The epoch of the fence.
+        found: Epoch,
+    },
+}
+
+impl FenceRecord {
+    /// Returns the fence after a peer took the job, given the one that is stored.
+    ///
+    /// # Errors
+    /// The peer must leave the job alone.
+    pub fn acquired(found: Option<&Self>, request: &AcquireRequest, now_ms: u64) -> Result<Self, FenceRefusal> {
+        let own = match found {
+            Some(found) if found.is_of(request) => Some(found),
+            Some(found) => found.gives_way_to(request).map(|()| None)?,
+            None => None,
+        };
+        match own {
+            None if request.epoch_seen > Epoch(0) => return Err(FenceRefusal::Missing),
+            Some(own) if own.is_purged => return Err(FenceRefusal::Missing),
+            Some(own) if own.keeps_out(request, now_ms) => {
+                return Err(FenceRefusal::Superseded {
+                    seen: request.epoch_seen,
+                    found: own.epoch,
+                });
+            }
+            _ => {}
+        }
+        Ok(Self {
+            job: request.job.name.clone(),
+            incarnation: request.job.incarnation,
+            cluster_id: request.cluster_id.clone(),
+            instance: request.instance.clone(),
+            epoch: Epoch(own.map_or(0, |own| own.epoch.0).max(request.epoch_seen.0) + 1),
+            owner: Some(request.owner.clone()),
+            owner_name: request.owner_name.clone(),
+            generation: request.generation,
+            src_epoch: own.map_or(SourceEpoch(0), |own| own.src_epoch),
+            source: None,
+            since_ms: now_ms,
+            committed_ms: None,
+            deaths: own.map_or(0, |own| own.deaths_after_takeover(request, now_ms)),
+            is_purged: false,
+        })
+    }
+
+    /// Whether the job that asks made it, so that the progress beside it is that job's.
+    #[must_use]
+    pub fn is_of(&self, request: &AcquireRequest) -> bool {
+        self.job() == request.job && self.cluster_id == request.cluster_id && self.instance == request.instance
+    }
+
+    /// Whether it holds progress of a job of this name.
+    #[must_use]
+    pub fn holds(&self, job: &JobName) -> bool {
+        self.job == *job && !self.is_purged
+    }
+
+    /// Whether the job was purged.
+    #[must_use]
+    pub fn is_purged(&self) -> bool {
+        self.is_purged
+    }
+
+    /// Returns the job that made it.
+    #[must_use]
+    pub fn job(&self) -> JobId {
+        JobId {
+            name: self.job.clone(),
+            incarnation: self.incarnation,
+        }
+    }
+
+    /// Returns the newest epoch.
+    #[must_use]
+    pub fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    /// Returns how many owners before this one ended right after they took the job.
+    #[must_use]
+    pub fn deaths(&self) -> u32 {
+        self.deaths
+    }
+
+    /// Returns the fence as every kind of sink shows it.
+    #[must_use]
+    pub fn row(&self, now_ms: u64) -> FenceRow {
+        FenceRow {
+            cluster_id: self.cluster_id.clone(),
+            instance: self.instance.clone(),
+            epoch: self.epoch,
+            owner: self.owner.clone(),
+            owner_name: self.owner_name.clone(),
+            generation: self.generation,
+            src_epoch: self.src_epoch,
+            source: self.source.clone(),
+            since: format!("{:.19}", rfc3339(self.since_ms).replace('T', " ")),
+            quiet: Some(between(self.committed_ms.unwrap_or(self.since_ms), now_ms)),
+        }
+    }
+
+    /// Notes that the owner of `epoch` committed progress at this time.
+    pub fn note_commit(&mut self, epoch: Epoch, at_ms: u64) {
+        self.committed_ms = (epoch == self.epoch).then_some(at_ms);
+    }
+
+    /// Names the peer of the next source task, and returns the number of that task.
+    pub fn record_source(&mut self, source: NodeId) -> SourceEpoch {
+        (self.source, self.src_epoch) = (Some(source), SourceEpoch(self.src_epoch.0 + 1));
+        self.src_epoch
+    }
+
+    /// Returns the fence after its owner gave the job up.
+    #[must_use]
+    pub fn released(&self) -> Self {
+        Self {
+            owner: None,
+            owner_name: String::new(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the fence after `stop --fence` on the peer that asks.
+    #[must_use]
+    pub fn shut(&self, request: &AcquireRequest) -> Self {
+        Self {
+            owner_name: format!("stop --fence on {}", request.owner_name),
+            ..self.ended()
+        }
+    }
+
+    /// Returns the fence after the job that asks took its progress over.
+    #[must_use]
+    pub fn adopted(&self, request: &AcquireRequest) -> Self {
+        Self {
+            incarnation: request.job.incarnation,
+            cluster_id: request.cluster_id.clone(),
+            instance: request.instance.clone(),
+            ..self.ended()
+        }
+    }
+
+    /// Returns the fence after the job was purged.
+    #[must_use]
+    pub fn purged(&self) -> Self {
+        Self {
+            is_purged: true,
+            ..self.ended()
+        }
+    }
+
+    fn ended(&self) -> Self {
+        Self {
+            epoch: Epoch(self.epoch.0 + 1),
+            ..self.released()
+        }
+    }
+
+    /// Another job may begin in this topic once this one is purged, also if its cluster purged it without reaching Kafka.
+    ///
+    /// # Errors
+    /// The topic is not free for the job that asks.
+    pub fn gives_way_to(&self, request: &AcquireRequest) -> Result<(), FenceRefusal> {
+        let is_same_job = self.cluster_id == request.cluster_id && self.job == request.job.name;
+        if is_same_job && self.incarnation > request.job.incarnation && request.epoch_seen > Epoch(0) {
+            Err(FenceRefusal::Superseded {
+                seen: request.epoch_seen,
+                found: self.epoch,
+            })
+        } else if self.is_purged || is_same_job && self.incarnation < request.job.incarnation {
+            Ok(())
+        } else if self.job == request.job.name {
+            Err(FenceRefusal::Foreign(
+                self.row(0).foreign_progress(&self.job, &request.cluster_id),
+            ))
+        } else {
+            Err(FenceRefusal::OtherJob(self.job.clone()))
+        }
+    }
+
+    fn keeps_out(&self, request: &AcquireRequest, now_ms: u64) -> bool {
+        let is_of_other = self.owner.as_ref().is_some_and(|owner| *owner != request.owner);
+        let is_protected = is_of_other && between(self.since_ms, now_ms) < request.protection;
+        self.epoch > request.epoch_seen && (is_protected || self.row(now_ms).is_shut())
+    }
+
+    fn deaths_after_takeover(&self, request: &AcquireRequest, now_ms: u64) -> u32 {
+        match &self.owner {
+            Some(_) if self.committed_ms.is_some() => 0,
+            // The same process comes back after it lost its connection.
+            Some(owner) if *owner == request.owner && self.generation == request.generation => self.deaths,
+            Some(_) if between(self.since_ms, now_ms) < DEATH_AFTER_MAX => self.deaths.saturating_add(1),
+            _ => 0,
+        }
+    }
+}
+
+/// Two peers' clocks may differ in either direction. Only waiting depends on them, never safety.
+fn between(one_ms: u64, other_ms: u64) -> Duration {
+    Duration::from_millis(one_ms.abs_diff(other_ms))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    pub fn request(owner: &str, incarnation: u64, epoch_seen: u64) -> AcquireRequest {
+        AcquireRequest {
+            job: JobId {
+                name: JobName("orders".into()),
+                incarnation: Incarnation(incarnation),
+            },
+            cluster_id: ClusterId("c".into()),
+            instance: JobInstanceId("i".into()),
+            owner: NodeId(owner.into()),
+            owner_name: owner.into(),
+            generation: Generation(1),
+            epoch_seen: Epoch(epoch_seen),
+            protection: Duration::from_secs(3),
+        }
+    }
+
+    pub fn first() -> FenceRecord {
+        FenceRecord::acquired(None, &request("a", 1, 0), 0).unwrap()
+    }
+
+    fn epoch_after(found: &FenceRecord, request: &AcquireRequest, now_ms: u64) -> Result<u64, FenceRefusal> {
+        FenceRecord::acquired(Some(found), request, now_ms).map(|fence| fence.epoch.0)
+    }
+
+    #[test]
+    fn the_winner_of_a_race_keeps_the_job_for_a_while() {
+        assert_eq!(
+            epoch_after(&first(), &request("b", 1, 0), 100),
+            Err(FenceRefusal::Superseded {
+                seen: Epoch(0),
+                found: Epoch(1)
+            })
+        );
+        assert_eq!(epoch_after(&first(), &request("b", 1, 1), 100), Ok(2));
+        assert_eq!(epoch_after(&first(), &request("b", 1, 0), 4000), Ok(2));
+    }
+
+    #[test]
+    fn a_peer_that_missed_a_stop_or_a_purge_stays_out() {
+        let late = request("a", 1, 1);
+        assert!(matches!(
+            epoch_after(&first().shut(&late), &late, 9000),
+            Err(FenceRefusal::Superseded { .. })
+        ));
+        assert_eq!(epoch_after(&first().purged(), &late, 9000), Err(FenceRefusal::Missing));
+        let next_job = FenceRecord::acquired(Some(&first()), &request("b", 2, 0), 0).unwrap();
+        assert_eq!(
+            epoch_after(&next_job, &late, 9000),
+            Err(FenceRefusal::Superseded {
+                seen: Epoch(1),
+                found: Epoch(1)
+            })
+        );
+    }
+
+    #[test]
+    fn a_job_that_has_run_does_not_begin_anew() {
+        assert_eq!(
+            FenceRecord::acquired(None, &request("a", 1, 1), 0),
+            Err(FenceRefusal::Missing)
+        );
+    }
+
+    #[test]
+    fn another_cluster_needs_an_adoption_or_a_purge() {
+        let other = AcquireRequest {
+            cluster_id: ClusterId("other".into()),
+            ..request("b", 2, 0)
+        };
+        assert!(matches!(epoch_after(&first(), &other, 0), Err(FenceRefusal::Foreign(_))));
+        assert_eq!(epoch_after(&first().adopted(&other), &other, 0), Ok(3));
+        assert_eq!(epoch_after(&first().purged(), &other, 0), Ok(1));
+    }
+
+    #[test]
+    fn only_owners_that_committed_nothing_count_as_deaths() {
+        let (mut found, next) = (first(), request("b", 1, 1));
+        assert_eq!(found.deaths_after_takeover(&next, 5000), 1);
+        found.note_commit(Epoch(1), 2000);
+        assert_eq!(found.deaths_after_takeover(&next, 5000), 0);
+    }
+}

@@ -1,0 +1,266 @@
+//! What a job's meta topic holds, and how that is written as records (docs/algorithms/kafka.md#meta-topic).
+//!
+//! It is for Kafka what `peer_meta` is for a MySQL target. Keys are text and values are JSON, so that a console consumer shows them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::core::ids::{Epoch, Seq};
+use crate::core::kafka::fence::FenceRecord;
+use crate::core::stream::change::{BinlogPosition, CopyRow};
+use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::position::Position;
+use crate::core::stream::progress::Progress;
+use crate::core::table::definition::quoted;
+use crate::core::table::job_scope::JobScope;
+use crate::core::table::schema::TableName;
+
+/// The key of the record by which a new owner finds the end of the topic. Its value is the transactional id and a random number.
+pub const TAKEOVER: &str = "takeover";
+const FENCE: &str = "fence";
+const PROGRESS: &str = "progress";
+const TABLES: &str = "tables";
+const PARTITIONS: &str = "partitions";
+
+/// A record to write: its key, and its value or `None` for a tombstone.
+pub type MetaRecord = (String, Option<Bytes>);
+
+/// Source transactions of which a part is committed, by GTID: how many changes of each table that part had.
+pub type SplitTransactions = BTreeMap<String, Vec<(TableName, u64)>>;
+
+/// A record that must be there is missing, or cannot be read.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("its record `{0}` is missing or cannot be read")]
+pub struct DamagedMeta(String);
+
+/// The last value of each key of a meta topic.
+#[derive(Clone, Debug, Default)]
+pub struct MetaContent(BTreeMap<String, Bytes>);
+
+#[derive(Serialize, Deserialize)]
+struct ProgressValue {
+    seq: Seq,
+    epoch: Epoch,
+    at_ms: u64,
+    gtid_set: Position,
+    source_uuid: String,
+    position: BinlogPosition,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    split: SplitTransactions,
+}
+
+/// Which definitions and copies there are, in order.
+#[derive(Serialize, Deserialize)]
+struct TablesValue {
+    tables: Vec<TableName>,
+    copied: Vec<TableName>,
+    scope: Option<Box<JobScope>>,
+}
+
+impl From<BTreeMap<String, Bytes>> for MetaContent {
+    fn from(mut values: BTreeMap<String, Bytes>) -> Self {
+        values.remove(TAKEOVER);
+        Self(values)
+    }
+}
+
+impl MetaContent {
+    /// Returns the fence; `None` if the topic is empty.
+    ///
+    /// # Errors
+    /// The topic has records but no fence, so it is not known to be peer's.
+    pub fn fence(&self) -> Result<Option<FenceRecord>, DamagedMeta> {
+        if self.0.is_empty() {
+            return Ok(None);
+        }
+        let mut fence: FenceRecord = self.value(FENCE)?;
+        if let Ok(progress) = self.value::<ProgressValue>(PROGRESS) {
+            fence.note_commit(progress.epoch, progress.at_ms);
+        }
+        Ok(Some(fence))
+    }
+
+    /// Returns how far the job is, which is nowhere if the topic has only a fence.
+    ///
+    /// # Errors
+    /// A record is missing or cannot be read.
+    pub fn progress(&self) -> Result<(Progress, SplitTransactions), DamagedMeta> {
+        if self.0.keys().all(|key| key == FENCE) {
+            return Ok(Default::default());
+        }
+        let (stored, names): (ProgressValue, TablesValue) = (self.value(PROGRESS)?, self.value(TABLES)?);
+        let progress = Progress {
+            seq: stored.seq,
+            executed: stored.gtid_set,
+            source_uuid: stored.source_uuid,
+            position: stored.position,
+            tables: names
+                .tables
+                .iter()
+                .map(|name| self.value(&key_of("table", name)))
+                .collect::<Result<_, _>>()?,
+            copy: names
+                .copied
+                .iter()
+                .map(|name| self.value(&key_of("copy", name)))
+                .collect::<Result<_, _>>()?,
+            scope: names.scope,
+            unfinished: gtids_of(&stored.split),
+            ..Progress::default()
+        };
+        Ok((progress, stored.split))
+    }
+
+    /// Returns how many partitions each topic had when the job first wrote to it.
+    #[must_use]
+    pub fn partitions(&self) -> BTreeMap<String, u32> {
+        self.value(PARTITIONS).unwrap_or_default()
+    }
+
+    /// Returns the tombstones that leave nothing but the fence.
+    #[must_use]
+    pub fn tombstones(&self) -> Vec<MetaRecord> {
+        self.0
+            .keys()
+            .filter(|key| *key != FENCE)
+            .map(|key| (key.clone(), None))
+            .collect()
+    }
+
+    /// Returns the records after which the topic has the tables and copies of `progress` and no others, and knows these partition counts.
+    #[must_use]
+    pub fn table_records(&self, progress: &Progress, mut partitions: BTreeMap<String, u32>) -> Vec<MetaRecord> {
+        let names = TablesValue {
+            tables: progress.tables.iter().map(|table| table.name.clone()).collect(),
+            copied: progress.copy.iter().map(|row| row.table.clone()).collect(),
+            scope: progress.scope.clone(),
+        };
+        for (topic, first) in self.partitions() {
+            partitions.entry(topic).and_modify(|count| *count = first);
+        }
+        let mut records = BTreeMap::from_iter(self.tombstones());
+        records.remove(PROGRESS);
+        records.extend([record(TABLES, &names), record(PARTITIONS, &partitions)]);
+        records.extend(
+            progress
+                .tables
+                .iter()
+                .map(|table| record(&key_of("table", &table.name), table)),
+        );
+        records.extend(progress.copy.iter().map(copy_record));
+        records
+            .into_iter()
+            .filter(|(key, value)| self.0.get(key) != value.as_ref())
+            .collect()
+    }
+
+    /// Takes records that were committed.
+    pub fn apply(&mut self, records: Vec<MetaRecord>) {
+        for (key, value) in records {
+            match value {
+                Some(value) => self.0.insert(key, value),
+                None => self.0.remove(&key),
+            };
+        }
+    }
+
+    fn value<T: DeserializeOwned>(&self, key: &str) -> Result<T, DamagedMeta> {
+        let value = self.0.get(key).and_then(|value| serde_json::from_slice(value).ok());
+        value.ok_or_else(|| DamagedMeta(key.to_owned()))
+    }
+}
+
+/// Returns the transactions of which a part is committed.
+#[must_use]
+pub fn gtids_of(split: &SplitTransactions) -> GtidSet {
+    GtidSet::parse(&Vec::from_iter(split.keys().map(String::as_str)).join(",")).unwrap_or_default()
+}
+
+/// Returns the record of a fence.
+#[must_use]
+pub fn fence_record(fence: &FenceRecord) -> MetaRecord {
+    record(FENCE, fence)
+}
+
+/// Returns the record of how far the copy of a table is.
+#[must_use]
+pub fn copy_record(row: &CopyRow) -> MetaRecord {
+    record(&key_of("copy", &row.table), row)
+}
+
+/// Returns the record of how far the stream is, as the owner of `epoch` writes it at this time.
+#[must_use]
+pub fn progress_record(progress: &Progress, split: &SplitTransactions, epoch: Epoch, at_ms: u64) -> MetaRecord {
+    let value = ProgressValue {
+        seq: progress.seq,
+        epoch,
+        at_ms,
+        gtid_set: progress.executed.clone(),
+        source_uuid: progress.source_uuid.clone(),
+        position: progress.position.clone(),
+        split: split.clone(),
+    };
+    record(PROGRESS, &value)
+}
+
+fn record(key: &str, value: &impl Serialize) -> MetaRecord {
+    (
+        key.to_owned(),
+        Some(
+            serde_json::to_vec(value)
+                .expect("these values have only text and number keys")
+                .into(),
+        ),
+    )
+}
+
+/// Names are quoted, because `a.b`.`c` and `a`.`b.c` are two tables.
+fn key_of(kind: &str, name: &TableName) -> String {
+    format!("{kind}/{}.{}", quoted(&name.schema), quoted(&name.table))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::kafka::fence::tests::first;
+    use crate::core::table::schema::TableSchema;
+
+    fn written() -> (MetaContent, Progress) {
+        let names = [TableName::new("a.b", "c"), TableName::new("a", "b.c")];
+        let progress = Progress {
+            seq: Seq(7),
+            copy: vec![CopyRow::begun(names[1].clone(), Some(3))],
+            tables: names.map(|name| TableSchema::new(name, Vec::new(), 0)).to_vec(),
+            ..Progress::default()
+        };
+        let mut content = MetaContent::default();
+        content.apply(vec![
+            fence_record(&first()),
+            progress_record(&progress, &BTreeMap::new(), Epoch(1), 0),
+        ]);
+        content.apply(content.table_records(&progress, BTreeMap::new()));
+        (content, progress)
+    }
+
+    #[test]
+    fn progress_reads_back_and_only_differences_are_written() {
+        let (content, mut progress) = written();
+        assert_eq!(content.progress().unwrap().0, progress);
+        progress.tables.remove(0);
+        let records = content.table_records(&progress, BTreeMap::new());
+        let keys = Vec::from_iter(records.iter().map(|(key, value)| (key.as_str(), value.is_some())));
+        assert_eq!(keys, [("table/`a.b`.`c`", false), ("tables", true)]);
+    }
+
+    #[test]
+    fn a_missing_record_is_never_taken_for_a_new_job() {
+        for key in written().0.0.into_keys().filter(|key| key != PARTITIONS) {
+            let mut content = written().0;
+            content.0.remove(&key);
+            assert_eq!(content.fence().and(content.progress()).err(), Some(DamagedMeta(key)));
+        }
+    }
+}

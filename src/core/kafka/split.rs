@@ -1,0 +1,75 @@
+//! Counts the changes of a source transaction that may be committed in parts (docs/algorithms/kafka.md#large).
+//!
+//! Kept by `kafka::applier`. The job keeps its tables and filters until such a transaction has ended, so the same changes come again.
+
+use std::collections::BTreeMap;
+
+use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+
+/// How far one transaction is.
+#[derive(Debug, Default)]
+pub struct ChangeCounts(BTreeMap<SchemaId, Count>);
+
+#[derive(Debug, Default)]
+struct Count {
+    seen: u64,
+    committed_before: u64,
+}
+
+impl ChangeCounts {
+    /// The counts at the beginning of a transaction of which an earlier stream `committed` so many changes.
+    #[must_use]
+    pub fn resuming(committed: &[(TableName, u64)], tables: &[TableSchema]) -> Self {
+        let count = |(name, changes): &(TableName, u64)| {
+            let (id, _) = (0..).zip(tables).find(|(_, table)| table.name == *name)?;
+            Some((
+                SchemaId(id),
+                Count {
+                    seen: 0,
+                    committed_before: *changes,
+                },
+            ))
+        };
+        Self(committed.iter().filter_map(count).collect())
+    }
+
+    /// Counts the next change of a table. Returns false if an earlier stream committed it.
+    pub fn is_next_new(&mut self, table: SchemaId) -> bool {
+        let count = self.0.entry(table).or_default();
+        count.seen += 1;
+        count.seen > count.committed_before
+    }
+
+    /// Returns how many changes were counted.
+    #[must_use]
+    pub fn seen(&self) -> u64 {
+        self.0.values().map(|count| count.seen).sum()
+    }
+
+    /// Returns how many changes of each table are written, by this stream or an earlier one.
+    #[must_use]
+    pub fn written(&self, tables: &[TableSchema]) -> Vec<(TableName, u64)> {
+        let named = |(id, count): (&SchemaId, &Count)| {
+            Some((
+                tables.get(id.0 as usize)?.name.clone(),
+                count.seen.max(count.committed_before),
+            ))
+        };
+        self.0.iter().filter_map(named).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resumed_transaction_leaves_out_what_is_committed_and_never_counts_back() {
+        let tables = ["a", "b"].map(|name| TableSchema::new(TableName::new("s", name), Vec::new(), 0));
+        let committed = [(TableName::new("s", "gone"), 5), (tables[1].name.clone(), 2)];
+        let mut counts = ChangeCounts::resuming(&committed, &tables);
+        assert!(!counts.is_next_new(SchemaId(1)));
+        assert_eq!(counts.written(&tables), committed[1..]);
+        assert_eq!([0, 1, 1].map(|id| counts.is_next_new(SchemaId(id))), [true, false, true]);
+    }
+}

@@ -1,0 +1,344 @@
+//! A snapshot of the cluster's own state, its file format, and what a restore may take from it (docs/snapshots.md).
+//!
+//! It holds no position: those are in the targets. `commands::snapshot` takes and restores it, and `cli::snapshot` handles the files.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::core::access::revocation::RevocationList;
+use crate::core::access::token::TokenTable;
+use crate::core::alert::incident::Incident;
+use crate::core::cutover::state::{Cutover, CutoverPhase};
+use crate::core::fault::Fault;
+use crate::core::ids::{ClusterId, NodeId};
+use crate::core::job::record::JobRecord;
+use crate::core::job::register::Register;
+use crate::core::job::spec::Secret;
+use crate::core::stable_hash::hex256;
+
+/// The largest file. A job with its history takes some kilobytes, so this is room for thousands.
+pub const SNAPSHOT_BYTES_MAX: usize = 32 << 20;
+/// Begins the first line, which ends with the checksum of everything after it.
+const HEADER: &str = "peer-snapshot 1 sha256:";
+
+/// Where and when a snapshot was taken.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SnapshotOrigin {
+    /// The targets know a job's position by this id.
+    pub cluster_id: ClusterId,
+    /// The wall clock, RFC 3339 UTC.
+    pub at: String,
+    /// The members of that time.
+    pub peers: BTreeSet<NodeId>,
+}
+
+/// Jobs, groups, alert settings, tokens and revocations, as one peer had them.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct ClusterSnapshot {
+    origin: SnapshotOrigin,
+    records: Vec<JobRecord>,
+    tokens: TokenTable,
+    revocations: RevocationList,
+    /// The names of the secrets that stand in for passwords.
+    secrets: BTreeSet<String>,
+}
+
+impl ClusterSnapshot {
+    /// Takes a snapshot. It leaves out what would be wrong later: incidents, and the last known positions.
+    #[must_use]
+    pub fn new(origin: SnapshotOrigin, mut records: Vec<JobRecord>, tokens: TokenTable, revocations: RevocationList) -> Self {
+        records.retain(|record| Incident::of(record).is_none());
+        for claim in records.iter_mut().filter_map(|record| record.claim.as_mut()) {
+            claim.last = None;
+        }
+        Self {
+            origin,
+            records,
+            tokens,
+            revocations,
+            secrets: BTreeSet::new(),
+        }
+    }
+
+    /// Replaces each password by the name of a secret, and drops the earlier versions that have one.
+    pub fn remove_passwords(&mut self) {
+        for record in &mut self.records {
+            record.past.retain_mut(|past| passwords(&mut past.spec).is_empty());
+            let sections = record.spec.values_mut().filter_map(|entry| entry.spec.as_object_mut());
+            for (side, section) in sections.flatten() {
+                // The name of a secret has at most 64 characters.
+                let name = format!("{:.57}-{side}", record.name.0);
+                for password in passwords(section) {
+                    *password = json!(Secret::Named(name.clone()));
+                    self.secrets.insert(name.clone());
+                }
+            }
+        }
+    }
+
+    /// Returns the text of its file.
+    #[must_use]
+    pub fn encode(&self) -> String {
+        let body = serde_json::to_string(self).expect("it has only text keys") + "\n";
+        format!("{HEADER}{}\n{body}", hex256(body.as_bytes()))
+    }
+
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// It is damaged, too large, or no snapshot of this format.
+    pub fn decode(text: &str) -> Result<Self, Fault> {
+        let unfit = |found: &str| refusal(found, "a file as `peer snapshot save` wrote it", "use another snapshot");
+        if text.len() > SNAPSHOT_BYTES_MAX {
+            return Err(unfit(&format!("more than {SNAPSHOT_BYTES_MAX} bytes")));
+        }
+        let parts = text.strip_prefix(HEADER).and_then(|rest| rest.split_once('\n'));
+        let (checksum, body) = parts.ok_or_else(|| unfit(&format!("its first line is not `{HEADER}…`")))?;
+        if checksum != hex256(body.as_bytes()) {
+            return Err(unfit("it is damaged: its checksum does not match"));
+        }
+        let snapshot: Self =
+            serde_json::from_str(body).map_err(|error| unfit(&format!("its JSON does not fit at column {}", error.column())))?;
+        let is_odd = |record: &JobRecord| Incident::of(record).is_some() || record.is_alive() && !record.name.is_valid();
+        if snapshot.records.iter().any(is_odd) {
+            return Err(unfit("it holds an incident, or a job with a name that no job can have"));
+        }
+        Ok(snapshot)
+    }
+
+    /// Checks that the peer of this name, with these revocations, can restore it.
+    ///
+    /// # Errors
+    /// The snapshot is of another cluster, or would revoke that peer.
+    pub fn check_for(&self, cluster: &ClusterId, peer: &str, mut revocations: RevocationList) -> Result<(), Fault> {
+        if *cluster != self.origin.cluster_id {
+            return Err(refusal(
+                &format!("it is of cluster {}", self.origin.cluster_id.0),
+                &format!("one of cluster {}", cluster.0),
+                "start the peers with the key of the snapshot's cluster",
+            ));
+        }
+        revocations.merge(self.revocations.clone());
+        if revocations.has_name(peer) {
+            let found = format!("it revokes `{peer}`, the peer that was asked");
+            return Err(refusal(
+                &found,
+                "a peer that stays in the cluster",
+                "ask a peer of another name",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns where and when it was taken.
+    #[must_use]
+    pub fn origin(&self) -> &SnapshotOrigin {
+        &self.origin
+    }
+
+    /// Returns the records of the job table, tombstones included.
+    #[must_use]
+    pub fn records(&self) -> &[JobRecord] {
+        &self.records
+    }
+
+    /// Returns the tokens, of which only digests are kept.
+    #[must_use]
+    pub fn tokens(&self) -> &TokenTable {
+        &self.tokens
+    }
+
+    /// Returns the revoked peers.
+    #[must_use]
+    pub fn revocations(&self) -> &RevocationList {
+        &self.revocations
+    }
+
+    /// Returns the names of the secrets that stand in for passwords.
+    #[must_use]
+    pub fn secrets(&self) -> &BTreeSet<String> {
+        &self.secrets
+    }
+}
+
+/// What a restore did with one record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RestoreOutcome {
+    /// A group, alert settings, a tombstone or a job that was switched before the snapshot is back.
+    Restored,
+    /// The job is back, and waits for `resume`.
+    Paused,
+    /// The same, and the switch that was under way does not go on.
+    SwitchInterrupted,
+    /// The cluster has it, and keeps its own.
+    Kept,
+    /// The cluster has purged the job since.
+    Purged,
+    /// The cluster has switched the job.
+    Switched,
+}
+
+impl RestoreOutcome {
+    /// Returns what becomes of a saved record; `current` is `None` if the cluster does not know its name.
+    #[must_use]
+    pub fn of(saved: &JobRecord, current: Option<&JobRecord>) -> Self {
+        match current {
+            Some(current) if saved.is_alive() && current.incarnation > saved.incarnation => Self::Purged,
+            Some(current) if Cutover::has_retired(current) => Self::Switched,
+            Some(_) => Self::Kept,
+            None if running_cutover(saved).is_some() => Self::SwitchInterrupted,
+            None if saved.is_alive() && !Cutover::has_retired(saved) => Self::Paused,
+            None => Self::Restored,
+        }
+    }
+}
+
+/// Ends a cut-over that was under way. A peer would otherwise go on with it, and make a source read-only days later.
+#[must_use]
+pub fn without_running_cutover(mut record: JobRecord) -> JobRecord {
+    let Some(mut cutover) = running_cutover(&record) else {
+        return record;
+    };
+    // A switch that was decided stays decided. Otherwise the lowest final phase lets a surviving peer that knows how it went on win a merge.
+    cutover.phase = if cutover.phase >= CutoverPhase::Committed {
+        CutoverPhase::Done
+    } else {
+        CutoverPhase::Refused
+    };
+    cutover
+        .steps
+        .push("the job was restored from a snapshot; check which server takes writes".to_owned());
+    record.extra.remove(Cutover::FIELD);
+    cutover
+        .write(record.incarnation)
+        .apply(&record.name, Some(&record))
+        .expect("the incarnation is the record's own")
+}
+
+fn running_cutover(record: &JobRecord) -> Option<Cutover> {
+    Cutover::of(record).filter(|cutover| cutover.phase.is_running())
+}
+
+/// Finds the plain passwords in the JSON of a spec, so that those of every kind of sink and of newer versions are found too.
+fn passwords(value: &mut Value) -> Vec<&mut Value> {
+    let is_plain = |value: &Value| value["text"].as_str().is_some_and(|text| !text.is_empty());
+    match value {
+        Value::Object(fields) => fields
+            .iter_mut()
+            .flat_map(|(key, value)| {
+                if key.ends_with("password") && is_plain(value) {
+                    vec![value]
+                } else {
+                    passwords(value)
+                }
+            })
+            .collect(),
+        Value::Array(items) => items.iter_mut().flat_map(passwords).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn refusal(found: &str, expected: &str, fix: &str) -> Fault {
+    Fault::new("PEER2110", "snapshot", found, expected, fix)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::ids::{Incarnation, JobName};
+    use crate::core::job::merge::merge;
+    use crate::core::job::operations::{Actor, restore};
+    use crate::core::job::record::{Dot, SpecEntry};
+
+    fn job() -> JobRecord {
+        let spec = json!({"sink": {"brokers": [{"password": {"text": "hush"}}]}});
+        JobRecord {
+            name: JobName("orders".into()),
+            incarnation: Incarnation(1),
+            spec: [(
+                Dot::default(),
+                SpecEntry {
+                    spec,
+                    ..SpecEntry::default()
+                },
+            )]
+            .into(),
+            ..JobRecord::default()
+        }
+    }
+
+    fn snapshot() -> ClusterSnapshot {
+        let origin = SnapshotOrigin {
+            cluster_id: ClusterId("ours".into()),
+            at: String::new(),
+            peers: BTreeSet::new(),
+        };
+        let mut revocations = RevocationList::default();
+        revocations.revoke("1".into(), "lost", BTreeSet::new());
+        ClusterSnapshot::new(origin, vec![job()], TokenTable::default(), revocations)
+    }
+
+    #[test]
+    fn a_file_that_is_cut_or_changed_anywhere_is_refused() {
+        let text = snapshot().encode();
+        assert!(ClusterSnapshot::decode(&text) == Ok(snapshot()));
+        for at in 0..text.len() {
+            assert!(ClusterSnapshot::decode(&text[..at]).is_err(), "cut at {at}");
+            assert!(
+                ClusterSnapshot::decode(&format!("{}~{}", &text[..at], &text[at + 1..])).is_err(),
+                "changed at {at}"
+            );
+        }
+    }
+
+    #[test]
+    fn another_cluster_and_a_revoked_peer_cannot_restore() {
+        let may = |cluster: &str, peer| {
+            snapshot()
+                .check_for(&ClusterId(cluster.into()), peer, RevocationList::default())
+                .is_ok()
+        };
+        assert_eq!(
+            [may("ours", "one"), may("theirs", "one"), may("ours", "lost")],
+            [true, false, false]
+        );
+    }
+
+    #[test]
+    fn a_peer_that_returns_after_a_restore_keeps_its_passwords() {
+        let mut saved = snapshot();
+        saved.remove_passwords();
+        assert!(!saved.encode().contains("hush"));
+        assert_eq!(merge(&saved.records[0], &job()), job());
+    }
+
+    #[test]
+    fn a_restore_neither_continues_nor_undoes_a_switch() {
+        let in_phase = |record: &JobRecord, phase| {
+            let write = Cutover {
+                phase,
+                ..Cutover::default()
+            }
+            .write(record.incarnation);
+            write.apply(&record.name, Some(record)).expect("the same incarnation")
+        };
+        let mut actor = Actor {
+            id: "new".into(),
+            next: 1,
+            author: String::new(),
+            at: String::new(),
+        };
+        for decided in [CutoverPhase::Committed, CutoverPhase::Opened] {
+            assert!(restore(in_phase(&job(), decided), None, &mut actor).is_some_and(|restored| Cutover::has_retired(&restored)));
+        }
+        let saved = in_phase(&job(), CutoverPhase::Holding);
+        let restored = restore(saved.clone(), None, &mut actor).expect("the name is free");
+        assert_eq!((running_cutover(&restored), restored.holds.len()), (None, 1));
+        let switched = in_phase(&restored, CutoverPhase::Done);
+        assert_eq!(RestoreOutcome::of(&saved, Some(&switched)), RestoreOutcome::Switched);
+        assert_eq!(restore(saved, Some(&switched), &mut actor), None);
+    }
+}

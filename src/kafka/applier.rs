@@ -1,0 +1,531 @@
+//! Writes the items of one stream to Kafka, in their order (docs/algorithms/kafka.md#writing).
+//!
+//! Made by `target` for each stream. Records are sent as they come, so memory does not depend on the size of a transaction. One Kafka
+//! transaction holds a group of whole source transactions, a part of a large one, a chunk of the copy, or a schema change.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::core::copy::scope_change::ScopeChange;
+use crate::core::ddl::policy::DdlKind;
+use crate::core::ddl::schema_change::{Ddl, DdlResolution, DdlStep};
+use crate::core::format::record::{ChunkPlace, RecordSource, SchemaEvent};
+use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy};
+use crate::core::job::status::LargeTransaction;
+use crate::core::kafka::split::ChangeCounts;
+use crate::core::kafka::table_changes::{after_ddl, after_scope_change, changes_keys, concerned_tables, copied_again};
+use crate::core::stream::change::{BinlogPosition, Chunk, CopyPlan, CopyRow, Item, TxnPart};
+use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::progress::Progress;
+use crate::core::table::schema::{SchemaId, TableSchema};
+use crate::flow::receiver::Arrived;
+use crate::flow::sink::{ApplyJob, ItemReceiver, SinkReporter, StreamEnd};
+use crate::flow::sink_meter::Committed;
+use crate::kafka::client::KafkaClient;
+use crate::kafka::error::KafkaError;
+use crate::kafka::meta_topic::now_us;
+use crate::kafka::owner::KafkaOwner;
+use crate::kafka::publisher::Publisher;
+
+/// Least time between two commits of groups that are not full. It trades latency against the brokers' work for each commit (guess).
+const COMMIT_PAUSE: Duration = Duration::from_millis(15);
+/// How often the clock is looked at, and so the longest time for which a group stays open.
+const TICK: Duration = Duration::from_millis(250);
+/// Progress is committed this often, unless something cannot be split. It shows peers that reach only Kafka that the owner lives, and they wait 4 s for it.
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+/// Bytes of records after which a part of a large transaction is committed. Consumers of its partitions wait until then (guess).
+const PART_BYTES: u64 = 64 << 20;
+/// Rows of a chunk that are encoded at once. With schemas a record may have a hundred times the bytes of its row.
+const ROWS_AT_ONCE: usize = 128;
+
+/// Applies one stream.
+#[derive(Debug)]
+pub(super) struct KafkaApplier<'a> {
+    client: &'a KafkaClient,
+    sink: &'a KafkaSink,
+    owner: &'a mut KafkaOwner,
+    job: &'a ApplyJob,
+    report: &'a SinkReporter,
+    publisher: Publisher,
+    /// Why no row can be written; `None` if all can. It is reported with the first row, since a change of the tables that comes before may mend it.
+    unfit: Option<KafkaError>,
+    /// The tables that were named before the start of a new job.
+    first_tables: Vec<TableSchema>,
+    group: OpenGroup,
+    unfinished: Option<Unfinished>,
+    committed_at: Instant,
+    heartbeat_at: Instant,
+}
+
+/// What was taken since the last commit.
+#[derive(Debug, Default)]
+struct OpenGroup {
+    gtids: GtidSet,
+    /// The end of the last of them; `None` if there is none.
+    position: Option<BinlogPosition>,
+    /// How many of them the meter still counts as waiting.
+    transactions: usize,
+    rows: u64,
+    bytes: u64,
+    /// For how long something was unfinished. One long pause counts only in part, so that a process that was frozen does not blame the transaction.
+    age: Duration,
+}
+
+/// Something of which more items must follow. The open Kafka transaction holds nothing else.
+#[derive(Debug)]
+enum Unfinished {
+    Transaction {
+        gtid: Gtid,
+        counts: ChangeCounts,
+        bytes: u64,
+    },
+    /// The copy of a table without a key. It cannot resume in the middle, so it is committed as a whole.
+    KeylessCopy(CopyRow),
+}
+
+impl<'a> KafkaApplier<'a> {
+    /// Prepares for a stream that begins at the owner's progress.
+    pub async fn open(
+        client: &'a KafkaClient,
+        sink: &'a KafkaSink,
+        owner: &'a mut KafkaOwner,
+        job: &'a ApplyJob,
+        report: &'a SinkReporter,
+    ) -> Result<Self, KafkaError> {
+        report.meter().scope(owner.progress().scope.as_deref());
+        let written = owner.partitions();
+        let (publisher, unfit) = match Publisher::open(client, sink, &owner.progress().tables, &written).await {
+            Ok(publisher) => (publisher, None),
+            Err(error) => (Publisher::open(client, sink, &[], &written).await?, Some(error)),
+        };
+        Ok(Self {
+            publisher,
+            unfit,
+            client,
+            sink,
+            owner,
+            job,
+            report,
+            first_tables: Vec::new(),
+            group: OpenGroup::default(),
+            unfinished: None,
+            committed_at: Instant::now(),
+            heartbeat_at: Instant::now(),
+        })
+    }
+
+    /// Applies items until they end or `stop`, and leaves no transaction open. Returns `None` if the job has ended with its copy.
+    pub async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<Option<StreamEnd>, KafkaError> {
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let end = loop {
+            if self.job.ends_with_copy(self.owner.progress()) && self.owner.progress().is_copied() {
+                return Ok(None);
+            }
+            let is_waiting = self.group.transactions > 0 && self.unfinished.is_none();
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break StreamEnd::Stopped,
+                due = ticks.tick() => self.tick(TICK + due.elapsed()).await?,
+                arrived = items.recv() => {
+                    let Some(arrived) = arrived else { break StreamEnd::Drained };
+                    let Arrived { item, credit } = arrived.into_item();
+                    let ends_stream = matches!(item, Item::Ddl(_) | Item::Scope(_));
+                    self.apply(item).await?;
+                    self.report.give_credit(credit);
+                    if ends_stream {
+                        break StreamEnd::SchemaChanged;
+                    }
+                }
+                () = sleep_until(self.committed_at + COMMIT_PAUSE), if is_waiting => self.commit_group().await?,
+            }
+        };
+        match self.unfinished {
+            Some(_) => self.owner.abort().await?,
+            None => self.close_group().await?,
+        }
+        Ok(Some(end))
+    }
+
+    async fn apply(&mut self, item: Item) -> Result<(), KafkaError> {
+        let (is_fresh, is_between) = (self.owner.progress().is_fresh(), self.unfinished.is_none());
+        let has_rows = matches!(&item, Item::Txn(part) if !part.changes.is_empty()) || matches!(item, Item::Chunk(_));
+        if let Some(error) = self.unfit.take_if(|_| has_rows) {
+            return Err(error);
+        }
+        match item {
+            Item::Table { id, table } if is_fresh && id.0 as usize == self.first_tables.len() => {
+                self.first_tables.push(table);
+                Ok(())
+            }
+            // The source repeats the definitions that it got with the progress.
+            Item::Table { .. } if !is_fresh => Ok(()),
+            Item::Start {
+                executed,
+                source_uuid,
+                copy,
+            } if is_fresh => {
+                self.start(
+                    Progress {
+                        executed,
+                        source_uuid,
+                        ..Progress::default()
+                    },
+                    &copy,
+                )
+                .await
+            }
+            Item::Txn(part) if !is_fresh => self.transaction(part).await,
+            Item::Chunk(chunk) => self.chunk(&chunk).await,
+            Item::Ddl(ddl) if !is_fresh && is_between => self.change_schema(*ddl).await,
+            Item::Scope(change) if !is_fresh && is_between => self.change_scope(&change).await,
+            other => Err(KafkaError::OutOfOrder(other.kind())),
+        }
+    }
+
+    async fn transaction(&mut self, part: TxnPart) -> Result<(), KafkaError> {
+        let (mut counts, mut bytes) = match self.unfinished.take() {
+            None if part.is_first => (
+                ChangeCounts::resuming(self.owner.committed_changes(&part.gtid), &self.owner.progress().tables),
+                0,
+            ),
+            Some(Unfinished::Transaction { gtid, counts, bytes }) if gtid == part.gtid && !part.is_first => (counts, bytes),
+            _ => return Err(KafkaError::OutOfOrder("a part of a transaction")),
+        };
+        if part.is_first && !part.is_last {
+            self.commit_group().await?;
+        }
+        bytes += self.send_changes(&part, &mut counts).await?;
+        if part.is_last {
+            return self.end_transaction(part).await;
+        }
+        self.report.meter().large(Some(LargeTransaction {
+            gtid: part.gtid.to_string(),
+            rows: counts.seen(),
+            bytes,
+        }));
+        self.unfinished = Some(Unfinished::Transaction {
+            gtid: part.gtid,
+            counts,
+            bytes,
+        });
+        self.limit_unfinished().await
+    }
+
+    /// Returns the bytes that were sent. Changes that are committed already are encoded too, since records count the changes before them.
+    async fn send_changes(&mut self, part: &TxnPart, counts: &mut ChangeCounts) -> Result<u64, KafkaError> {
+        let in_transaction = |error| KafkaError::Row {
+            gtid: part.gtid.to_string(),
+            error,
+        };
+        let (mut source, bytes_before) = (RecordSource::of_transaction(part, now_us()), self.group.bytes);
+        let mut places = part.details.iter().flat_map(|details| &details.places);
+        for change in &part.changes {
+            if let Some(place) = places.next() {
+                (source.position, source.row, source.query) = (place.offset, place.row, place.query.as_deref());
+            }
+            self.publisher
+                .encode(|encoder, out| encoder.change(change, &source, out))
+                .map_err(in_transaction)?;
+            if counts.is_next_new(change.table()) {
+                self.group.rows += 1;
+                self.send().await?;
+            } else {
+                self.publisher.discard();
+            }
+        }
+        if part.is_last {
+            self.publisher
+                .encode(|encoder, out| encoder.end_transaction(&source, out))
+                .map_err(in_transaction)?;
+            self.send().await?;
+        }
+        Ok(self.group.bytes - bytes_before)
+    }
+
+    async fn end_transaction(&mut self, part: TxnPart) -> Result<(), KafkaError> {
+        for gtid in part.prepared.iter().chain([&part.gtid]) {
+            self.group.gtids.add(gtid);
+        }
+        self.group.position = Some(part.position);
+        if !part.is_first {
+            self.report.meter().large(None);
+        }
+        if !self.owner.producer().is_open() {
+            // Nothing of it concerns the job, so it is not worth a commit of its own.
+            self.report.meter().empty(1, &self.group.gtids);
+            return Ok(());
+        }
+        self.group.transactions += 1;
+        let limits = self.job.limits.now();
+        if self.group.transactions as u64 >= limits.transactions || self.group.bytes >= limits.bytes {
+            self.commit_group().await?;
+        }
+        Ok(())
+    }
+
+    async fn chunk(&mut self, chunk: &Chunk) -> Result<(), KafkaError> {
+        self.close_group().await?;
+        let (progress, out_of_order) = (self.owner.progress(), || KafkaError::OutOfOrder("a chunk"));
+        let table = progress.tables.get(chunk.table.0 as usize).ok_or_else(out_of_order)?;
+        let mut copy = match self.unfinished.take() {
+            None => progress
+                .copy
+                .iter()
+                .find(|row| row.table == table.name && !row.is_done)
+                .cloned(),
+            Some(Unfinished::KeylessCopy(row)) if row.table == table.name => Some(row),
+            Some(_) => None,
+        }
+        .ok_or_else(out_of_order)?;
+        let can_resume = table.key.is_some();
+        self.send_rows(chunk, &copy).await?;
+        (copy.cursor, copy.is_done) = (chunk.high.clone(), chunk.is_last);
+        copy.rows += chunk.rows.len() as u64;
+        if !can_resume && !chunk.is_last {
+            self.unfinished = Some(Unfinished::KeylessCopy(copy));
+            return Ok(());
+        }
+        self.owner.commit_copy(&copy).await?;
+        self.report.meter().copied(&copy);
+        self.report_commit();
+        Ok(())
+    }
+
+    async fn send_rows(&mut self, chunk: &Chunk, before: &CopyRow) -> Result<(), KafkaError> {
+        let position = self.owner.progress().position.clone();
+        let source = RecordSource::at(&position, now_us());
+        let others = || self.owner.progress().copy.iter().filter(|row| row.table != before.table);
+        let (is_first_table, is_last_table) = (others().all(|row| row.rows == 0), others().all(|row| row.is_done));
+        // A chunk without rows may still begin or end a table.
+        for from in (0..chunk.rows.len().max(1)).step_by(ROWS_AT_ONCE) {
+            let to = chunk.rows.len().min(from + ROWS_AT_ONCE);
+            let is_first_of_table = from == 0 && before.rows == 0 && before.cursor.is_none();
+            let is_last_of_table = to == chunk.rows.len() && chunk.is_last;
+            let place = ChunkPlace {
+                is_first_of_table,
+                is_last_of_table,
+                is_first_of_copy: is_first_of_table && is_first_table,
+                is_last_of_copy: is_last_of_table && is_last_table,
+            };
+            self.publisher
+                .encode(|encoder, out| encoder.chunk(chunk.table, &chunk.rows[from..to], place, &source, out))?;
+            self.send().await?;
+        }
+        self.group.rows += chunk.rows.len() as u64;
+        Ok(())
+    }
+
+    async fn start(&mut self, mut first: Progress, copy: &[CopyPlan]) -> Result<(), KafkaError> {
+        first.tables = std::mem::take(&mut self.first_tables);
+        let begun = |plan: &CopyPlan| {
+            Some(CopyRow::begun(
+                first.tables.get(plan.table.0 as usize)?.name.clone(),
+                plan.rows_estimate,
+            ))
+        };
+        first.copy = copy
+            .iter()
+            .map(begun)
+            .collect::<Option<_>>()
+            .ok_or(KafkaError::OutOfOrder("a start"))?;
+        first.scope = Some(Box::new(self.job.spec.scope()));
+        self.begin_tables(first, |_| true).await
+    }
+
+    async fn change_scope(&mut self, change: &ScopeChange) -> Result<(), KafkaError> {
+        self.close_group().await?;
+        self.begin_tables(after_scope_change(self.owner.progress(), change), |table| {
+            change.concerns(&table.name)
+        })
+        .await
+    }
+
+    /// Commits progress in which some tables are new to the job, together with the records that describe them.
+    async fn begin_tables(&mut self, next: Progress, is_new: impl Fn(&TableSchema) -> bool) -> Result<(), KafkaError> {
+        self.publisher = Publisher::open(self.client, self.sink, &next.tables, &self.owner.partitions()).await?;
+        let new = ids_of(&next.tables, &is_new);
+        let source = RecordSource::at(&next.position, now_us());
+        self.publisher
+            .encode(|encoder, out| encoder.copy_begins(&new, &source, out))?;
+        // Copied rows without a key replace no earlier record.
+        let is_known = |table: &TableSchema| self.owner.progress().tables.iter().any(|known| known.name == table.name);
+        for id in ids_of(&next.tables, |table| is_new(table) && table.key.is_none() && is_known(table)) {
+            self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
+        }
+        self.commit_tables(next).await
+    }
+
+    /// A schema change that an operator skipped is not published. A new table stays out of the job then, but an altered one has its new definition.
+    async fn change_schema(&mut self, mut ddl: Ddl) -> Result<(), KafkaError> {
+        self.close_group().await?;
+        let is_skipped = self.job.skips.contains_key(&ddl.gtid.to_string());
+        if let (Some(DdlResolution::Unknown(table)), false) = (&ddl.resolution, is_skipped) {
+            return Err(KafkaError::UnknownDefinition {
+                gtid: ddl.gtid.to_string(),
+                table: table.clone(),
+            });
+        }
+        if is_skipped && ddl.kind == DdlKind::CreateTable {
+            ddl.steps.clear();
+        }
+        let next = after_ddl(self.owner.progress(), &ddl);
+        let mut tables = next.tables.clone();
+        let is_gone = |table: &&TableSchema| !next.tables.iter().any(|kept| kept.name == table.name);
+        tables.extend(self.owner.progress().tables.iter().filter(is_gone).cloned());
+        // Somebody may have deleted the topic of a dropped table before that is created again.
+        let written = if ddl.kind == DdlKind::CreateTable && self.unfit.is_none() {
+            BTreeMap::new()
+        } else {
+            self.owner.partitions()
+        };
+        self.publisher = Publisher::open(self.client, self.sink, &tables, &written).await?;
+        self.encode_schema_change(&ddl, &next, is_skipped)?;
+        self.group.gtids.add(&ddl.gtid);
+        (self.group.transactions, self.group.position) = (1, Some(ddl.position.clone()));
+        self.commit_tables(next).await?;
+        info!(gtid = %ddl.gtid, "schema changed");
+        Ok(())
+    }
+
+    fn encode_schema_change(&mut self, ddl: &Ddl, next: &Progress, is_skipped: bool) -> Result<(), KafkaError> {
+        let (before, source) = (self.owner.progress(), RecordSource::of_schema_change(ddl, now_us()));
+        let concerned = concerned_tables(ddl, before, next);
+        let tables = Vec::from_iter(concerned.iter().map(|(before, after)| (before.as_ref(), after.as_ref())));
+        let of_table = tables
+            .iter()
+            .find_map(|(before, after)| after.or(*before))
+            .map(|table| &table.name.schema);
+        let database = of_table.or(ddl.schemas.keys().next()).unwrap_or(&ddl.session.default_schema);
+        let event = SchemaEvent {
+            sql: &String::from_utf8_lossy(&ddl.statement),
+            database,
+            kind: ddl.kind,
+            tables: &tables,
+        };
+        if let [(Some(before), Some(after))] = tables[..]
+            && changes_keys(before, after)
+        {
+            warn!(gtid = %ddl.gtid, table = %after.name, "the key of a table changed; its new records may not meet the old ones in compaction or in a partition");
+        }
+        if !is_skipped {
+            self.publisher
+                .encode(|encoder, out| encoder.schema_change(&event, &source, out))?;
+        }
+        let mut emptied = copied_again(ddl, before, next);
+        for table in &emptied {
+            warn!(gtid = %ddl.gtid, %table, "a table is copied again; consumers get no deletes for rows that it no longer has");
+        }
+        if let ([DdlStep::Truncate { table }], false) = (&ddl.steps[..], is_skipped) {
+            emptied.push(table);
+        }
+        for id in ids_of(&next.tables, |table| emptied.contains(&&table.name)) {
+            self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
+        }
+        Ok(())
+    }
+
+    async fn commit_tables(&mut self, next: Progress) -> Result<(), KafkaError> {
+        self.send().await?;
+        self.owner.commit_tables(next, self.publisher.partitions()).await?;
+        let (meter, progress) = (self.report.meter(), self.owner.progress());
+        meter.started(progress.executed.gtids(), &progress.copy);
+        meter.scope(progress.scope.as_deref());
+        self.report_commit();
+        Ok(())
+    }
+
+    /// Does what is due by the clock.
+    async fn tick(&mut self, since_last: Duration) -> Result<(), KafkaError> {
+        if self.unfinished.is_some() {
+            self.group.age += since_last.min(self.sink.transaction_timeout() / 3);
+            return self.limit_unfinished().await;
+        }
+        let is_flowing = self.report.meter().is_source_healthy() && !self.owner.progress().is_fresh();
+        if is_flowing
+            && self
+                .sink
+                .records
+                .heartbeat_interval()
+                .is_some_and(|every| self.heartbeat_at.elapsed() >= every)
+        {
+            self.heartbeat_at = Instant::now();
+            self.publisher.encode(|encoder, out| encoder.heartbeat(now_us(), out))?;
+            self.send().await?;
+        }
+        if self.owner.producer().is_open() || is_flowing && self.committed_at.elapsed() >= PROGRESS_EVERY {
+            self.commit_group().await?;
+        }
+        Ok(())
+    }
+
+    /// Commits a part of what is unfinished when that is due, or gives up before the broker does.
+    async fn limit_unfinished(&mut self) -> Result<(), KafkaError> {
+        let limit = self.sink.transaction_timeout();
+        let what = match &self.unfinished {
+            Some(Unfinished::Transaction { gtid, counts, .. })
+                if self.sink.large_transactions == LargeTransactionPolicy::Split =>
+            {
+                if self.group.bytes >= PART_BYTES || self.group.age >= PROGRESS_EVERY.min(limit / 3) {
+                    self.owner
+                        .commit_part(gtid, counts.written(&self.owner.progress().tables))
+                        .await?;
+                    self.report_commit();
+                }
+                return Ok(());
+            }
+            Some(Unfinished::Transaction { gtid, .. }) if self.group.age >= limit * 9 / 10 => format!("transaction {gtid}"),
+            Some(Unfinished::KeylessCopy(row)) if self.group.age >= limit * 9 / 10 => {
+                format!("copy of {}, which has no key", row.table)
+            }
+            _ => return Ok(()),
+        };
+        Err(KafkaError::TooLong { what, limit })
+    }
+
+    async fn send(&mut self) -> Result<(), KafkaError> {
+        self.group.bytes += self.publisher.send(self.owner.producer()).await?;
+        Ok(())
+    }
+
+    /// Commits the whole transactions that were taken, if there are any.
+    async fn close_group(&mut self) -> Result<(), KafkaError> {
+        if self.group.gtids.is_empty() {
+            return Ok(());
+        }
+        self.commit_group().await
+    }
+
+    async fn commit_group(&mut self) -> Result<(), KafkaError> {
+        self.owner
+            .commit_transactions(&self.group.gtids, self.group.position.clone())
+            .await?;
+        self.report_commit();
+        Ok(())
+    }
+
+    fn report_commit(&mut self) {
+        let (group, progress) = (std::mem::take(&mut self.group), self.owner.progress());
+        self.committed_at = Instant::now();
+        self.report.meter().committed(Committed {
+            seq: progress.seq,
+            added: &group.gtids,
+            durable: &progress.executed,
+            transactions: group.transactions,
+            rows: group.rows,
+            position: group.position.as_ref(),
+        });
+    }
+}
+
+fn ids_of(tables: &[TableSchema], is_wanted: impl Fn(&TableSchema) -> bool) -> Vec<SchemaId> {
+    (0..)
+        .zip(tables)
+        .filter(|(_, table)| is_wanted(table))
+        .map(|(id, _)| SchemaId(id))
+        .collect()
+}

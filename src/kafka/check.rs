@@ -1,0 +1,225 @@
+//! Every prerequisite of a job on its Kafka cluster, each with its fix (`peer check`).
+//!
+//! Asked by `actors::targets`, with the tables that were found on the source. It creates no topic and does not disturb a job that runs. Its one
+//! record is aborted, and goes to the meta topic: in a topic with rows, consumers that read uncommitted records would see it.
+
+use std::collections::BTreeMap;
+
+use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::report::{CheckQuestion, TableFacts};
+use crate::core::format::encoder::Encoder;
+use crate::core::job::kafka_sink::KafkaSink;
+use crate::core::job::spec::TlsMode;
+use crate::core::kafka::commands::grant_rights;
+use crate::core::kafka::fence::FenceRefusal;
+use crate::core::table::overlap;
+use crate::kafka::client::{KafkaClient, TopicFacts};
+use crate::kafka::client_error::ClientError;
+use crate::kafka::connection::{connect, producer_settings};
+use crate::kafka::error::{FORMAT, KafkaError, REACH, RIGHTS, TOPIC};
+use crate::kafka::meta_topic;
+use crate::kafka::topics::{self, NeededTopic};
+use crate::mysql::preflight::{check_secret, is_loopback};
+
+/// The code of settings under which records may be lost, reordered or overheard.
+const RISK: &str = "PEER1511";
+
+/// Returns all findings about the cluster.
+pub async fn check(sink: &KafkaSink, question: &CheckQuestion) -> Vec<Finding> {
+    let mut check = ClusterCheck {
+        sink,
+        question,
+        findings: Vec::new(),
+    };
+    let outcome = check.run().await;
+    check.note(outcome);
+    check.findings
+}
+
+struct ClusterCheck<'a> {
+    sink: &'a KafkaSink,
+    question: &'a CheckQuestion,
+    findings: Vec<Finding>,
+}
+
+impl ClusterCheck<'_> {
+    /// An error is a finding behind which nothing more can be looked at.
+    async fn run(&mut self) -> Result<(), KafkaError> {
+        self.check_login();
+        let client = connect(self.sink).await?;
+        self.findings.push(Finding::ok(
+            REACH,
+            "Kafka",
+            format!("cluster {}, brokers: {}", client.cluster_id(), client.broker_count()),
+        ));
+        let encoder = self.check_format();
+        let mut needed = NeededTopic::of_format(self.sink, encoder.as_ref().map_or(&[], Encoder::topics));
+        needed.push(NeededTopic::meta(self.sink));
+        let found = topics::describe(&client, &needed).await?;
+        self.check_topics(&client, &needed, &found).await?;
+        self.check_meta_topic(&client, &found).await?;
+        self.check_transaction(&client, found.contains_key(&self.sink.meta_topic))
+            .await
+    }
+
+    fn check_login(&mut self) {
+        let endpoint = &self.sink.endpoint;
+        if !endpoint.user.is_empty() {
+            self.findings.push(check_secret(endpoint, "target"));
+        }
+        if endpoint.tls != TlsMode::VerifyIdentity && !is_loopback(&endpoint.host) {
+            self.warn(
+                RISK,
+                "connection to Kafka",
+                "the brokers do not prove who they are",
+                "TLS with a verified certificate",
+                "tls = \"verify-identity\" under [sink]",
+            );
+        }
+    }
+
+    /// Returns the encoder of the job's tables; `None` if they are not known, or the format refuses them.
+    fn check_format(&mut self) -> Option<Encoder> {
+        let source = self.question.source.as_ref()?;
+        self.findings
+            .extend(overlap::findings(&source.own(&self.question.spec), &self.question.writers));
+        let encoder = Encoder::new(
+            &self.sink.records,
+            &Vec::from_iter(source.tables.iter().map(TableFacts::on_target)),
+        );
+        let encoder = self.note(encoder.map_err(KafkaError::from))?;
+        for (table, found, fix) in encoder.warnings() {
+            self.warn(
+                FORMAT,
+                &format!("records of {table}"),
+                &found,
+                "every value as the source has it",
+                &fix,
+            );
+        }
+        Some(encoder)
+    }
+
+    async fn check_topics(
+        &mut self,
+        client: &KafkaClient,
+        needed: &[NeededTopic<'_>],
+        found: &BTreeMap<String, TopicFacts>,
+    ) -> Result<(), KafkaError> {
+        let unfit = needed
+            .iter()
+            .filter(|topic| self.note(topic.accept(found.get(topic.name()))).is_none())
+            .count();
+        let missing = topics::missing(needed, found);
+        if unfit == 0 {
+            client.create_topics(&missing, true).await?;
+            self.findings.push(Finding::ok(
+                TOPIC,
+                "topics",
+                format!("{} exist, {} will be created", found.len(), missing.len()),
+            ));
+        }
+        if let Some((name, _)) = found.iter().find(|(_, facts)| !facts.is_writable) {
+            return Err(ClientError::Denied(format!("the user may not write to topic `{name}`")).into());
+        }
+        let of_existing = found
+            .iter()
+            .find(|(_, facts)| facts.replicas.min(facts.min_insync_replicas) < 2)
+            .map(|(name, _)| name);
+        let of_new = missing
+            .first()
+            .filter(|topic| topic.replicas.is_none_or(|replicas| replicas < 3))
+            .map(|topic| &topic.name);
+        if let Some(name) = of_existing.or(of_new) {
+            self.warn(
+                RISK,
+                "replicas of the topics",
+                &format!("a commit to `{name}` may be on one broker only, and be lost with it"),
+                "3 replicas and min.insync.replicas=2",
+                "replication = 3 under [sink.topics] gives that to new topics",
+            );
+        }
+        Ok(())
+    }
+
+    async fn check_meta_topic(&mut self, client: &KafkaClient, found: &BTreeMap<String, TopicFacts>) -> Result<(), KafkaError> {
+        let content = meta_topic::read(client, self.sink).await?;
+        if let Some(other) = content
+            .fence()?
+            .filter(|fence| !fence.is_purged() && !fence.holds(&self.question.spec.name))
+        {
+            return Err(FenceRefusal::OtherJob(other.job().name).into());
+        }
+        for (topic, first) in content.partitions() {
+            if let Some(now) = found.get(&topic).filter(|now| now.partitions != first) {
+                self.warn(
+                    RISK,
+                    &format!("topic {topic}"),
+                    &format!(
+                        "{} partitions: the old and the new records of a key may be in different ones",
+                        now.partitions
+                    ),
+                    &format!("the {first} that it had when the job began"),
+                    "let consumers read the old records first, or copy into new topics",
+                );
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_transaction(&mut self, client: &KafkaClient, has_meta_topic: bool) -> Result<(), KafkaError> {
+        let mut settings = producer_settings(self.sink);
+        // The job's own id would fence its owner.
+        settings.transactional_id.push_str(":check");
+        let trying = async {
+            let mut producer = client.producer(settings).await?;
+            if has_meta_topic {
+                producer
+                    .send(
+                        &self.sink.meta_topic.as_str().into(),
+                        0,
+                        Some("check".into()),
+                        None,
+                        Vec::new(),
+                    )
+                    .await?;
+                producer.abort().await?;
+            }
+            Ok(())
+        };
+        match trying.await {
+            // Only another check of the same job can have fenced this one, and it has the same rights.
+            Ok(()) | Err(ClientError::Fenced(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        self.findings.push(Finding::ok(
+            RIGHTS,
+            "transactions",
+            "allowed; consumers need isolation.level=read_committed to see each row once",
+        ));
+        Ok(())
+    }
+
+    /// Returns the value, or notes the error as a finding.
+    fn note<T>(&mut self, outcome: Result<T, KafkaError>) -> Option<T> {
+        let mut finding = match outcome {
+            Ok(value) => return Some(value),
+            Err(error) => Finding::of_fault(error.fault()),
+        };
+        if finding.id == RIGHTS {
+            finding.fix = format!(
+                "{}; `peer grants` prints these for pasting",
+                grant_rights(self.sink).join("; ")
+            );
+        }
+        if !self.findings.contains(&finding) {
+            self.findings.push(finding);
+        }
+        None
+    }
+
+    fn warn(&mut self, code: &str, object: &str, found: &str, expected: &str, fix: &str) {
+        self.findings
+            .push(Finding::bad(Severity::Warn, code, object, found, expected, fix));
+    }
+}

@@ -1,0 +1,588 @@
+//! The Kafka client: topics, the content of a compacted topic, and transactions.
+//!
+//! This file and `kafka::client_error` are the only ones that name the client library, so that another can take its place
+//! (docs/decisions/0011-kafka-client.md). They know nothing of jobs or rows. Every call is bounded in time.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+use std::str::FromStr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use krafka::admin::{
+    AdminClient, ConfigEntry, ConfigResource, CreateTopicsOptions, ListOffsetsOptions, NewTopic, OffsetSpec, TopicDescription,
+    TopicPartition,
+};
+use krafka::auth::{AuthConfig, TlsConfig};
+use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel};
+use krafka::error::ErrorCode;
+use krafka::interceptor::{InterceptorResult, ProducerInterceptor, RecordContext};
+use krafka::producer::{RecordMetadata, TransactionState, TransactionalProducer};
+use krafka::{CloseOptions, Compression, Headers, Kafka, KrafkaError, Record};
+use tokio::time::{sleep, timeout};
+
+use crate::kafka::client_error::ClientError;
+
+/// The time for one connection with TLS and login. It leaves room to try a second broker within `CONNECT_TIME_MAX`.
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(4);
+/// The time to reach a cluster, for which an operator may be waiting (a guess).
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
+/// The time for one answer. A cluster replaces a silent broker after 9 s by default, so the retry finds the new leader.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
+/// The time for a call with its retries: three requests.
+const CALL_TIME_MAX: Duration = Duration::from_secs(30);
+/// The time for tidying up, which the broker otherwise does later by itself (a guess).
+const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
+/// The first pause before a retry: about the time in which a broker completes the transaction before.
+const RETRY_DELAY: Duration = Duration::from_millis(10);
+/// The bytes of unacknowledged records from which `send` waits: full batches for 16 partitions.
+const BUFFER_BYTES: usize = 16 * BATCH_BYTES_MAX;
+/// The buffer must hold one record, so it grows up to this size for topics that allow very large ones.
+const BUFFER_BYTES_MAX: usize = 4 * BUFFER_BYTES;
+/// Kafka's default limit. Batches should be large, because a partition has only one in flight.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The bit of the operation Read among a topic's authorized operations (KIP-430).
+const READ_OPERATION: i32 = 1 << 3;
+/// The bit of the operation Write.
+const WRITE_OPERATION: i32 = 1 << 4;
+
+/// How a cluster is reached.
+#[derive(Clone, Debug)]
+pub struct ClientSettings {
+    /// The bootstrap brokers, each as `host:port`.
+    pub brokers: Vec<String>,
+    /// `None` if connections are not encrypted.
+    pub tls: Option<ClientTls>,
+    /// `None` if the cluster asks for no login.
+    pub login: Option<SaslLogin>,
+}
+
+/// How the certificates of brokers are judged.
+#[derive(Clone, Debug)]
+pub struct ClientTls {
+    /// The trusted CAs; `None` if the public ones are trusted.
+    pub ca_pem: Option<String>,
+    /// Whether certificate and host name are verified.
+    pub verifies: bool,
+}
+
+/// A login by SASL.
+#[derive(Clone)]
+pub struct SaslLogin {
+    /// `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
+    pub mechanism: &'static str,
+    /// The name of the user.
+    pub user: String,
+    /// The password, which is never printed.
+    pub password: String,
+}
+
+/// What a writer has to know of an existing topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TopicFacts {
+    /// The number of partitions.
+    pub partitions: u32,
+    /// The smallest number of replicas that a partition has.
+    pub replicas: u32,
+    /// The topic's `max.message.bytes`, which limits a compressed batch with its header.
+    pub record_bytes_max: usize,
+    /// Whether `cleanup.policy` includes `compact`.
+    pub is_compacted: bool,
+    /// Whether `cleanup.policy` includes `delete`.
+    pub deletes_old_records: bool,
+    /// The topic's `min.insync.replicas`.
+    pub min_insync_replicas: u32,
+    /// Whether the user may write to it, as far as the broker tells.
+    pub is_writable: bool,
+}
+
+/// A topic that is to be created.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewTopicSpec {
+    /// The name of the topic.
+    pub name: String,
+    /// `None` if the broker's default applies.
+    pub partitions: Option<u32>,
+    /// `None` if the broker's default applies.
+    pub replicas: Option<u16>,
+    /// Settings of the topic, by Kafka's names.
+    pub config: BTreeMap<String, String>,
+}
+
+/// Where the reading of a compacted topic ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadEnd {
+    /// At the first open transaction, without waiting. A commit of the last milliseconds may be missing.
+    Stable,
+    /// After all that was acknowledged before the call. Open transactions are waited for.
+    ///
+    /// A leader that has been replaced and does not know it yet answers with an old end. Only a reader that finds a record
+    /// which it has just committed itself has proof that nothing before that record is missing.
+    HighWatermark,
+}
+
+/// How transactions are written.
+#[derive(Clone, Debug)]
+pub struct ProducerSettings {
+    /// The id that only one producer has at a time.
+    pub transactional_id: String,
+    /// `none`, `lz4`, `snappy`, `gzip` or `zstd`.
+    pub compression: &'static str,
+    /// The age at which the broker aborts a transaction.
+    pub transaction_timeout: Duration,
+    /// The smallest limit of the topics. Only a batch of one record is ever larger.
+    pub record_bytes_max: usize,
+}
+
+impl ProducerSettings {
+    /// Returns the size of the largest record that the producer has room for.
+    #[must_use]
+    pub fn largest_record_bytes(&self) -> usize {
+        self.record_bytes_max
+            .clamp(BUFFER_BYTES - BATCH_BYTES_MAX, BUFFER_BYTES_MAX - BATCH_BYTES_MAX)
+    }
+}
+
+/// The connections to one cluster. They end when it is dropped.
+#[derive(Debug)]
+pub struct KafkaClient {
+    settings: ClientSettings,
+    kafka: Kafka,
+    admin: AdminClient,
+    cluster_id: String,
+    broker_count: usize,
+}
+
+impl KafkaClient {
+    /// Connects and logs in.
+    pub async fn connect(settings: ClientSettings) -> Result<Self, ClientError> {
+        let action = format!("connect to `{}`", settings.brokers.join(","));
+        call(&action, CONNECT_TIME_MAX, async {
+            let kafka = settings.connect().await?;
+            let admin = kafka.admin().default_api_timeout(CALL_TIME_MAX).retry_backoff(RETRY_DELAY);
+            let cluster = admin.describe_cluster(Default::default()).await?;
+            Ok(Self {
+                settings,
+                kafka,
+                admin,
+                cluster_id: cluster.cluster_id,
+                broker_count: cluster.brokers.len(),
+            })
+        })
+        .await
+    }
+
+    /// Returns the id of the Kafka cluster.
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// Returns how many brokers were alive when the client connected.
+    pub fn broker_count(&self) -> usize {
+        self.broker_count
+    }
+
+    /// Describes those of the topics that exist, and creates none.
+    pub async fn describe_topics(&self, names: &[String]) -> Result<BTreeMap<String, TopicFacts>, ClientError> {
+        call("describe topics", CALL_TIME_MAX, async {
+            let topics = self.existing_topics(names).await?;
+            let resources: Vec<_> = topics.keys().map(ConfigResource::topic).collect();
+            let mut facts = BTreeMap::new();
+            for (resource, config) in self.admin.describe_configs(resources, Default::default()).await? {
+                let config = config.map_err(|error| with_topic(&resource.name, error))?;
+                let found = TopicFacts::new(&topics[&resource.name], &config)?;
+                facts.insert(resource.name, found);
+            }
+            Ok(facts)
+        })
+        .await
+    }
+
+    /// Creates those of the topics that are missing, and waits until their leaders answer.
+    /// With `validate_only` it only asks whether they would be created.
+    pub async fn create_topics(&self, specs: &[NewTopicSpec], validate_only: bool) -> Result<(), ClientError> {
+        call("create topics", CALL_TIME_MAX, async {
+            let topics = specs.iter().map(NewTopicSpec::to_request).collect::<Result<Vec<_>, _>>()?;
+            let options = CreateTopicsOptions::default().validate_only(validate_only);
+            without(
+                ErrorCode::TopicAlreadyExists,
+                self.admin.create_topics(topics, options).await?,
+            )?;
+            let names: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
+            while !validate_only && !self.have_leaders(&names).await? {
+                sleep(RETRY_DELAY).await;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Returns the last committed value of each key in partition 0. A topic that does not exist is an error.
+    pub async fn read_compacted(&self, topic: &str, end: ReadEnd) -> Result<BTreeMap<String, Bytes>, ClientError> {
+        let action = format!("read the topic `{topic}` to its end");
+        let builder = self
+            .kafka
+            .consumer_without_group()
+            .isolation_level(IsolationLevel::ReadCommitted)
+            .auto_offset_reset(AutoOffsetReset::Earliest)
+            .enable_auto_commit(false)
+            .max_poll_records(-1)
+            .metrics_push(false);
+        let consumer = call(&action, CALL_TIME_MAX, builder.build()).await?;
+        let values = call(&action, CALL_TIME_MAX, self.read_values(&consumer, topic, end)).await;
+        // The broker evicts a fetch session that could not be closed.
+        let _ = consumer.close_with(CloseOptions::new().timeout(CLOSE_TIME_MAX)).await;
+        values
+    }
+
+    /// Takes the transactional id over: its producer is fenced, and that producer's last transaction is decided.
+    pub async fn producer(&self, settings: ProducerSettings) -> Result<KafkaProducer, ClientError> {
+        let action = format!("take over the transactional id `{}`", settings.transactional_id);
+        // With connections of its own, a writer never waits behind the unanswered requests of the one before.
+        call(&action, CALL_TIME_MAX, async {
+            KafkaProducer::start(self.settings.connect().await?, settings).await
+        })
+        .await
+    }
+
+    /// Ends the connections. Writers have their own and are not affected.
+    pub async fn close(self) {
+        // Closing an admin client cannot fail.
+        let _ = self.admin.close().await;
+    }
+
+    async fn existing_topics(&self, names: &[String]) -> krafka::Result<BTreeMap<String, TopicDescription>> {
+        let answers = self.admin.describe_topics(names, Default::default()).await?;
+        without(ErrorCode::UnknownTopicOrPartition, answers)
+    }
+
+    /// Asks the leaders themselves, because the metadata names them before they serve.
+    async fn have_leaders(&self, names: &[String]) -> krafka::Result<bool> {
+        let topics = self.existing_topics(names).await?;
+        let mut ends = Vec::new();
+        for (name, topic) in &topics {
+            ends.extend(
+                topic
+                    .partitions
+                    .iter()
+                    .map(|each| (TopicPartition::new(name, each.partition), OffsetSpec::Latest)),
+            );
+        }
+        let answers = self.admin.list_offsets(ends, Default::default()).await?;
+        Ok(topics.len() == names.len() && answers.values().all(Result::is_ok))
+    }
+
+    /// The position also moves over control records and aborted records, but never into an open transaction.
+    async fn read_values(&self, consumer: &Consumer, topic: &str, end: ReadEnd) -> krafka::Result<BTreeMap<String, Bytes>> {
+        self.require_read_access(topic).await?;
+        let end_offset = self.end_offset(topic, end).await?;
+        consumer.assign(topic, vec![0]).await?;
+        let mut values = BTreeMap::new();
+        let mut position = consumer.position(topic, 0).await;
+        while position.is_none_or(|offset| offset < end_offset) {
+            for record in consumer.poll(Duration::ZERO).await? {
+                let Some(key) = record.key else { continue };
+                let key = String::from_utf8_lossy(&key).into_owned();
+                match record.value {
+                    // A slice would keep the whole answer of the broker in memory.
+                    Some(value) => values.insert(key, Bytes::copy_from_slice(&value)),
+                    None => values.remove(&key),
+                };
+            }
+            let before = std::mem::replace(&mut position, consumer.position(topic, 0).await);
+            if position == before {
+                sleep(RETRY_DELAY).await;
+                // The consumer would keep asking a dead leader. This call finds the new one for it.
+                self.end_offset(topic, end).await?;
+            }
+        }
+        Ok(values)
+    }
+
+    /// The library's consumer retries a denied fetch for ever instead of reporting it.
+    async fn require_read_access(&self, topic: &str) -> krafka::Result<()> {
+        let topics = self.existing_topics(&[topic.to_owned()]).await?;
+        let operations = topics.get(topic).and_then(|found| found.authorized_operations);
+        if operations.is_some_and(|allowed| allowed & READ_OPERATION == 0) {
+            return Err(KrafkaError::broker(
+                ErrorCode::TopicAuthorizationFailed,
+                "the user lacks the right Read",
+            ));
+        }
+        Ok(())
+    }
+
+    /// A new leader refuses to answer until its high watermark has caught up (KIP-207), and the library retries.
+    async fn end_offset(&self, topic: &str, end: ReadEnd) -> krafka::Result<i64> {
+        let options = ListOffsetsOptions::default().read_committed(end == ReadEnd::Stable);
+        let answers = self
+            .admin
+            .list_offsets([(TopicPartition::new(topic, 0), OffsetSpec::Latest)], options)
+            .await?;
+        let answer = answers
+            .into_values()
+            .next()
+            .ok_or_else(|| KrafkaError::unknown_topic(topic))?;
+        Ok(answer?.offset)
+    }
+}
+
+/// Writes one transaction after the other.
+///
+/// Its first failure is final: every later call returns it, so a transaction that lacks a record is never committed. It
+/// never takes the transactional id back from a newer producer. Dropping it aborts the open transaction, if the broker
+/// answers soon, and ends its tasks and connections.
+#[derive(Debug)]
+pub struct KafkaProducer {
+    producer: Arc<TransactionalProducer>,
+    failure: Arc<FirstFailure>,
+}
+
+impl KafkaProducer {
+    /// Queues a record, and begins a transaction if none is open. Waits while the buffer is full.
+    /// Records of one partition keep their order. A refusal by the broker is returned by a later call.
+    pub async fn send(
+        &mut self,
+        topic: &Arc<str>,
+        partition: u32,
+        key: Option<Bytes>,
+        value: Option<Bytes>,
+        headers: Vec<(&'static str, Bytes)>,
+    ) -> Result<(), ClientError> {
+        self.failure.check()?;
+        if !self.is_open() {
+            self.failure.record("begin a transaction", self.producer.begin())?;
+        }
+        let mut record = Record::new(&**topic, Bytes::new()).partition(partition.cast_signed());
+        record.key = key;
+        record.value = value;
+        record.headers = headers
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), Some(value)))
+            .collect();
+        self.failure
+            .record("send a record", self.producer.enqueue(record).await.map(drop))
+    }
+
+    /// Commits the open transaction, if there is one. After a failure, only reading tells whether it was committed.
+    pub async fn commit(&mut self) -> Result<(), ClientError> {
+        self.end("commit the transaction", self.producer.commit()).await
+    }
+
+    /// Aborts the open transaction, if there is one. Its records are delivered first, so success proves that the broker
+    /// accepts them.
+    pub async fn abort(&mut self) -> Result<(), ClientError> {
+        self.end("abort the transaction", self.producer.abort()).await
+    }
+
+    /// Returns whether a transaction has begun and is not known to have ended.
+    pub fn is_open(&self) -> bool {
+        self.producer.state() != TransactionState::Ready
+    }
+
+    async fn start(kafka: Kafka, settings: ProducerSettings) -> krafka::Result<Self> {
+        let failure = Arc::new(FirstFailure::default());
+        let batch_bytes = settings.record_bytes_max.clamp(1, BATCH_BYTES_MAX);
+        let producer = kafka
+            .producer()
+            .compression(codec(settings.compression)?)
+            // Compression makes random bytes a little longer.
+            .batch_size(batch_bytes - batch_bytes / 16)
+            .buffer_memory(settings.largest_record_bytes() + BATCH_BYTES_MAX)
+            .transaction_timeout(settings.transaction_timeout)
+            .delivery_timeout(CALL_TIME_MAX)
+            .max_block(CALL_TIME_MAX)
+            .retry_backoff(RETRY_DELAY)
+            .metrics_push(false)
+            .interceptor(Arc::clone(&failure))
+            .build_transactional(settings.transactional_id)
+            .await?;
+        Ok(Self {
+            producer: Arc::new(producer),
+            failure,
+        })
+    }
+
+    /// Delivers all records, and sends `decision` only if the broker accepted them.
+    async fn end(&self, action: &str, decision: impl Future<Output = krafka::Result<()>>) -> Result<(), ClientError> {
+        self.failure.check()?;
+        if !self.is_open() {
+            return Ok(());
+        }
+        self.failure
+            .record(action, within(CALL_TIME_MAX, self.producer.flush()).await)?;
+        self.failure.record(action, within(CALL_TIME_MAX, decision).await)
+    }
+}
+
+impl Drop for KafkaProducer {
+    /// The library would go on sending what is buffered. Nobody can wait for the task here, but it ends in bounded time.
+    fn drop(&mut self) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            let producer = Arc::clone(&self.producer);
+            runtime.spawn(async move { producer.close_with(CloseOptions::new().timeout(CLOSE_TIME_MAX)).await });
+        }
+    }
+}
+
+/// The first failure of a writer. The later errors of the library no longer tell the cause.
+#[derive(Debug, Default)]
+struct FirstFailure(OnceLock<ClientError>);
+
+impl FirstFailure {
+    fn check(&self) -> Result<(), ClientError> {
+        self.0.get().cloned().map_or(Ok(()), Err)
+    }
+
+    fn record(&self, action: &str, outcome: krafka::Result<()>) -> Result<(), ClientError> {
+        if let Err(error) = outcome {
+            self.0.get_or_init(|| ClientError::in_transaction(action, &error));
+        }
+        self.check()
+    }
+}
+
+impl ProducerInterceptor for FirstFailure {
+    fn on_acknowledgement(
+        &self,
+        topic: &str,
+        _partition: i32,
+        outcome: Result<&RecordMetadata, &KrafkaError>,
+        _headers: &Headers,
+        _context: &mut RecordContext,
+    ) -> InterceptorResult {
+        if let Err(error) = outcome {
+            self.0
+                .get_or_init(|| ClientError::in_transaction(&format!("write to the topic `{topic}`"), error));
+        }
+        Ok(())
+    }
+}
+
+impl ClientSettings {
+    async fn connect(&self) -> krafka::Result<Kafka> {
+        let mut security = self
+            .login
+            .as_ref()
+            .map_or_else(|| Ok(AuthConfig::plaintext()), SaslLogin::to_config)?;
+        if let Some(tls) = &self.tls {
+            security = security.with_tls(tls.to_config());
+        }
+        Kafka::builder(self.brokers.join(","))
+            .client_id("peer")
+            .security(security)
+            .connect_timeout(HANDSHAKE_TIME_MAX)
+            .request_timeout(REQUEST_TIME_MAX)
+            .allow_auto_create_topics(false)
+            // The task that closes idle connections would outlive the client. Brokers close them anyway.
+            .connections_max_idle(None)
+            // Evicting idle topics would cost a look at the clock for each record.
+            .metadata_topic_cache_ttl(None)
+            .connect()
+            .await
+    }
+}
+
+impl ClientTls {
+    fn to_config(&self) -> TlsConfig {
+        match &self.ca_pem {
+            _ if !self.verifies => TlsConfig::insecure(),
+            Some(pem) => TlsConfig::new().with_ca_cert_pem(pem.as_bytes()),
+            None => TlsConfig::new(),
+        }
+    }
+}
+
+impl SaslLogin {
+    fn to_config(&self) -> krafka::Result<AuthConfig> {
+        match self.mechanism {
+            "PLAIN" => Ok(AuthConfig::sasl_plain(&self.user, &self.password)),
+            "SCRAM-SHA-256" => Ok(AuthConfig::sasl_scram_sha256(&self.user, &self.password)),
+            "SCRAM-SHA-512" => Ok(AuthConfig::sasl_scram_sha512(&self.user, &self.password)),
+            other => Err(KrafkaError::config(format!(
+                "the SASL mechanism is `{other}`, expected `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`"
+            ))),
+        }
+    }
+}
+
+impl fmt::Debug for SaslLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}:***", self.mechanism, self.user)
+    }
+}
+
+impl TopicFacts {
+    fn new(topic: &TopicDescription, config: &[ConfigEntry]) -> krafka::Result<Self> {
+        let policy: String = setting(&topic.name, config, "cleanup.policy")?;
+        let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).min();
+        Ok(Self {
+            partitions: topic.partitions.len() as u32,
+            replicas: replicas.unwrap_or(0) as u32,
+            record_bytes_max: setting(&topic.name, config, "max.message.bytes")?,
+            is_compacted: policy.contains("compact"),
+            deletes_old_records: policy.contains("delete"),
+            min_insync_replicas: setting(&topic.name, config, "min.insync.replicas")?,
+            is_writable: topic
+                .authorized_operations
+                .is_none_or(|allowed| allowed & WRITE_OPERATION != 0),
+        })
+    }
+}
+
+impl NewTopicSpec {
+    /// In the protocol, -1 asks for the broker's default. A count beyond its range becomes one that the broker refuses.
+    fn to_request(&self) -> krafka::Result<NewTopic> {
+        let partitions = self.partitions.map_or(-1, |count| count.try_into().unwrap_or(i32::MAX));
+        let replicas = self.replicas.map_or(-1, |count| count.try_into().unwrap_or(i16::MAX));
+        let mut topic = NewTopic::new(&self.name, partitions, replicas)?;
+        topic.configs.extend(self.config.clone());
+        Ok(topic)
+    }
+}
+
+fn setting<T: FromStr>(topic: &str, config: &[ConfigEntry], name: &str) -> krafka::Result<T> {
+    let entry = config.iter().find(|entry| entry.name == name);
+    let value = entry.and_then(|entry| entry.value.as_ref()?.parse().ok());
+    value.ok_or_else(|| KrafkaError::config(format!("the broker reports no valid `{name}` for the topic `{topic}`")))
+}
+
+fn codec(name: &str) -> krafka::Result<Compression> {
+    match name {
+        "none" => Ok(Compression::None),
+        "lz4" => Ok(Compression::Lz4),
+        "snappy" => Ok(Compression::Snappy),
+        "gzip" => Ok(Compression::Gzip),
+        "zstd" => Ok(Compression::Zstd),
+        other => Err(KrafkaError::config(format!(
+            "the compression is `{other}`, expected `none`, `lz4`, `snappy`, `gzip` or `zstd`"
+        ))),
+    }
+}
+
+/// Leaves out the topics that were answered with the `harmless` code, and fails on any other error.
+fn without<T>(harmless: ErrorCode, answers: HashMap<String, krafka::Result<T>>) -> krafka::Result<BTreeMap<String, T>> {
+    let kept = answers.into_iter().filter_map(|(topic, answer)| match answer {
+        Ok(value) => Some(Ok((topic, value))),
+        Err(KrafkaError::Broker { code, .. }) if code == harmless => None,
+        Err(error) => Some(Err(with_topic(&topic, error))),
+    });
+    kept.collect()
+}
+
+fn with_topic(topic: &str, error: KrafkaError) -> KrafkaError {
+    match error {
+        KrafkaError::Broker { code, message } => KrafkaError::broker(code, format!("topic `{topic}`: {message}")),
+        other => other,
+    }
+}
+
+async fn call<T>(action: &str, limit: Duration, work: impl Future<Output = krafka::Result<T>>) -> Result<T, ClientError> {
+    within(limit, work).await.map_err(|error| ClientError::new(action, &error))
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = krafka::Result<T>>) -> krafka::Result<T> {
+    let outcome = timeout(limit, work).await;
+    outcome.map_err(|_| KrafkaError::timeout(format!("it was not done within {} s", limit.as_secs())))?
+}

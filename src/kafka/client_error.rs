@@ -1,0 +1,120 @@
+//! The failures of the Kafka client, sorted by what the caller can do about them.
+//!
+//! Made by `kafka::client` from the errors of its library. Codes and advice for operators are added by the caller.
+
+use krafka::KrafkaError;
+use krafka::error::ErrorCode;
+use thiserror::Error;
+
+/// Why a call to Kafka failed. Each text says what was tried and what was answered.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum ClientError {
+    /// No broker answered. The caller may try again later.
+    /// A listener that differs from the settings in whether it uses TLS or a login hangs up, which looks the same.
+    #[error("{0}")]
+    Unreachable(String),
+    /// The broker refused the user, the password or the SASL mechanism.
+    #[error("{0}")]
+    LoginRefused(String),
+    /// The TLS handshake failed, or the CA cannot be read.
+    #[error("{0}")]
+    Tls(String),
+    /// The user lacks an ACL.
+    #[error("{0}")]
+    Denied(String),
+    /// Another producer has the transactional id, or the broker ended the transaction for its age.
+    /// The caller must read who the owner is before it makes a new producer.
+    #[error("{0}")]
+    Fenced(String),
+    /// The record or setting is not acceptable, and a retry would be refused too.
+    #[error("{0}")]
+    Refused(String),
+    /// The call may or may not have had its effect. The caller takes over again and reads what was committed.
+    #[error("{0}")]
+    Uncertain(String),
+}
+
+type Variant = fn(String) -> ClientError;
+
+/// The answers of a broker that leave no doubt.
+const DEFINITE_CODES: &[(ErrorCode, Variant)] = &[
+    (ErrorCode::SaslAuthenticationFailed, ClientError::LoginRefused),
+    (ErrorCode::UnsupportedSaslMechanism, ClientError::LoginRefused),
+    (ErrorCode::ClusterAuthorizationFailed, ClientError::Denied),
+    (ErrorCode::TopicAuthorizationFailed, ClientError::Denied),
+    (ErrorCode::TransactionalIdAuthorizationFailed, ClientError::Denied),
+    (ErrorCode::InvalidProducerEpoch, ClientError::Fenced),
+    (ErrorCode::InvalidProducerIdMapping, ClientError::Fenced),
+    (ErrorCode::ProducerFenced, ClientError::Fenced),
+    (ErrorCode::InvalidConfig, ClientError::Refused),
+    (ErrorCode::InvalidPartitions, ClientError::Refused),
+    (ErrorCode::InvalidRecord, ClientError::Refused),
+    (ErrorCode::InvalidReplicationFactor, ClientError::Refused),
+    (ErrorCode::InvalidRequest, ClientError::Refused),
+    (ErrorCode::InvalidTimestamp, ClientError::Refused),
+    (ErrorCode::InvalidTopic, ClientError::Refused),
+    (ErrorCode::InvalidTransactionTimeout, ClientError::Refused),
+    (ErrorCode::MessageTooLarge, ClientError::Refused),
+    (ErrorCode::PolicyViolation, ClientError::Refused),
+    (ErrorCode::RecordListTooLarge, ClientError::Refused),
+    (ErrorCode::TopicDeletionDisabled, ClientError::Refused),
+    (ErrorCode::UnsupportedCompressionType, ClientError::Refused),
+    (ErrorCode::UnsupportedVersion, ClientError::Refused),
+];
+
+impl ClientError {
+    /// Sorts an error of the library. `action` completes the sentence "cannot …".
+    pub(super) fn new(action: &str, error: &KrafkaError) -> Self {
+        variant_of(error)(format!("cannot {action}: {error}"))
+    }
+
+    /// Sorts an error inside a transaction, where a request without an answer may still have arrived.
+    pub(super) fn in_transaction(action: &str, error: &KrafkaError) -> Self {
+        match Self::new(action, error) {
+            Self::Unreachable(text) => Self::Uncertain(text),
+            other => other,
+        }
+    }
+}
+
+/// The library tells some causes only in its texts, which is one reason why its version is pinned.
+fn variant_of(error: &KrafkaError) -> Variant {
+    match error {
+        KrafkaError::Network(_) | KrafkaError::Timeout { .. } => ClientError::Unreachable,
+        KrafkaError::Auth { message, .. } if message.contains("TLS handshake") => ClientError::Tls,
+        KrafkaError::Auth { .. } => ClientError::LoginRefused,
+        KrafkaError::Config { message } if message.contains("in-memory PEM") => ClientError::Tls,
+        // The topic got more partitions than this producer knows of.
+        KrafkaError::Config { message } if message.contains("invalid partition") => ClientError::Uncertain,
+        KrafkaError::Config { .. } => ClientError::Refused,
+        KrafkaError::Protocol { message, .. } if message.starts_with("topic name") => ClientError::Refused,
+        KrafkaError::Fenced { .. } => ClientError::Fenced,
+        KrafkaError::Broker { code, .. } => variant_of_code(|definite| definite == *code),
+        KrafkaError::TransactionAbortable { message } => {
+            variant_of_code(|definite| message.ends_with(&format!("failed with {definite:?}")))
+        }
+        _ => ClientError::Uncertain,
+    }
+}
+
+fn variant_of_code(is_answered: impl Fn(ErrorCode) -> bool) -> Variant {
+    let found = DEFINITE_CODES.iter().find(|(code, _)| is_answered(*code));
+    found.map_or(ClientError::Uncertain, |(_, variant)| *variant)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_batch_is_sorted_by_its_code_and_not_by_its_topic() {
+        let error = KrafkaError::transaction_abortable("produce to ProducerFenced-0 failed with MessageTooLarge");
+        assert!(matches!(ClientError::new("write", &error), ClientError::Refused(_)));
+    }
+
+    #[test]
+    fn a_commit_without_an_answer_is_uncertain() {
+        let error = ClientError::in_transaction("commit", &KrafkaError::timeout("EndTxn"));
+        assert!(matches!(error, ClientError::Uncertain(_)), "{error:?}");
+    }
+}

@@ -1,0 +1,74 @@
+//! Connects to a job's Kafka cluster with the job's settings and this machine's secrets.
+//!
+//! Everything else in `kafka` gets its clients and producers from here.
+
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
+
+use crate::core::job::kafka_sink::{KafkaSink, RecordCompression, SaslMechanism};
+use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode};
+use crate::core::placement::reach::address;
+use crate::core::stable_hash::hex256;
+use crate::kafka::client::{ClientSettings, ClientTls, KafkaClient, ProducerSettings, SaslLogin};
+use crate::kafka::error::KafkaError;
+use crate::mysql::credentials::{Credentials, credentials_of};
+
+/// Connects and logs in. A secret is read anew each time.
+///
+/// # Errors
+/// The secret is not for these brokers, or none of them accepts the connection.
+pub async fn connect(sink: &KafkaSink) -> Result<KafkaClient, KafkaError> {
+    let DatabaseSpec { user, tls, tls_ca, .. } = &sink.endpoint;
+    let settings = ClientSettings {
+        brokers: sink.brokers().iter().map(address).collect(),
+        tls: (*tls != TlsMode::Disabled).then(|| ClientTls {
+            ca_pem: tls_ca.clone(),
+            verifies: *tls != TlsMode::Required,
+        }),
+        login: if user.is_empty() { None } else { Some(login(sink)?) },
+    };
+    Ok(KafkaClient::connect(settings).await?)
+}
+
+/// Returns the settings of the job's producer.
+pub(super) fn producer_settings(sink: &KafkaSink) -> ProducerSettings {
+    ProducerSettings {
+        transactional_id: sink.transactional_id(),
+        compression: match sink.compression {
+            RecordCompression::None => "none",
+            RecordCompression::Lz4 => "lz4",
+            RecordCompression::Snappy => "snappy",
+            RecordCompression::Gzip => "gzip",
+            RecordCompression::Zstd => "zstd",
+        },
+        transaction_timeout: sink.transaction_timeout(),
+        record_bytes_max: sink.message_bytes(),
+    }
+}
+
+/// A secret must be bound to each of the brokers.
+fn login(sink: &KafkaSink) -> Result<SaslLogin, KafkaError> {
+    let credentials = credentials_of(&sink.endpoint)?;
+    for broker in &sink.other_brokers {
+        credentials_of(&sink.endpoint.at(broker))?;
+    }
+    let mechanism = match sink.sasl {
+        SaslMechanism::Plain if !may_hear_password(&sink.endpoint, &credentials) => return Err(KafkaError::UnprovenBrokers),
+        SaslMechanism::Plain => "PLAIN",
+        SaslMechanism::ScramSha256 => "SCRAM-SHA-256",
+        SaslMechanism::ScramSha512 => "SCRAM-SHA-512",
+    };
+    Ok(SaslLogin {
+        mechanism,
+        user: sink.endpoint.user.clone(),
+        password: credentials.password,
+    })
+}
+
+/// Whoever wrote the job need not know a secret's password, so a CA in the job's text counts only if the secret names it too.
+fn may_hear_password(broker: &DatabaseSpec, credentials: &Credentials) -> bool {
+    let mut authorities = CertificateDer::pem_slice_iter(broker.tls_ca.as_deref().unwrap_or_default().as_bytes());
+    matches!(broker.password, Secret::Text(_))
+        || broker.tls == TlsMode::VerifyIdentity
+            && authorities.all(|ca| ca.is_ok_and(|ca| credentials.prove(broker, Some(&hex256(&ca)))))
+}

@@ -1,0 +1,231 @@
+//! Every way in which the Kafka sink fails, each with what the task and the operator must do about it.
+//!
+//! Whatever was not committed is aborted by the next owner, and comes again from the progress in the meta topic.
+
+use std::time::Duration;
+
+use crate::core::disposition::Disposition;
+use crate::core::fault::Fault;
+use crate::core::format::error::FormatError;
+use crate::core::kafka::fence::FenceRefusal;
+use crate::core::kafka::meta::DamagedMeta;
+use crate::core::size::show_time;
+use crate::core::table::schema::TableName;
+use crate::flow::error::{BUG_ADVICE, FlowError, OUT_OF_ORDER};
+use crate::kafka::client_error::ClientError;
+use crate::mysql;
+
+/// The code of a cluster that is not reached.
+pub(super) const REACH: &str = "PEER1501";
+/// The code of a right that is missing.
+pub(super) const RIGHTS: &str = "PEER1503";
+/// The code of a topic that is missing, or has settings that do not fit.
+pub(super) const TOPIC: &str = "PEER1506";
+/// The code of a meta topic that cannot be used.
+const META: &str = "PEER1507";
+/// The code of a table or row that the format cannot hold.
+pub(super) const FORMAT: &str = "PEER1508";
+const LOGIN: &str = "PEER1502";
+
+/// An error of the Kafka sink.
+#[derive(Debug, thiserror::Error)]
+pub enum KafkaError {
+    /// A request to the cluster failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// An error that every kind of target has: of a secret, or of the fence.
+    #[error(transparent)]
+    Common(#[from] mysql::error::Error),
+    /// Nothing but the job's text says that the brokers may hear a secret of this machine. No connection was opened.
+    #[error("SASL PLAIN would send a secret's password to brokers that this machine does not know")]
+    UnprovenBrokers,
+    /// A topic is missing or unfit. Nothing was written to it.
+    #[error("{found}")]
+    Topic {
+        /// Its name.
+        name: String,
+        /// What is wrong.
+        found: String,
+        /// The command or setting that mends it.
+        fix: String,
+    },
+    /// The meta topic lacks progress that it must have. The job does not begin anew, which would write every row twice.
+    #[error("{0}")]
+    Meta(String),
+    /// A table cannot be written in the job's format.
+    #[error(transparent)]
+    Format(#[from] FormatError),
+    /// A row of this source transaction cannot.
+    #[error("{error}")]
+    Row {
+        /// The transaction.
+        gtid: String,
+        /// Why.
+        error: FormatError,
+    },
+    /// Something that cannot be committed in parts takes longer than a transaction may.
+    #[error("it was not written within the transaction timeout of {}", show_time(*.limit))]
+    TooLong {
+        /// What it is.
+        what: String,
+        /// The timeout.
+        limit: Duration,
+    },
+    /// The job stands before a schema change whose result the source no longer shows.
+    #[error(
+        "{table} was changed again before the job had read this, or the source has purged this binlog, so the columns of its next rows are not known"
+    )]
+    UnknownDefinition {
+        /// The transaction of the schema change.
+        gtid: String,
+        /// The table.
+        table: TableName,
+    },
+    /// The source task sent this item where it must not stand.
+    #[error("{0} came out of order")]
+    OutOfOrder(&'static str),
+}
+
+impl KafkaError {
+    /// Returns the error as an operator reads it.
+    #[must_use]
+    pub fn fault(&self) -> Fault {
+        let fault = |code, object: &str, expected: &str, fix: &str| Fault::new(code, object, self.to_string(), expected, fix);
+        match self {
+            Self::Client(error) => {
+                let (code, expected, fix) = advice(error);
+                fault(code, "Kafka", expected, fix)
+            }
+            Self::Common(error) => error.fault(),
+            Self::UnprovenBrokers => fault(
+                LOGIN,
+                "Kafka",
+                "tls = \"verify-identity\" with a public CA, or with a `ca` that the secret names",
+                "use sasl = \"scram-sha-512\", or give `peer secret set` the SHA-256 of the CA's certificate with --certificate",
+            ),
+            Self::Topic { name, fix, .. } => fault(TOPIC, &format!("topic {name}"), "a topic that takes the job's records", fix),
+            Self::Meta(_) => fault(
+                META,
+                "meta topic",
+                "this job's own progress, or an empty topic for a new job",
+                "check `brokers` and `meta_topic`; if the progress is lost, purge the job and submit it again with another `meta_topic`, which writes all rows once more",
+            ),
+            Self::Format(error) => fault(
+                FORMAT,
+                "records of the job",
+                "tables and rows that the format can hold",
+                &error.fix(),
+            ),
+            Self::Row { gtid, error } => fault(
+                FORMAT,
+                &format!("transaction {gtid}"),
+                "rows that the format and the topic can hold",
+                &error.fix(),
+            ),
+            Self::TooLong { what, .. } => fault(
+                "PEER1509",
+                what,
+                "one Kafka transaction for all of it",
+                "raise `transaction_timeout` under [sink], or `link.rate`",
+            ),
+            Self::UnknownDefinition { gtid, .. } => fault(
+                "PEER1510",
+                &format!("schema change {gtid}"),
+                "binlog_row_metadata = FULL on the source",
+                &format!(
+                    "SET PERSIST binlog_row_metadata = FULL prevents the next one; `peer skip JOB {gtid} --reason TEXT` and a restart copy the table again, and consumers miss the deletes in between"
+                ),
+            ),
+            Self::OutOfOrder(_) => fault(OUT_OF_ORDER, "stream of the job", "items in their order", BUG_ADVICE),
+        }
+    }
+
+    /// Returns what the task must do.
+    #[must_use]
+    pub fn disposition(&self) -> Disposition {
+        match self {
+            Self::Common(error) => error.disposition(),
+            Self::Client(ClientError::Unreachable(_)) => Disposition::Replace,
+            Self::Client(ClientError::Fenced(_) | ClientError::Uncertain(_)) => Disposition::Retry,
+            _ => Disposition::Fatal,
+        }
+    }
+
+    /// Whether it ends without a change of the job, once somebody mends a login, a certificate or a right.
+    fn is_denied(&self) -> bool {
+        matches!(
+            self,
+            Self::UnprovenBrokers | Self::Client(ClientError::LoginRefused(_) | ClientError::Tls(_) | ClientError::Denied(_))
+        )
+    }
+}
+
+/// Returns the code, what was expected, and the fix.
+fn advice(error: &ClientError) -> (&'static str, &'static str, &'static str) {
+    match error {
+        ClientError::Unreachable(_) => (
+            REACH,
+            "brokers that answer",
+            "check `brokers`, `tls` and `user`, and that this peer reaches the brokers' `advertised.listeners`",
+        ),
+        ClientError::LoginRefused(_) => (
+            LOGIN,
+            "a login that is accepted",
+            "check `user`, `password` and `sasl` under [sink]",
+        ),
+        ClientError::Tls(_) => (
+            LOGIN,
+            "a TLS connection with a trusted certificate",
+            "check `tls` and `ca` under [sink], and the port",
+        ),
+        ClientError::Denied(_) => (
+            RIGHTS,
+            "the rights that the job needs",
+            "`peer grants` prints the commands that grant them",
+        ),
+        ClientError::Fenced(_) | ClientError::Uncertain(_) => (
+            "PEER1504",
+            "an answer from the broker",
+            "No action needed: it will be retried. Check the brokers if this persists.",
+        ),
+        ClientError::Refused(_) => (
+            "PEER1505",
+            "a request that the broker accepts",
+            "change the setting of the job, topic or broker that the answer names",
+        ),
+    }
+}
+
+impl From<DamagedMeta> for KafkaError {
+    fn from(error: DamagedMeta) -> Self {
+        Self::Meta(error.to_string())
+    }
+}
+
+impl From<FenceRefusal> for KafkaError {
+    fn from(refusal: FenceRefusal) -> Self {
+        match refusal {
+            FenceRefusal::Missing => Self::Meta("it is gone or empty, although the job has run".into()),
+            FenceRefusal::OtherJob(job) => Self::Meta(format!("it belongs to job `{job}`")),
+            FenceRefusal::Foreign(text) => mysql::error::Error::ForeignProgress { text }.into(),
+            FenceRefusal::Superseded { seen, found } => mysql::error::Error::FenceLost {
+                held: seen,
+                found: Some(found),
+            }
+            .into(),
+        }
+    }
+}
+
+impl From<KafkaError> for FlowError {
+    fn from(error: KafkaError) -> Self {
+        match error {
+            KafkaError::Common(error) => error.into(),
+            error => Self::Target {
+                fault: Box::new(error.fault()),
+                disposition: error.disposition(),
+                is_denied: error.is_denied(),
+            },
+        }
+    }
+}

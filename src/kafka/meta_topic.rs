@@ -1,0 +1,105 @@
+//! Reads a job's meta topic, and writes it as the only one who can (docs/algorithms/kafka.md#takeover).
+//!
+//! Used by `owner` and, for orders of an operator, by `ownership`. What the records mean is in `core::kafka`.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+
+use crate::core::job::kafka_sink::KafkaSink;
+use crate::core::kafka::meta::{MetaContent, MetaRecord, TAKEOVER};
+use crate::kafka::client::{KafkaClient, KafkaProducer, ReadEnd};
+use crate::kafka::client_error::ClientError;
+use crate::kafka::connection::producer_settings;
+use crate::kafka::error::KafkaError;
+use crate::kafka::topics::{self, NeededTopic};
+
+/// Returns what is committed in the meta topic, without disturbing its owner. A topic that does not exist is empty.
+pub(super) async fn read(client: &KafkaClient, sink: &KafkaSink) -> Result<MetaContent, KafkaError> {
+    let topic = [NeededTopic::meta(sink)];
+    let Some((_, found)) = topics::describe(client, &topic).await?.pop_first() else {
+        return Ok(MetaContent::default());
+    };
+    topic[0].accept(Some(&found))?;
+    let values = client.read_compacted(&sink.meta_topic, ReadEnd::Stable).await?;
+    let writer = values
+        .get(TAKEOVER)
+        .and_then(|mark| serde_json::from_slice::<(String, u64)>(mark).ok());
+    let content = MetaContent::from(values);
+    match writer {
+        // A producer with another id would not fence that writer.
+        Some((id, _)) if id != sink.transactional_id() && content.fence()?.is_some_and(|fence| !fence.is_purged()) => {
+            Err(KafkaError::Meta(format!(
+                "it is written under the transactional id `{id}`, and `transactional_id_prefix` gives another"
+            )))
+        }
+        _ => Ok(content),
+    }
+}
+
+/// The job's one producer, together with all that its predecessors committed.
+#[derive(Debug)]
+pub(super) struct MetaWriter {
+    producer: KafkaProducer,
+    topic: Arc<str>,
+    content: MetaContent,
+}
+
+impl MetaWriter {
+    /// Takes the job's transactional id, which ends the owner's open transaction and all its later ones, and only then reads the topic.
+    pub async fn take_over(client: &KafkaClient, sink: &KafkaSink) -> Result<Self, KafkaError> {
+        let (mut producer, topic) = (
+            client.producer(producer_settings(sink)).await?,
+            sink.meta_topic.as_str().into(),
+        );
+        // A leader that was replaced and does not know it yet answers with an old end. Only a record of this producer proves a read complete.
+        let mark = Bytes::from(serde_json::json!([sink.transactional_id(), rand::random::<u64>()]).to_string());
+        producer
+            .send(&topic, 0, Some(TAKEOVER.into()), Some(mark.clone()), Vec::new())
+            .await?;
+        producer.commit().await?;
+        let values = client.read_compacted(&topic, ReadEnd::HighWatermark).await?;
+        if values.get(TAKEOVER) != Some(&mark) {
+            return Err(ClientError::Fenced(format!("the topic `{topic}` does not end with this peer's takeover")).into());
+        }
+        Ok(Self {
+            producer,
+            topic,
+            content: values.into(),
+        })
+    }
+
+    /// Returns what is committed.
+    pub fn content(&self) -> &MetaContent {
+        &self.content
+    }
+
+    /// Returns the producer, for the records that the next commit includes.
+    pub fn producer(&mut self) -> &mut KafkaProducer {
+        &mut self.producer
+    }
+
+    /// Adds these records to the open transaction and commits it.
+    pub async fn commit(&mut self, records: Vec<MetaRecord>) -> Result<(), KafkaError> {
+        for (key, value) in records.clone() {
+            self.producer
+                .send(&self.topic, 0, Some(key.into()), value, Vec::new())
+                .await?;
+        }
+        self.producer.commit().await?;
+        self.content.apply(records);
+        Ok(())
+    }
+}
+
+/// Returns this machine's clock in microseconds since 1970. Kafka has no clock that a client could ask.
+pub(super) fn now_us() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+}
+
+/// Returns the same in milliseconds.
+pub(super) fn now_ms() -> u64 {
+    now_us() / 1000
+}

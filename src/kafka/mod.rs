@@ -1,0 +1,16 @@
+//! The Kafka kind of sink: rows as records, exactly once for consumers that read committed records (docs/algorithms/kafka.md).
+//!
+//! `target` is what the flow drives, and `applier` turns one stream into transactions. `client` alone names the client library.
+
+mod applier;
+pub mod check;
+pub mod client;
+pub mod client_error;
+pub mod connection;
+pub mod error;
+mod meta_topic;
+mod owner;
+pub mod ownership;
+mod publisher;
+pub mod target;
+mod topics;

@@ -1,0 +1,123 @@
+//! A job's fence and progress in Kafka, for those who do not own it: looked at, fenced out, adopted, forgotten.
+//!
+//! Called by placement, and for `stop --fence`, `submit --adopt` and `purge`. Each call connects anew. Whoever changes something ends the owner
+//! first, and no topic is ever deleted.
+
+use crate::core::apply::conflict::TargetLook;
+use crate::core::ids::{JobId, JobInstanceId};
+use crate::core::job::kafka_sink::KafkaSink;
+use crate::core::kafka::fence::{FenceRecord, FenceRefusal};
+use crate::core::kafka::meta::{MetaContent, fence_record};
+use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
+use crate::flow::sink::OwnershipStore;
+use crate::kafka::connection::connect;
+use crate::kafka::error::KafkaError;
+use crate::kafka::meta_topic::{self, MetaWriter, now_ms};
+
+/// Returns the fence that replaces a stored one; `None` if that stays.
+type FenceChange<'a> = &'a (dyn Fn(&FenceRecord) -> Result<Option<FenceRecord>, FenceRefusal> + Sync);
+
+/// The meta topic of one job.
+#[derive(Clone, Debug)]
+pub struct KafkaOwnership {
+    sink: Box<KafkaSink>,
+}
+
+impl KafkaOwnership {
+    /// The meta topic of this sink.
+    #[must_use]
+    pub fn of(sink: &KafkaSink) -> Self {
+        Self {
+            sink: Box::new(sink.clone()),
+        }
+    }
+
+    /// Returns fence and content; `None` unless they are of a job of this name.
+    async fn read(&self, job: &JobId) -> Result<Option<(FenceRecord, MetaContent)>, KafkaError> {
+        let content = meta_topic::read(&connect(&self.sink).await?, &self.sink).await?;
+        Ok(content
+            .fence()?
+            .filter(|fence| fence.holds(&job.name))
+            .map(|fence| (fence, content)))
+    }
+
+    /// Ends the owner and replaces the fence. The change is decided twice: so that an owner is not ended for nothing, and again when nobody else
+    /// can write any more.
+    async fn replace(&self, job: &JobId, change: FenceChange<'_>) -> Result<Option<EndedOwner>, KafkaError> {
+        let decide = |content: &MetaContent| -> Result<_, KafkaError> {
+            let Some(before) = content.fence()?.filter(|fence| fence.holds(&job.name)) else {
+                return Ok(None);
+            };
+            Ok(change(&before)?.map(|after| (before, after)))
+        };
+        let client = connect(&self.sink).await?;
+        if decide(&meta_topic::read(&client, &self.sink).await?)?.is_none() {
+            return Ok(None);
+        }
+        let mut writer = MetaWriter::take_over(&client, &self.sink).await?;
+        let Some((before, after)) = decide(writer.content())? else {
+            return Ok(None);
+        };
+        let mut records = vec![fence_record(&after)];
+        if after.is_purged() {
+            records.extend(writer.content().tombstones());
+        }
+        writer.commit(records).await?;
+        Ok(Some(EndedOwner {
+            before: before.row(now_ms()),
+            epoch: after.epoch(),
+            target_uuid: client.cluster_id().to_owned(),
+        }))
+    }
+}
+
+impl OwnershipStore for KafkaOwnership {
+    type Error = KafkaError;
+
+    async fn inspect(&self, job: &JobId) -> Result<Option<FenceRow>, KafkaError> {
+        Ok(self
+            .read(job)
+            .await?
+            .filter(|(fence, _)| fence.job() == *job)
+            .map(|(fence, _)| fence.row(now_ms())))
+    }
+
+    async fn inspect_progress(&self, job: &JobId) -> Result<TargetLook, KafkaError> {
+        let own = self.read(job).await?.filter(|(fence, _)| fence.job() == *job);
+        let (progress, _) = own.map(|(_, content)| content).unwrap_or_default().progress()?;
+        Ok(TargetLook {
+            executed: progress.executed.gtids().clone(),
+            ..TargetLook::default()
+        })
+    }
+
+    async fn earlier(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, KafkaError> {
+        let found = self
+            .read(&request.job)
+            .await?
+            .map(|(fence, _)| (fence.job(), fence.row(now_ms())));
+        let earlier =
+            found.filter(|(job, row)| job.incarnation < request.job.incarnation && row.cluster_id == request.cluster_id);
+        Ok(Vec::from_iter(earlier.map(|(job, row)| (job, row.instance))))
+    }
+
+    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, KafkaError> {
+        let change = |fence: &FenceRecord| match fence.is_of(request) {
+            true => Ok(Some(fence.shut(request))),
+            false => fence.gives_way_to(request).map(|()| None),
+        };
+        self.replace(&request.job, &change).await
+    }
+
+    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, KafkaError> {
+        self.replace(&request.job, &|fence| {
+            Ok((!fence.is_of(request)).then(|| fence.adopted(request)))
+        })
+        .await
+    }
+
+    async fn purge(&self, job: &JobId) -> Result<bool, KafkaError> {
+        let change = |fence: &FenceRecord| Ok((fence.job().incarnation <= job.incarnation).then(|| fence.purged()));
+        Ok(self.replace(job, &change).await?.is_some())
+    }
+}

@@ -1,0 +1,94 @@
+//! Encodes changes of a set of tables, and sends the records to the right partition of the right topic.
+//!
+//! Made by `applier` for each set of definitions. It commits nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::core::format::encoder::Encoder;
+use crate::core::format::error::FormatError;
+use crate::core::format::record::Record;
+use crate::core::job::kafka_sink::KafkaSink;
+use crate::core::table::schema::TableSchema;
+use crate::kafka::client::{KafkaClient, KafkaProducer};
+use crate::kafka::connection::producer_settings;
+use crate::kafka::error::KafkaError;
+use crate::kafka::topics::{self, NeededTopic};
+
+/// Bytes of a topic's limit that are left for the head of the batch and the frames of its compression, beside one byte in 512.
+const BATCH_OVERHEAD_BYTES: usize = 256;
+
+/// An encoder whose topics exist.
+#[derive(Debug)]
+pub(super) struct Publisher {
+    encoder: Encoder,
+    /// Name and partition count of each of the encoder's topics.
+    topics: Vec<(Arc<str>, u32)>,
+    /// Records that were encoded and are not sent yet.
+    records: Vec<Record>,
+}
+
+impl Publisher {
+    /// Creates the topics that these tables of the source lack. `SchemaId` n is the n-th of them; `written` is as for `topics::ensure`.
+    pub async fn open(
+        client: &KafkaClient,
+        sink: &KafkaSink,
+        tables: &[TableSchema],
+        written: &BTreeMap<String, u32>,
+    ) -> Result<Self, KafkaError> {
+        let tables: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
+        let mut encoder = Encoder::new(&sink.records, &tables)?;
+        let facts = topics::ensure(client, &NeededTopic::of_format(sink, encoder.topics()), written).await?;
+        let mut topics = Vec::new();
+        for (at, facts) in facts.iter().enumerate() {
+            let limit = facts.record_bytes_max.min(producer_settings(sink).largest_record_bytes());
+            encoder.limit_record_bytes(at, limit.saturating_sub(BATCH_OVERHEAD_BYTES + limit / 512));
+            topics.push((encoder.topics()[at].name.as_str().into(), facts.partitions.max(1)));
+        }
+        Ok(Self {
+            encoder,
+            topics,
+            records: Vec::new(),
+        })
+    }
+
+    /// Returns the partition count of each topic.
+    pub fn partitions(&self) -> BTreeMap<String, u32> {
+        self.topics
+            .iter()
+            .map(|(name, partitions)| (name.to_string(), *partitions))
+            .collect()
+    }
+
+    /// Lets `encode` add records to those that wait for `send`.
+    pub fn encode(
+        &mut self,
+        encode: impl FnOnce(&mut Encoder, &mut Vec<Record>) -> Result<(), FormatError>,
+    ) -> Result<(), FormatError> {
+        encode(&mut self.encoder, &mut self.records)
+    }
+
+    /// Forgets the records that wait.
+    pub fn discard(&mut self) {
+        self.records.clear();
+    }
+
+    /// Adds the records that wait to the open transaction, and returns their bytes. It waits while the producer's buffer is full.
+    pub async fn send(&mut self, producer: &mut KafkaProducer) -> Result<u64, KafkaError> {
+        let mut bytes = 0;
+        for record in self.records.drain(..) {
+            bytes += record.bytes() as u64;
+            let (topic, partitions) = &self.topics[record.topic];
+            producer
+                .send(
+                    topic,
+                    record.partition_hash % partitions,
+                    record.key,
+                    record.value,
+                    record.headers,
+                )
+                .await?;
+        }
+        Ok(bytes)
+    }
+}

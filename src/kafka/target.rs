@@ -1,0 +1,121 @@
+//! A Kafka cluster as the sink of a job: what `flow::sink_flow` drives.
+//!
+//! It joins the connection, the job's `owner` and, for each stream, an `applier`.
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use crate::core::check::finding::Finding;
+use crate::core::ids::{Epoch, NodeId, SourceEpoch};
+use crate::core::job::kafka_sink::KafkaSink;
+use crate::core::job::spec::{JobSpec, SinkSpec};
+use crate::core::ownership::fence::AcquireRequest;
+use crate::core::stream::progress::Progress;
+use crate::flow::error::FlowError;
+use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
+use crate::flow::sink_meter::SinkMeter;
+use crate::kafka::applier::KafkaApplier;
+use crate::kafka::client::KafkaClient;
+use crate::kafka::client_error::ClientError;
+use crate::kafka::connection::connect;
+use crate::kafka::error::KafkaError;
+use crate::kafka::owner::KafkaOwner;
+use crate::kafka::ownership::KafkaOwnership;
+
+/// How long a fenced producer waits before anybody looks at the fence. A new owner needs up to 1.4 s to abort the open transaction (measured)
+/// before it can write its epoch; without the wait the two would fence each other in turn.
+const FENCED_PAUSE: Duration = Duration::from_secs(3);
+
+/// The job's cluster, while this peer owns the job.
+#[derive(Debug)]
+pub struct KafkaTarget {
+    sink: KafkaSink,
+    client: KafkaClient,
+    owner: KafkaOwner,
+}
+
+impl Sink for KafkaTarget {
+    type Ownership = KafkaOwnership;
+
+    fn ownership(spec: &SinkSpec) -> KafkaOwnership {
+        KafkaOwnership::of(kafka_of(spec))
+    }
+
+    /// Topics depend on the source's tables, so they are looked at when those are known, before anything is written to them.
+    async fn examine(_: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+        Ok(Vec::new())
+    }
+
+    /// Every request has a time limit, and an idle owner commits too, so a lost cluster shows as an error of `apply`.
+    async fn unreachable(_: &SinkSpec) -> FlowError {
+        std::future::pending().await
+    }
+
+    async fn acquire(spec: &SinkSpec, request: AcquireRequest) -> Result<Self, FlowError> {
+        let sink = kafka_of(spec).clone();
+        let client = connect(&sink).await?;
+        let owner = pause_if_fenced(KafkaOwner::acquire(&client, &sink, request).await).await?;
+        Ok(Self { sink, client, owner })
+    }
+
+    fn epoch(&self) -> Epoch {
+        self.owner.fence().epoch()
+    }
+
+    fn server_id(&self) -> &str {
+        self.client.cluster_id()
+    }
+
+    fn progress(&self) -> &Progress {
+        self.owner.progress()
+    }
+
+    fn deaths_before(&self) -> u32 {
+        self.owner.fence().deaths()
+    }
+
+    async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, FlowError> {
+        pause_if_fenced(self.owner.record_source(source).await).await
+    }
+
+    async fn apply(
+        &mut self,
+        job: &ApplyJob,
+        items: ItemReceiver,
+        report: &SinkReporter,
+        stop: &CancellationToken,
+    ) -> Result<StreamEnd, FlowError> {
+        let applier = KafkaApplier::open(&self.client, &self.sink, &mut self.owner, job, report).await?;
+        pause_if_fenced(Box::pin(applier.run(items, stop)).await)
+            .await?
+            .ok_or(FlowError::Completed)
+    }
+
+    async fn idle(&mut self, _: &SinkMeter) -> Result<(), FlowError> {
+        Ok(())
+    }
+
+    async fn release(self) -> Result<(), FlowError> {
+        match self.owner.release().await {
+            // Somebody else has the job already.
+            Err(KafkaError::Client(ClientError::Fenced(_))) => Ok(()),
+            released => Ok(released?),
+        }
+    }
+
+    async fn close(self) {
+        self.client.close().await;
+    }
+}
+
+fn kafka_of(spec: &SinkSpec) -> &KafkaSink {
+    spec.as_kafka().expect("only jobs into Kafka reach the Kafka sink")
+}
+
+async fn pause_if_fenced<T>(outcome: Result<T, KafkaError>) -> Result<T, FlowError> {
+    if matches!(outcome, Err(KafkaError::Client(ClientError::Fenced(_)))) {
+        tokio::time::sleep(FENCED_PAUSE).await;
+    }
+    Ok(outcome?)
+}

@@ -1,0 +1,43 @@
+//! When a server's certificate or an account's password expires, as far as that account can learn it.
+
+use data_encoding::HEXLOWER;
+
+use crate::core::job::spec::{DatabaseSpec, TlsMode};
+use crate::mysql::error::Error;
+use crate::mysql::session::Session;
+
+/// A lifetime of NULL means the server's default, and one of 0 means for ever.
+const PASSWORD_END: &str = "SELECT CAST(UNIX_TIMESTAMP(password_last_changed) \
+    + 86400 * NULLIF(COALESCE(password_lifetime, @@default_password_lifetime), 0) AS UNSIGNED) \
+    FROM mysql.user WHERE CONCAT(User, '@', Host) = CURRENT_USER()";
+
+/// Returns the earlier of the two in milliseconds since 1970; `None` if neither is known to expire. It asks on a connection of its own.
+///
+/// # Errors
+/// The server is not reached, or refuses the login.
+pub async fn login_end_ms(database: &DatabaseSpec) -> Result<Option<u64>, Error> {
+    let mut session = Session::connect(database).await?;
+    let certificate = match database.tls {
+        TlsMode::Disabled => None,
+        _ => certificate_end_s(&mut session).await?,
+    };
+    let password = match session.first::<Option<u64>>(PASSWORD_END).await {
+        Ok(end) => end.flatten(),
+        Err(error) if error.is_connection_gone() => return Err(error),
+        // Most accounts may not read `mysql.user`.
+        Err(_) => None,
+    };
+    session.close().await;
+    Ok(certificate
+        .into_iter()
+        .chain(password)
+        .min()
+        .map(|end_s| end_s.saturating_mul(1000)))
+}
+
+async fn certificate_end_s(session: &mut Session) -> Result<Option<u64>, Error> {
+    let status: Option<(String, String)> = session.first("SHOW STATUS LIKE 'Ssl_server_not_after'").await?;
+    let date = HEXLOWER.encode(status.unwrap_or_default().1.as_bytes());
+    let sql = format!("SELECT TIMESTAMPDIFF(SECOND, '1970-01-01', STR_TO_DATE(_ascii x'{date}', '%b %e %T %Y GMT'))");
+    Ok(session.first::<Option<u64>>(sql).await?.flatten())
+}

@@ -1,0 +1,77 @@
+// What the page can change, and who is offered it. The peer checks the role again with each request.
+//
+// An action has a `key` for its texts, the `name` of its job or peer, and `steps`: requests, each with the command that does the same.
+
+export const mayOperate = ({ caller }) => caller.role !== 'viewer';
+export const mayDrain = ({ caller }) => caller.role === 'admin' && !caller.jobs;
+
+const step = (verb, name, collection = 'jobs') => ({
+  path: `${collection}/${encodeURIComponent(name)}/${verb}`,
+  command: `peer ${verb} ${name}`,
+});
+
+/** The peer refuses this step if the job's holds are no longer those that the dialog was opened for. */
+function lift(verb, { name, holds_digest }) {
+  const { path, command } = step(verb, name);
+  return { path: `${path}?expect_holds=${holds_digest}`, command };
+}
+
+export function jobActions(job) {
+  const { name, situation, cause } = job;
+  // After a switch the applications write to the target, and the job must stay stopped.
+  if (job.is_retired) return [];
+  const single = (verb, key = verb) => ({ key, name, steps: [lift(verb, job)] });
+  // Resuming consents to a schema change that waits, so the dialog names it.
+  const notes = cause ? [cause.text] : [];
+  switch (situation) {
+    case 'failed':
+      return [{ ...single('restart'), isPrimary: true }];
+    case 'paused':
+    case 'stopped':
+      return [{ ...single('resume'), isPrimary: true, notes }];
+    case 'schema_change':
+      return [{ ...single('resume', 'consent'), isFinal: true, notes }];
+    case 'conflict':
+      return [single('resume', 'retry')];
+    case 'held':
+    case 'done':
+      return [];
+    default:
+      return [{ key: 'pause', name, steps: [step('pause', name)] }, single('restart')];
+  }
+}
+
+/** The ways past a conflict. Each gives up a row of one side. A row of the copy has no transaction to skip. */
+export function conflictActions(job, gtid) {
+  const { name } = job;
+  const thenResume = (key, first) => ({
+    key,
+    name,
+    isFinal: true,
+    needsReason: key === 'skip',
+    steps: [first, lift('resume', job)],
+  });
+  const winner = (policy) => {
+    const setting = `sink.on_conflict=${policy}`;
+    return thenResume(policy, { ...step('set', name), command: `peer set ${name} ${setting}`, body: () => setting });
+  };
+  const skip = {
+    ...step('skip', name),
+    command: `peer skip ${name} ${gtid} --reason TEXT`,
+    body: (reason) => JSON.stringify({ gtid, reason }),
+  };
+  return [winner('source-wins'), winner('target-wins'), ...(gtid ? [thenResume('skip', skip)] : [])];
+}
+
+export function drainAction({ name, state }) {
+  const verb = state === 'draining' ? 'undrain' : 'drain';
+  return { key: verb, name, steps: [step(verb, name, 'members')] };
+}
+
+/** An update names the version that was planned against, so that it cannot overwrite a colleague's change unseen. */
+export function submitAction({ name, result, version, differences }, text) {
+  const [query, flags] =
+    result === 'update' ? [`?update=true&expect_version=${version}`, ` --update --expect-version ${version}`] : ['', ''];
+  const steps = [{ path: `jobs${query}`, command: `peer submit ${name}.toml${flags}`, body: () => text }];
+  return { key: result, name, steps, isPrimary: true, notes: differences.map(({ text, note }) => `${text}: ${note}`) };
+}

@@ -1,0 +1,165 @@
+//! A real Kafka broker, and what a consumer of committed records reads from it.
+
+use std::ffi::OsStr;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use krafka::Kafka;
+use krafka::admin::{ListOffsetsOptions, OffsetSpec, TopicPartition};
+use krafka::consumer::{AutoOffsetReset, IsolationLevel};
+use peer::kafka::client::{ClientSettings, KafkaClient};
+use serde_json::Value;
+
+use crate::support::guard;
+
+#[derive(Clone)]
+pub struct Broker {
+    pub folder: PathBuf,
+    /// The listener without a login. The one with TLS and SASL is two ports further.
+    pub port: u16,
+}
+
+/// One committed record. A key or value that is absent is `null`.
+#[derive(Clone, Debug)]
+pub struct Consumed {
+    pub partition: i32,
+    pub key: Value,
+    pub value: Value,
+    pub headers: Vec<(String, String)>,
+    pub raw_key: Option<bytes::Bytes>,
+    pub raw_value: Option<bytes::Bytes>,
+}
+
+impl Broker {
+    /// The broker of all tests that do not break it. `PEER_TEST_KAFKA` names the folder of one that runs already.
+    pub fn shared() -> Self {
+        static SHARED: OnceLock<Broker> = OnceLock::new();
+        let folder = || std::env::var_os("PEER_TEST_KAFKA").map_or_else(|| guard::folder().join("kafka-shared"), PathBuf::from);
+        SHARED.get_or_init(|| Self::start_in(folder(), &["--secure"])).clone()
+    }
+
+    /// A broker for one test, which finds transactions that are too old within a second.
+    pub fn own(name: &str) -> Self {
+        let settings = [
+            "--",
+            "transaction.abort.timed.out.transaction.cleanup.interval.ms=1000",
+            "broker.session.timeout.ms=3000",
+            "broker.heartbeat.interval.ms=500",
+        ];
+        Self::start_in(guard::folder().join(format!("kafka-{name}")), &settings)
+    }
+
+    fn start_in(folder: PathBuf, arguments: &[&str]) -> Self {
+        let mut broker = Self { folder, port: 0 };
+        broker.port = broker
+            .script("start", arguments)
+            .trim()
+            .parse()
+            .expect("the script prints the port");
+        broker
+    }
+
+    /// Runs `scripts/kafka VERB FOLDER ARGUMENTS` and returns what it prints.
+    pub fn script(&self, verb: &str, arguments: &[&str]) -> String {
+        script([verb, self.folder.to_str().unwrap()].iter().chain(arguments))
+    }
+
+    /// Sends KILL, STOP or CONT.
+    pub fn signal(&self, signal: &str) {
+        let pid = std::fs::read_to_string(self.folder.join("pid")).unwrap();
+        assert!(
+            Command::new("kill")
+                .args(["-s", signal, pid.trim()])
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    pub async fn client(&self) -> KafkaClient {
+        KafkaClient::connect(ClientSettings {
+            brokers: vec![self.address()],
+            tls: None,
+            login: None,
+        })
+        .await
+        .unwrap()
+    }
+
+    pub async fn connect(&self) -> Kafka {
+        Kafka::builder(self.address())
+            .allow_auto_create_topics(false)
+            .connect()
+            .await
+            .unwrap()
+    }
+
+    /// Returns what is committed in a topic up to its first open transaction, partition after partition.
+    pub async fn read(&self, topic: &str) -> Vec<Consumed> {
+        let kafka = self.connect().await;
+        let described = kafka.admin().describe_topics([topic], Default::default()).await.unwrap();
+        let Some(Ok(described)) = described.into_values().next() else {
+            return Vec::new();
+        };
+        let mut records = Vec::new();
+        for partition in (0..).take(described.partitions.len()) {
+            let reading = tokio::time::timeout(Duration::from_secs(120), read_partition(&kafka, topic, partition));
+            records.extend(reading.await.expect("the partition is read to its end").unwrap());
+        }
+        records
+    }
+}
+
+/// Runs `scripts/kafka` and returns what it prints.
+pub fn script(arguments: impl Iterator<Item = impl AsRef<OsStr>>) -> String {
+    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka"));
+    let output = command.args(arguments).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+async fn read_partition(kafka: &Kafka, topic: &str, partition: i32) -> krafka::Result<Vec<Consumed>> {
+    let question = [(TopicPartition::new(topic, partition), OffsetSpec::Latest)];
+    let ends = kafka
+        .admin()
+        .list_offsets(question, ListOffsetsOptions::default().read_committed(true))
+        .await?;
+    let end = ends.into_values().next().unwrap()?.offset;
+    let builder = kafka
+        .consumer_without_group()
+        .isolation_level(IsolationLevel::ReadCommitted)
+        .auto_offset_reset(AutoOffsetReset::Earliest);
+    let consumer = builder
+        .enable_auto_commit(false)
+        .max_poll_records(-1)
+        .metrics_push(false)
+        .build()
+        .await?;
+    consumer.assign(topic, vec![partition]).await?;
+    let json = |bytes: Option<&[u8]>| bytes.map_or(Value::Null, |bytes| serde_json::from_slice(bytes).unwrap());
+    let mut records = Vec::new();
+    while consumer.position(topic, partition).await.unwrap_or(0) < end {
+        records.extend(consumer.poll(Duration::from_millis(5)).await?.into_iter().map(|record| {
+            Consumed {
+                partition,
+                key: json(record.key.as_deref()),
+                value: json(record.value.as_deref()),
+                headers: Vec::from_iter(
+                    record
+                        .headers
+                        .iter()
+                        .map(|(name, value)| (name.clone(), String::from_utf8_lossy(value.as_deref().unwrap()).into_owned())),
+                ),
+                raw_key: record.key,
+                raw_value: record.value,
+            }
+        }));
+    }
+    Ok(records)
+}

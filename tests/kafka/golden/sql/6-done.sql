@@ -1,0 +1,3 @@
+-- The last row, which tells a reader that it has everything.
+USE g;
+INSERT INTO done VALUES (1);

@@ -1,0 +1,134 @@
+//! Keys, partitions, order and size of the records in a real broker.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+
+use crate::bed::{KafkaBed, story};
+
+#[test]
+fn kf03_key_changes_and_filters_leave_tombstones_in_a_compacted_topic() {
+    let mut bed = KafkaBed::new("keys");
+    bed.rule = "table = \"t\"\nwhere = \"v <> 'out'\"";
+    bed.stream("topics.config = { \"cleanup.policy\" = \"compact\" }");
+    bed.on_source(&[
+        "INSERT INTO {}.t VALUES (1, 'out'), (2, 'in')",
+        "UPDATE {}.t SET v = IF(v = 'in', 'out', 'in')",
+        "UPDATE {}.t SET id = 3 WHERE id = 1",
+    ]);
+    let records = bed.records("t", 7);
+    let row = |operation, id| format!(r#"{operation} {{"id":{id},"v":"in"}}"#);
+    let tombstone = |id| format!(r#"tombstone {{"id":{id}}}"#);
+    assert_eq!(
+        story(&records),
+        [
+            row("c", 2),
+            row("c", 1),
+            row("d", 2),
+            tombstone(2),
+            row("d", 1),
+            tombstone(1),
+            row("c", 3)
+        ]
+    );
+    assert_eq!(
+        records[6].headers,
+        [("__debezium.oldkey".to_owned(), r#"{"id":1}"#.to_owned())]
+    );
+
+    let source = &records[0].value["source"];
+    assert_eq!(source["row"], 1, "the row before it in its event was filtered out");
+    assert_eq!(source["server_id"].to_string(), bed.source_text("SELECT @@server_id"));
+    assert!(
+        source["thread"].as_u64() > Some(0) && source["pos"].as_u64() > Some(4),
+        "{source}"
+    );
+}
+
+#[test]
+fn kf04_kf05_rows_that_belong_together_stay_in_one_partition_in_order() {
+    let bed = KafkaBed::new("order");
+    bed.on_source(&[
+        "CREATE TABLE {}.bag (n INT)",
+        "INSERT INTO {}.bag VALUES (1), (1)",
+        "CREATE TABLE {}.line (id INT, n INT, PRIMARY KEY (id, n))",
+    ]);
+    bed.stream("topics.partitions = 4\npartition_columns = { \"{}.line\" = [\"id\"], \"{}.t\" = [\"id\"] }");
+    bed.fill(1, 20);
+    bed.on_source(&[
+        "INSERT INTO {}.line SELECT id, 7 FROM {}.t",
+        "UPDATE {}.bag SET n = 2 LIMIT 1",
+        "DELETE FROM {}.bag WHERE n = 1",
+    ]);
+    let bag = bed.records("bag", 4);
+    assert_eq!(story(&bag), [r#"r {"n":1}"#, r#"r {"n":1}"#, r#"u {"n":2}"#, r#"d {"n":1}"#]);
+    assert!(
+        bag.iter()
+            .all(|record| record.key.is_null() && record.partition == bag[0].partition)
+    );
+    let places = |table| {
+        Vec::from_iter(
+            bed.records(table, 20)
+                .iter()
+                .map(|record| (record.partition, record.key["id"].as_u64())),
+        )
+    };
+    let of_parents = places("t");
+    assert!(of_parents.is_sorted());
+    assert_eq!(
+        BTreeSet::from_iter(of_parents.iter().map(|(partition, _)| partition)).len(),
+        4
+    );
+    assert_eq!(places("line"), of_parents);
+}
+
+#[test]
+fn kf09_an_oversized_row_stops_its_whole_transaction_until_the_job_says_what_to_do() {
+    let bed = KafkaBed::new("oversized");
+    let small = "topics.config = { \"max.message.bytes\" = \"20000\" }\ncompression = \"none\"";
+    bed.stream(small);
+    bed.behind_its_back(&[
+        "INSERT INTO {}.t VALUES (1, 'a')",
+        "INSERT INTO {}.t VALUES (2, 'b'), (3, REPEAT('c', 30000))",
+    ]);
+    bed.await_failure("PEER1508");
+    assert!(bed.read("{}.{}.t").iter().all(|record| record.key["id"] == 1));
+    bed.peer(&[
+        "submit",
+        "--update",
+        &bed.job_file(&format!("{small}\noversized = \"skeleton\"")),
+    ])
+    .unwrap();
+    bed.act("restart");
+    bed.await_state("streaming");
+    let last = bed.records("t", 3).remove(2);
+    assert_eq!(last.value["after"], json!({ "id": 3, "v": null }));
+    assert_eq!(last.headers, [("__peer.omitted".to_owned(), r#"["v"]"#.to_owned())]);
+}
+
+#[test]
+fn kf11_canal_and_maxwell_records_arrive() {
+    let last_of = |sink, count| {
+        let mut bed = KafkaBed::new("formats");
+        bed.job.start = "now";
+        bed.stream(sink);
+        bed.on_source(&[
+            "BEGIN",
+            "INSERT INTO {}.t VALUES (1, 'a')",
+            "UPDATE {}.t SET v = 'b'",
+            "COMMIT",
+        ]);
+        bed.records("t", count).pop().unwrap().value
+    };
+    let canal = last_of("format = \"canal-json\"\ncompression = \"zstd\"", 2);
+    assert_eq!(
+        json!([canal["type"], canal["data"], canal["old"]]),
+        json!(["UPDATE", [{ "id": "1", "v": "b" }], [{ "v": "a" }]])
+    );
+    let maxwell = last_of("format = \"maxwell-json\"\ncompression = \"snappy\"", 2);
+    assert_eq!(
+        json!([maxwell["commit"], maxwell["data"], maxwell["old"]]),
+        json!([true, { "id": 1, "v": "b" }, { "v": "a" }])
+    );
+    assert!(maxwell["xid"].as_u64() > Some(0), "{maxwell}");
+}

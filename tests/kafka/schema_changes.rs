@@ -1,0 +1,120 @@
+//! Each row is written with the definition that its table had then, although no server interprets the statements.
+
+use crate::bed::{KafkaBed, story};
+use crate::broker::Broker;
+use crate::support::servers::servers;
+
+/// The steps are in one test, since they need `binlog_row_metadata` of the whole server to be one thing after the other.
+#[test]
+fn kf13_rows_have_the_definition_of_their_time() {
+    for server in [servers().source, servers().target] {
+        let bed = KafkaBed::between("ddl", server, Broker::shared());
+        let usual = bed.source_text("SELECT @@binlog_row_metadata");
+        bed.stream("debezium.truncates = true");
+        bed.on_source(&["SET GLOBAL binlog_row_metadata = FULL"]);
+        full_metadata_describes_a_table_that_is_gone(&bed);
+        bed.on_source(&["SET GLOBAL binlog_row_metadata = MINIMAL"]);
+        if server == servers().source {
+            usual_migrations_need_no_metadata(&bed);
+            an_unknown_definition_waits_for_an_operator(&bed);
+        }
+        bed.on_source(&[&format!("SET GLOBAL binlog_row_metadata = {usual}")]);
+    }
+}
+
+fn full_metadata_describes_a_table_that_is_gone(bed: &KafkaBed) {
+    let create = "CREATE TABLE {}.kept (y YEAR, u TINYINT UNSIGNED, s SMALLINT, d DECIMAL(5,2), f FLOAT, b BIT(9), t TIME(3), p POINT, j JSON, \
+        ve VECTOR(3), c CHAR(100), l VARCHAR(9) CHARSET latin1, bi BINARY(3), tx TEXT CHARSET gbk, bl BLOB, e ENUM('a','ä''x') CHARSET latin1, \
+        st SET('r','ü'), ts TIMESTAMP(2) NULL, PRIMARY KEY (s, u))";
+    let insert = "INSERT INTO {}.kept VALUES (2024, 200, -5, 1.25, 0.5, 257, '-01:02:03.4', POINT(1, 2), '[1]', TO_VECTOR('[1,2,3]'), '😀', 'é€', \
+        'a', '中', 'b', 2, 3, '2024-02-29 01:02:03.45')";
+    let has_vectors = !bed.runtime.block_on(bed.source.is_before_9());
+    let [create, insert] = [create, insert].map(|sql| {
+        if has_vectors {
+            sql.to_owned()
+        } else {
+            bed.runtime.block_on(bed.source.in_its_words(sql))
+        }
+    });
+    bed.behind_its_back(&[
+        &create.replace("kept", "gone"),
+        &insert.replace("kept", "gone"),
+        "DROP TABLE {}.gone",
+    ]);
+    bed.on_source(&["SET GLOBAL binlog_row_metadata = MINIMAL", &create, &insert]);
+    let (kept, gone) = (bed.records("kept", 1), bed.records("gone", 1));
+    assert_eq!((&gone[0].raw_key, story(&gone)), (&kept[0].raw_key, story(&kept)));
+}
+
+fn usual_migrations_need_no_metadata(bed: &KafkaBed) {
+    bed.behind_its_back(&[
+        "USE {}",
+        "CREATE TABLE m (id INT PRIMARY KEY)",
+        "INSERT INTO m VALUES (1)",
+        "ALTER TABLE m ADD a INT FIRST",
+        "INSERT INTO m VALUES (20, 2)",
+        "CREATE INDEX i ON m (a)",
+        "RENAME TABLE m TO n",
+        "ALTER TABLE n ADD b INT, ADD INDEX (b)",
+        "TRUNCATE n",
+        "INSERT INTO n VALUES (30, 3, 300)",
+    ]);
+    assert_eq!(story(&bed.records("m", 2)), [r#"c {"id":1}"#, r#"c {"a":20,"id":2}"#]);
+    bed.behind_its_back(&[
+        "USE {}",
+        "CREATE TABLE _n_gho (PRIMARY KEY (id)) SELECT id, b AS c FROM n",
+        "RENAME TABLE n TO _n_del, _n_gho TO n",
+        "DELETE FROM n",
+    ]);
+    assert_eq!(
+        story(&bed.records("n", 4)),
+        [
+            "t null",
+            r#"c {"a":30,"b":300,"id":3}"#,
+            r#"d {"c":300,"id":3}"#,
+            r#"tombstone {"id":3}"#
+        ]
+    );
+    let published = bed
+        .read("{}")
+        .into_iter()
+        .filter(|record| record.value["ddl"] == "ALTER TABLE m ADD a INT FIRST");
+    let columns = published.map(|record| record.value["tableChanges"][0]["table"]["columns"].as_array().unwrap().len());
+    assert_eq!(Vec::from_iter(columns), [2]);
+}
+
+fn an_unknown_definition_waits_for_an_operator(bed: &KafkaBed) {
+    bed.behind_its_back(&[
+        "ALTER TABLE {}.t RENAME COLUMN v TO w",
+        "INSERT INTO {}.t VALUES (1, 'a')",
+        "ALTER TABLE {}.t RENAME COLUMN w TO x",
+    ]);
+    let error = bed.await_failure("PEER1510");
+    assert!(bed.read("{}.{}.t").is_empty());
+    let command = error["fix"].as_str().unwrap().split('`').nth(1).unwrap().replace("JOB", "{}");
+    bed.peer(&Vec::from_iter(command.split(' ').skip(1))).unwrap();
+    bed.act("restart");
+    bed.await_state("streaming");
+    assert_eq!(story(&bed.records("t", 2)), ["t null", r#"r {"id":1,"x":"a"}"#]);
+}
+
+#[test]
+fn a_table_that_takes_the_place_of_another_is_copied_and_none_of_its_changes_is_left_out() {
+    let bed = KafkaBed::new("swap");
+    bed.stream("debezium.tombstones = false");
+    bed.behind_its_back(&[
+        "USE {}",
+        "CREATE TABLE _t_new (id INT PRIMARY KEY)",
+        "INSERT INTO _t_new VALUES (1), (2)",
+        "RENAME TABLE t TO _t_old, _t_new TO t",
+        "DELETE FROM t WHERE id = 1",
+    ]);
+    assert_eq!(story(&bed.records("t", 2)), [r#"d {"id":1}"#, r#"r {"id":2}"#]);
+    bed.on_source(&[
+        "USE {}",
+        "CREATE TABLE u LIKE t",
+        "INSERT INTO u VALUES (7)",
+        "RENAME TABLE t TO old, u TO t",
+    ]);
+    assert_eq!(story(&bed.records("t", 3))[2], r#"r {"id":7}"#);
+}

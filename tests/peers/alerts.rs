@@ -1,0 +1,293 @@
+//! Alerts of real peers, from their cause to local web and mail servers.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use peer::mysql::expiry::login_end_ms;
+use peer::transport::https::HttpsCertificate;
+use regex::Regex;
+use rustls::ServerConfig;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::accounts;
+use crate::support::job_bed::JobBed;
+use crate::support::peers::{TestCluster, TestPeer};
+use crate::support::receivers::TestReceiver;
+use crate::support::wait::until;
+
+const SECRET: &str = "hush-hush";
+
+/// The folder of a cluster.toml, with a secret and with a certificate for 127.0.0.1.
+struct ConfigFolder(TempDir);
+
+impl ConfigFolder {
+    fn new() -> Self {
+        let folder = Self(TempDir::new().unwrap());
+        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        folder.write("ca.pem", &made.cert.pem());
+        folder.write("key.pem", &made.signing_key.serialize_pem());
+        folder.write("secret", &format!("{SECRET}\n"));
+        folder
+    }
+
+    fn write(&self, name: &str, text: &str) -> String {
+        let path = self.0.path().join(name);
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        path.display().to_string()
+    }
+
+    fn tls(&self) -> Arc<ServerConfig> {
+        let certificate = HttpsCertificate::of_files(&self.0.path().join("ca.pem"), &self.0.path().join("key.pem"));
+        certificate.unwrap().server_config().unwrap()
+    }
+
+    /// Writes a cluster.toml with one webhook.
+    fn webhook(&self, web: &TestReceiver, more: &str) -> String {
+        self.write(
+            "cluster.toml",
+            &format!("[receiver.ops]\nurl = 'https://{}'\n{more}", web.address),
+        )
+    }
+
+    /// Writes a cluster.toml with the documented receivers, which lead to these servers and to the file `output`.
+    fn examples(&self, web: &TestReceiver, mail: &TestReceiver, output: &str) -> String {
+        let (_, text) = include_str!("../../docs/alerts.md").split_once("```toml").unwrap();
+        let mut text = text.split_once("```").unwrap().0.to_owned();
+        for (pattern, local) in [
+            ("https://[^/]+", format!("https://{}", web.address)),
+            ("mail.example.com", mail.address.clone()),
+            ("secret_file = .*", "secret_file = 'secret'\nca = 'ca.pem'".to_owned()),
+            ("command = .*", format!("command = ['sh', '-c', '(env; cat) >> {output}']")),
+        ] {
+            text = Regex::new(pattern).unwrap().replace_all(&text, local).into_owned();
+        }
+        self.write("cluster.toml", &text)
+    }
+}
+
+fn ask(peer: &TestPeer, line: &str) -> Value {
+    peer.json(&Vec::from_iter(line.split(' '))).unwrap()
+}
+
+fn body(request: &str) -> Value {
+    serde_json::from_str(request.split_once("\r\n\r\n").unwrap().1).unwrap()
+}
+
+fn await_log(peer: &TestPeer, part: &str) {
+    until(&format!("{} logs {part}", peer.name), Duration::from_secs(20), || {
+        peer.log().contains(part).then_some(())
+    });
+}
+
+fn timed(web: &TestReceiver, title: &str, cause: impl FnOnce()) {
+    let start = Instant::now();
+    cause();
+    web.await_message(title);
+    println!("{title}: {:.1} s from cause to delivery", start.elapsed().as_secs_f64());
+}
+
+#[test]
+fn a_cluster_has_one_incident_and_goes_on_when_the_delivering_peer_is_killed() {
+    let (folder, mut bed) = (ConfigFolder::new(), JobBed::new("alerts", &["t"]));
+    let web = TestReceiver::https(folder.tls(), Vec::new());
+    let config = folder.webhook(&web, "ca = 'ca.pem'");
+    for name in ["a", "b"] {
+        bed.cluster.add(name, "dc1", &["--config", &config]);
+    }
+    bed.cluster.await_members(2);
+    bed.on_source(&["INSERT INTO {}.t VALUES (987654321, 'private')"]);
+    bed.submit();
+    bed.await_state("streaming");
+    ask(bed.cluster.peer("a"), "alerts set * peer_gone=0");
+    bed.on_target(&["DELETE FROM {}.t"]);
+    timed(&web, "FIRING: alerts conflict", || {
+        bed.on_source(&["UPDATE {}.t SET v = 'private too'"])
+    });
+    await_log(bed.cluster.peer("a"), "alert delivered");
+    let incidents = ["a", "b"].map(|name| ask(bed.cluster.peer(name), "alerts")["incidents"].take());
+    assert_eq!(incidents[0], incidents[1]);
+
+    timed(&web, "FIRING: peer:a peer_gone", || bed.cluster.peer_mut("a").kill());
+    timed(&web, "RESOLVED: alerts conflict", || drop(bed.act("stop")));
+    let all = web.messages("");
+    assert_eq!(all.len(), 3, "each is sent once: {all:#?}");
+    assert_eq!(body(&all[0])["since"], body(&all[2])["since"]);
+    assert!(
+        !all.concat().contains("private") && !all.concat().contains("987654321"),
+        "{all:#?}"
+    );
+}
+
+#[test]
+fn the_documented_receivers_get_their_messages_despite_refusals() {
+    let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::new("receivers"));
+    let web = TestReceiver::https(folder.tls(), vec![(503, SECRET), (200, r#"{"errcode":45009}"#)]);
+    let (mail, output) = (TestReceiver::smtp(folder.tls()), folder.write("output", ""));
+    let config = folder.examples(&web, &mail, &output);
+    let peer = cluster.add_knowing("a", "dc1", &[("PEER_CONFIG", &config), ("PEER_SECRET_DB", SECRET)]);
+    ask(peer, "alerts test");
+
+    let says_test = |text: &Value| text.as_str().unwrap().contains("This is a test");
+    let posted = |path: &str| body(&web.await_message(&format!("POST {path}{SECRET} ")));
+    assert!(says_test(&posted("/services/")["text"]));
+    assert!(says_test(&posted("/robot/send?access_token=")["text"]["content"]));
+    assert!(says_test(&posted("/cgi-bin/webhook/send?key=")["text"]["content"]));
+    for action in ["trigger", "resolve"] {
+        let paged = body(&web.await_message(&format!(r#""event_action": "{action}""#)));
+        assert_eq!([&paged["routing_key"], &paged["dedup_key"]], [SECRET, "default/*/test"]);
+    }
+
+    let login = data_encoding::BASE64.encode(format!("\0peer\0{SECRET}").as_bytes());
+    let envelope = format!(
+        "AUTH PLAIN {login}\r\nMAIL FROM:<peer@example.com>\r\nRCPT TO:<oncall@example.com>\r\nRCPT TO:<dba@example.com>\r\nDATA\r\n"
+    );
+    assert!(mail.await_message(&envelope).contains("\r\nSubject: [peer default] "));
+    let written = until("the command has run", Duration::from_secs(10), || {
+        fs::read_to_string(&output)
+            .ok()
+            .filter(|text| text.contains(r#""rule":"test""#))
+    });
+    await_log(peer, "status 503");
+    await_log(peer, "errcode 45009");
+    for text in [written, peer.log(), ask(peer, "alerts").to_string()] {
+        assert!(!text.contains(SECRET), "{text}");
+    }
+}
+
+#[test]
+fn another_peer_delivers_what_the_first_one_cannot() {
+    let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::new("stand-in"));
+    let web = TestReceiver::https(folder.tls(), Vec::new());
+    let without_ca = folder.webhook(&web, "[access]\ncertificate = 'ca.pem'\nkey = 'key.pem'");
+    let first = cluster.add("a", "dc1", &["--config", &without_ca]);
+    ask(first, "alerts set peer:a expiry=999999d");
+    await_log(first, "UnknownIssuer");
+    let second = cluster.add("b", "dc1", &["--config", &folder.webhook(&web, "ca = 'ca.pem'")]);
+    web.await_message("FIRING: peer:a has a certificate that expires");
+    assert_eq!(
+        ask(second, "alerts")["receivers"][0],
+        json!({"name": "ops", "peer": "a", "is_failing": true})
+    );
+}
+
+#[test]
+fn a_token_sees_and_mutes_only_its_jobs() {
+    let (folder, mut bed) = (ConfigFolder::new(), JobBed::new("muted", &["t"]));
+    let web = TestReceiver::https(folder.tls(), Vec::new());
+    bed.cluster
+        .add("a", "dc1", &["--config", &folder.webhook(&web, "ca = 'ca.pem'")]);
+    bed.job.sink_site = Some("nowhere");
+    bed.submit_unchecked();
+    let peer = bed.cluster.any();
+    let [own, other] = ["muted", "other"].map(|job| peer.cli(&["token", "add", job, "--role", "operator", "--jobs", job]).stdout);
+    let with = |token: &[u8], line: &str| {
+        let mut command = peer.command(&Vec::from_iter(line.split(' ')));
+        let output = command
+            .env("PEER_TOKEN", String::from_utf8_lossy(token).trim())
+            .output()
+            .unwrap();
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    assert!(with(&own, "mute muted 1h").contains("all muted for"));
+    assert!(peer.json(&["mute", "token:typo", "1h"]).is_err());
+    ask(peer, "mute token:other 1h");
+    ask(peer, "alerts set profile:strict unplaced=0");
+    ask(peer, "alerts set muted profile=strict");
+    await_log(peer, "incident opened");
+    ask(peer, "alerts test");
+    for line in [
+        "mute muted 0",
+        "mute * 1h",
+        "mute profile:strict 1h",
+        "alerts set muted lag=off",
+        "alerts test",
+    ] {
+        assert!(with(&other, line).contains("PEER2203"), "{line}");
+    }
+    assert_eq!(with(&other, "alerts"), "firing    nothing\n");
+    web.await_message("RESOLVED: * test");
+    let listed = with(&own, "alerts");
+    assert!(listed.starts_with("muted     since") && !listed.contains("test"), "{listed}");
+    assert!(web.messages("unplaced").is_empty());
+    timed(&web, "FIRING: muted unplaced", || drop(with(&own, "mute muted 0")));
+}
+
+#[test]
+fn each_peer_sends_a_test_and_a_terminated_one_is_missed_until_it_is_forgotten() {
+    let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::new("missed"));
+    let web = TestReceiver::https(folder.tls(), Vec::new());
+    let config = folder.webhook(&web, "ca = 'ca.pem'");
+    for name in ["a", "b"] {
+        cluster.add(name, "dc1", &["--config", &config]);
+    }
+    cluster.await_members(2);
+    for line in ["mute * 1h", "alerts test"] {
+        ask(cluster.peer("a"), line);
+    }
+    web.await_message("Sent by a.");
+    web.await_message("Sent by b.");
+    for line in ["mute * 0", "alerts set * peer_gone=0", "leave b"] {
+        ask(cluster.peer("a"), line);
+    }
+    cluster.peer_mut("b").await_end();
+    cluster.add("c", "dc1", &[]);
+    until("a knows c", Duration::from_secs(20), || {
+        ask(cluster.peer("a"), "members")["members"].get(2).cloned()
+    });
+    cluster.peer_mut("c").terminate();
+    web.await_message("FIRING: peer:c peer_gone");
+    ask(cluster.peer("a"), "forget c");
+    web.await_message("RESOLVED: peer:c peer_gone");
+    assert!(web.messages("peer:b").is_empty());
+}
+
+#[test]
+fn a_difference_that_an_operator_finds_is_an_incident_until_it_is_repaired() {
+    let mut bed = JobBed::new("verdict", &["t"]);
+    bed.cluster.add("a", "dc1", &[]);
+    bed.submit();
+    bed.await_state("streaming");
+    bed.on_target(&["INSERT INTO {}.t VALUES (1, 'extra')"]);
+    let peer = bed.cluster.any();
+    peer.cli(&["verify", "verdict"]);
+    await_log(peer, "verdict has rows that differ");
+    until("the overview counts the job", Duration::from_secs(10), || {
+        (ask(peer, "overview")["jobs"][0]["health"] == "watch").then_some(())
+    });
+    peer.cli(&["verify", "verdict", "--repair", "apply"]);
+    await_log(peer, "incident resolved");
+}
+
+#[test]
+fn an_account_learns_when_the_certificate_expires_and_with_a_grant_when_its_password_does() {
+    let bed = JobBed::new("expiry", &[]);
+    let user = format!("expiry_{}", std::process::id());
+    let password = accounts::PASSWORD.replace('\'', "''");
+    let days_left = || {
+        let end_ms = bed
+            .runtime
+            .block_on(login_end_ms(&accounts::endpoint(bed.source, &user)))
+            .unwrap()
+            .unwrap();
+        (Duration::from_millis(end_ms) - std::time::UNIX_EPOCH.elapsed().unwrap()).as_secs() / 86_400
+    };
+    let unlogged = |sql: String| bed.on_source(&["SET sql_log_bin = 0", &sql]);
+    unlogged(format!(
+        "CREATE USER {user} IDENTIFIED BY '{password}' PASSWORD EXPIRE INTERVAL 3 DAY"
+    ));
+    let of_certificate = days_left();
+    unlogged(format!(
+        "GRANT SELECT (User, Host, password_last_changed, password_lifetime) ON mysql.user TO {user}"
+    ));
+    let of_password = days_left();
+    unlogged(format!("DROP USER {user}"));
+    assert!(
+        (3_000..3_660).contains(&of_certificate),
+        "MySQL makes one for ten years: {of_certificate}"
+    );
+    assert!((2..=3).contains(&of_password), "{of_password}");
+}

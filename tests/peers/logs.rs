@@ -1,0 +1,131 @@
+//! The log of a peer: its form, its level, and what never stands in it or in a core file.
+
+use std::fs;
+use std::time::Duration;
+
+use peer::core::apply::conflict::ConflictKind;
+use peer::core::redaction::redact;
+use peer::mysql::error::{Error, MismatchedRow};
+use serde_json::Value;
+
+use crate::support::accounts::PASSWORD;
+use crate::support::job_bed::JobBed;
+use crate::support::wait::until;
+
+const VALUE: &str = "7654321";
+
+/// Runs a job at the level `trace` into a conflict and then into a statement that MySQL refuses, and returns the log.
+fn log_of_failures(format: &str) -> String {
+    let mut bed = JobBed::new(&format!("log{format}"), &["t"]);
+    bed.on_source(&["ALTER TABLE {}.t MODIFY v VARCHAR(20)"]);
+    bed.cluster.add("one", "dc1", &["--log", format]);
+    let peer = bed.cluster.any();
+    assert_eq!(peer.json(&["log", "trace"]).unwrap()["filter"], "trace");
+    bed.submit();
+    bed.await_state("streaming");
+    let insert = format!("INSERT INTO {{}}.t VALUES ({VALUE}, '{VALUE}')");
+    bed.on_target(&[&insert]);
+    bed.on_source(&[&insert, "ALTER TABLE {}.t ADD UNIQUE (v)"]);
+    assert!(bed.await_state("paused").to_string().contains(VALUE));
+    assert!(peer.log().contains("DEBUG"));
+
+    peer.json(&["log", "error"]).unwrap();
+    bed.on_target(&["UPDATE {}.t SET id = 1"]);
+    bed.act("restart");
+    assert!(
+        bed.await_state("failed")
+            .to_string()
+            .contains(&format!("Duplicate entry '{VALUE}'"))
+    );
+    let log = until("both failures are logged", Duration::from_secs(20), || {
+        Some(peer.log()).filter(|log| log.matches("sink task failed").count() == 2)
+    });
+    assert_eq!(
+        log.matches("sink task started").count(),
+        1,
+        "the second start is below the level: {log}"
+    );
+    for hidden in [VALUE, PASSWORD.split('"').next().unwrap(), "TRACE"] {
+        assert!(!log.contains(hidden), "{hidden}: {log}");
+    }
+    let of_process = |file: &str| fs::read_to_string(format!("/proc/{}/{file}", peer.pid())).unwrap();
+    assert!(of_process("limits").replace(' ', "").contains("Maxcorefilesize00bytes"));
+    assert_eq!(of_process("coredump_filter"), "00000000\n");
+    log
+}
+
+#[test]
+fn a_text_log_names_a_conflict_without_its_key() {
+    let log = log_of_failures("text");
+    assert!(
+        log.contains("row [redacted] of ") && log.contains("is there already"),
+        "{log}"
+    );
+}
+
+#[test]
+fn a_json_log_stays_json_where_values_are_taken_out() {
+    for line in log_of_failures("json").lines() {
+        let event: Value = serde_json::from_str(line).expect(line);
+        assert!(
+            ["timestamp", "level", "message"].iter().all(|field| event[field].is_string()),
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn no_error_shows_a_value_however_it_is_quoted_or_shortened() {
+    let (gtid, other) = (|| "uuid:7".to_owned(), String::new);
+    let value = || format!("'{VALUE}`\"\n error 1045: {VALUE}'");
+    let server = |code, message| Error::Server {
+        address: "db:3306".into(),
+        table: None,
+        operation: "a write",
+        code,
+        message,
+    };
+    let row = Box::new(MismatchedRow {
+        table: "s.t".into(),
+        kind: ConflictKind::Missing,
+        operation: "update".into(),
+        key: value(),
+        condition: format!("id = {}", value()),
+    });
+    for error in [
+        server(1062, value()),
+        server(1644, value()).in_transaction(&gtid()),
+        Error::RowMismatch {
+            row,
+            gtid: gtid(),
+            others: 0,
+        },
+        Error::NotReplicable {
+            gtid: gtid(),
+            found: value(),
+            expected: other(),
+            fix: other(),
+        },
+        Error::DdlFailed {
+            gtid: gtid(),
+            statement: value(),
+            reason: value(),
+        },
+        Error::DdlWaits {
+            gtid: gtid(),
+            statement: value(),
+            kind: "drop",
+        },
+        Error::NotSkippable {
+            gtid: gtid(),
+            statement: value(),
+            reason: other(),
+        },
+    ] {
+        let text = error.to_string();
+        assert!(text.contains(VALUE), "{text}");
+        assert!((0..=text.len()).all(|end| !redact(&text[..end]).contains(VALUE)), "{text}");
+    }
+    let denied = server(1045, "Access denied for user 'repl'".into()).to_string();
+    assert_eq!(redact(&denied), denied);
+}

@@ -1,0 +1,238 @@
+//! The web page of a real peer in a real browser. A browser takes long to start, so each test is a story of several steps.
+
+mod browser;
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::support::accounts;
+use crate::support::job_bed::JobBed;
+use crate::support::peers::TestPeer;
+use crate::support::wait::until;
+use browser::Browser;
+
+/// The page must show this as it is. If it were taken for HTML, its text would be missing.
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+fn url(peer: &TestPeer, path: &str) -> String {
+    format!("http://{}/{path}", peer.run_field("http"))
+}
+
+#[test]
+fn an_operator_submits_a_job_finds_its_bottleneck_and_settles_a_conflict_on_the_page() {
+    let mut bed = JobBed::new("page", &["t"]);
+    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    bed.cluster.add("one", "dc1", &[]);
+    let mut browser = Browser::start();
+    browser.open(&url(bed.cluster.any(), ""));
+    browser.shows("No jobs yet");
+    the_page_is_small_and_has_all_its_texts(&mut browser);
+    a_job_is_checked_planned_and_submitted(&bed, &mut browser);
+    a_locked_target_is_the_bottleneck(&bed, &mut browser);
+    a_conflict_is_shown_with_its_row(&bed, &mut browser);
+    every_view_fits_a_phone_in_chinese(&bed, &mut browser);
+    the_source_wins_once_that_is_confirmed(&bed, &mut browser);
+    a_hidden_tab_counts_an_alert_in_its_title(&bed, &mut browser);
+    a_dialog_does_not_lift_a_hold_that_it_has_not_seen(&bed, &mut browser);
+    the_peer_accepts_every_action(&bed, &mut browser);
+    bed.cluster.kill_all();
+    browser.shows("one does not answer");
+}
+
+fn the_page_is_small_and_has_all_its_texts(browser: &mut Browser) {
+    let files = "performance.getEntries().filter((entry) => entry.transferSize && !entry.name.includes('/v1/'))";
+    let bytes = browser.evaluate(&format!("{files}.reduce((sum, file) => sum + file.transferSize, 0)"));
+    assert!((10_000..100_000).contains(&bytes.as_u64().unwrap()), "{bytes} bytes");
+    let durations = "–, 350 ms, 1.9 s, 4 min 12 s, 34 min, 1 day 1 h";
+    assert_eq!(
+        browser.evaluate(include_str!("texts.js")),
+        json!({"uneven": [], "wordless": [], "durations": durations})
+    );
+}
+
+fn a_job_is_checked_planned_and_submitted(bed: &JobBed, browser: &mut Browser) {
+    let file = bed.file();
+    accounts::granted_for_file(&[&file]);
+    browser.press("Submit a job");
+    browser.fill("textarea", &format!("name = \"{MARKUP}\""));
+    browser.press("Check and plan");
+    browser.shows(MARKUP);
+    browser.fill("textarea", &std::fs::read_to_string(file).unwrap());
+    browser.press("Check and plan");
+    browser.shows(&bed.filled("{}.t"));
+    browser.press("Submit");
+    browser.shows("Submit page?");
+    assert_eq!(bed.cluster.any().json(&["jobs"]).unwrap()["jobs"], json!([]));
+    browser.press("Submit");
+    browser.shows("Streaming");
+}
+
+fn a_locked_target_is_the_bottleneck(bed: &JobBed, browser: &mut Browser) {
+    let _lock = bed.lock_on_target("t");
+    bed.on_source(&["INSERT INTO {}.t VALUES (2, 'two')"]);
+    browser.shows("write (bottleneck)");
+    browser.shows("behind and growing");
+    browser.until("document.querySelector('.chart path').getBBox().height > 0");
+    until("the wait for the target is counted", Duration::from_secs(5), || {
+        let text = ureq::get(url(bed.cluster.any(), "metrics"))
+            .call()
+            .ok()?
+            .body_mut()
+            .read_to_string()
+            .ok()?;
+        let (_, seconds) = text.split_once("peer_applier_target_wait_seconds_total{task=\"page/sink\"} ")?;
+        (!seconds.starts_with('0')).then_some(())
+    });
+}
+
+fn a_conflict_is_shown_with_its_row(bed: &JobBed, browser: &mut Browser) {
+    bed.on_target(&[&format!("INSERT INTO {{}}.t VALUES (3, '{MARKUP}')")]);
+    bed.on_source(&["INSERT INTO {}.t VALUES (3, 'three')"]);
+    browser.shows(MARKUP);
+    browser.shows("Applied up to");
+    for (args, start) in [
+        (&["overview"][..], "Jobs that need you: 1 of 1.\n\npage has been paused since"),
+        (&["overview", "--lags"], "JOB"),
+        (&["overview", "--series", "page"], "MINUTES AGO"),
+    ] {
+        let text = String::from_utf8(bed.cluster.any().cli(args).stdout).unwrap();
+        assert!(text.starts_with(start), "{args:?}: {text}");
+    }
+}
+
+fn every_view_fits_a_phone_in_chinese(bed: &JobBed, browser: &mut Browser) {
+    browser.resize(390);
+    browser.press("中文");
+    for (view, text) in [
+        ("#/", "1 个任务中有 1 个需要处理"),
+        ("#/jobs", "延迟（近一小时）"),
+        ("#/peers", "迁出任务"),
+        ("#/changes", "提交了 page"),
+        ("#/submit", "检查并生成计划"),
+        ("#/errors/PEER1314", "Usual causes"),
+        ("#/jobs/page", "目标端现值"),
+    ] {
+        browser.open(&url(bed.cluster.any(), view));
+        browser.shows(text);
+        assert_eq!(
+            browser.evaluate("document.documentElement.scrollWidth <= 390"),
+            true,
+            "{view} is too wide"
+        );
+    }
+    browser.press("English");
+}
+
+fn the_source_wins_once_that_is_confirmed(bed: &JobBed, browser: &mut Browser) {
+    let reason = format!("误写 {MARKUP}");
+    browser.press("Let the source win");
+    browser.fill("[name=reason]", &reason);
+    assert_eq!(browser.evaluate("document.querySelector('dialog .primary').disabled"), true);
+    browser.fill("[name=confirmation]", "page");
+    browser.press("Let the source win");
+    bed.await_equal(Duration::from_secs(60));
+    browser.press("Overview");
+    browser.shows("No job needs you");
+    browser.shows(&reason);
+}
+
+fn a_hidden_tab_counts_an_alert_in_its_title(bed: &JobBed, browser: &mut Browser) {
+    // The page's clock runs fast, so that the test need not wait for the slow poll.
+    browser.evaluate("Object.defineProperty(document, 'hidden', {value: true})");
+    browser.evaluate("{ const now = performance.now.bind(performance); performance.now = () => now() * 20 }");
+    bed.cluster.any().json(&["alerts", "set", "page", "paused=0"]).unwrap();
+    bed.cluster.any().json(&["mute", "page", "1h", "--rule", "lag"]).unwrap();
+    bed.act("pause");
+    browser.until("document.title.startsWith('(1) ')");
+    browser.evaluate("location.reload()");
+    browser.shows("page has been paused for more than");
+    browser.shows("The lag alerts of page are muted until");
+}
+
+fn a_dialog_does_not_lift_a_hold_that_it_has_not_seen(bed: &JobBed, browser: &mut Browser) {
+    browser.open(&url(bed.cluster.any(), "#/jobs/page"));
+    browser.press("Resume");
+    bed.act("stop");
+    browser.press("Resume");
+    browser.shows("PEER1704");
+    browser.press("Cancel");
+    let headline = bed.status()["headline"].to_string();
+    assert!(headline.contains("stopped") && headline.contains(" on one"), "{headline}");
+    let restart = ureq::post(url(bed.cluster.any(), "v1/jobs/page/restart?expect_holds=0")).send_empty();
+    assert!(matches!(restart, Err(ureq::Error::StatusCode(409))), "{restart:?}");
+}
+
+fn the_peer_accepts_every_action(bed: &JobBed, browser: &mut Browser) {
+    let text = json!(std::fs::read_to_string(bed.file()).unwrap());
+    assert_eq!(
+        browser.evaluate(&format!("({})({text})", include_str!("actions.js"))),
+        "pause resume restart consent retry source-wins target-wins skip update drain undrain"
+    );
+}
+
+#[test]
+fn another_site_gets_nothing_and_a_token_only_its_own_jobs() {
+    let mut bed = JobBed::new("pageaccess", &["t"]);
+    bed.cluster.add("one", "dc1", &[]);
+    bed.job.sink_site = Some("nowhere");
+    for name in ["shop-1", "payroll"] {
+        bed.job.name = name.to_owned();
+        bed.submit_unchecked();
+    }
+    let peer = bed.cluster.any();
+    // To the browser this is another site whose name leads to the peer, as after DNS rebinding.
+    let by_name = url(peer, "").replace("127.0.0.1", "rebound.localhost");
+    let mut browser = Browser::start();
+
+    browser.open(&format!("{by_name}v1/overview"));
+    browser.shows("PEER1057");
+    let forged = format!(
+        "fetch('{}', {{method: 'POST', mode: 'no-cors'}})",
+        url(peer, "v1/jobs/payroll/pause")
+    );
+    assert_eq!(browser.evaluate(&format!("{forged}.then((answer) => answer.type)")), "opaque");
+    assert_eq!(bed.status()["desired"], "run");
+    browser.evaluate(&format!("location = '{}'", url(peer, "")));
+    browser.shows("2 of 2 jobs need you");
+
+    browser.open(&by_name);
+    a_viewer_signs_in_and_sees_only_the_shop(peer, &mut browser);
+    let page = ureq::get(url(peer, "")).call().unwrap();
+    let policy = page.headers()["content-security-policy"].to_str().unwrap();
+    for rule in [
+        "default-src 'none';",
+        "script-src 'self';",
+        "frame-ancestors 'none';",
+        "require-trusted-types-for",
+    ] {
+        assert!(policy.contains(rule), "{rule} in {policy}");
+    }
+}
+
+fn a_viewer_signs_in_and_sees_only_the_shop(peer: &TestPeer, browser: &mut Browser) {
+    let made = peer.cli(&["token", "add", "lena", "--role", "viewer", "--jobs", "shop-*"]);
+    let token = String::from_utf8(made.stdout).unwrap().trim().to_owned();
+    for (typed, shown) in [("peer_wrong", "This token is not accepted"), (&token, "1 of 1 job needs you")] {
+        browser.fill("[name=token]", typed);
+        browser.press("Sign in");
+        browser.shows(shown);
+    }
+    browser.press("shop-1");
+    browser.shows("excluded by ${node.datacenter} = nowhere");
+    assert_eq!(browser.evaluate("document.querySelectorAll('main button').length"), 0);
+
+    let get = |path| {
+        ureq::get(url(peer, path))
+            .header("authorization", format!("Bearer {token}"))
+            .call()
+    };
+    for path in ["v1/overview", "v1/lags"] {
+        let text = get(path).unwrap().body_mut().read_to_string().unwrap();
+        assert!(text.contains("shop-1") && !text.contains("payroll"), "{text}");
+    }
+    assert!(matches!(get("v1/jobs/payroll/series"), Err(ureq::Error::StatusCode(403))));
+
+    peer.cli(&["token", "remove", "lena"]);
+    assert!(!browser.shows("This token is not accepted").contains("shop-1"));
+}

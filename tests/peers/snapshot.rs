@@ -1,0 +1,162 @@
+//! Snapshots of the cluster's state, restored into a live cluster and into one that has lost every disk.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Stdio;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::support::accounts::PASSWORD;
+use crate::support::job_bed::JobBed;
+use crate::support::peers::{TestCluster, TestPeer};
+use crate::support::servers::servers;
+
+fn try_to(peer: &TestPeer, line: &str) -> Result<Value, String> {
+    peer.json(&Vec::from_iter(line.split(' ')))
+}
+
+fn ask(peer: &TestPeer, line: &str) -> Value {
+    try_to(peer, line).unwrap_or_else(|talk| panic!("{line}: {talk}"))
+}
+
+/// Writes a file beside the peer's data folder, and returns its path.
+fn write(peer: &TestPeer, name: &str, text: &str) -> String {
+    let path = peer.log_file().with_file_name(name);
+    fs::write(&path, text).unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+    path.display().to_string()
+}
+
+fn save(peer: &TestPeer) -> String {
+    let file = write(peer, "cluster.snap", "");
+    ask(peer, &format!("snapshot save {file}"));
+    file
+}
+
+fn lose_all_disks(cluster: &mut TestCluster) {
+    cluster.kill_all();
+    let peer = cluster.peer_mut("one");
+    fs::remove_dir_all(peer.run_file().parent().unwrap()).unwrap();
+    peer.restart(None);
+}
+
+fn set_secrets(peer: &TestPeer, job: &str) {
+    let (password, data) = (write(peer, "password", PASSWORD), peer.run_file().with_file_name(""));
+    for (side, port) in [("source", servers().source.port), ("sink", servers().target.port)] {
+        let flags = format!(
+            "--for 127.0.0.1:{port} --password-file {password} --data-dir {}",
+            data.display()
+        );
+        ask(peer, &format!("secret set {job}-{side} {flags}"));
+    }
+}
+
+#[test]
+fn a_restore_never_moves_a_position() {
+    let mut bed = JobBed::streaming("restored", &["t"]);
+    let job = bed.job.name.clone();
+    ask(bed.cluster.any(), &format!("set {job} apply.group_transactions=5"));
+    let file = save(bed.cluster.any());
+    let has_password = |file: &str| fs::read_to_string(file).unwrap().contains(&json!(PASSWORD).to_string());
+    ask(bed.cluster.any(), &format!("snapshot save {file}.plain --with-passwords"));
+    assert!(!has_password(&file) && has_password(&format!("{file}.plain")));
+    let restore = |bed: &JobBed| ask(bed.cluster.any(), &format!("snapshot restore {file}"))["records"][&job].clone();
+
+    // A position that went back, or a new copy, would bring row 1 again. One that went forward would miss row 3.
+    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    bed.await_equal(Duration::from_secs(20));
+    bed.on_target(&["DELETE FROM {}.t"]);
+    assert_eq!(restore(&bed), "kept");
+    bed.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    bed.await_rows(servers().target, "2b");
+
+    lose_all_disks(&mut bed.cluster);
+    bed.on_source(&["INSERT INTO {}.t VALUES (3, 'c')"]);
+    assert_eq!(restore(&bed), "paused");
+    assert_eq!(bed.status()["state"], "paused");
+    set_secrets(bed.cluster.any(), &job);
+    bed.act("resume");
+    bed.await_state("streaming");
+    bed.await_rows(servers().target, "2b,3c");
+
+    ask(bed.cluster.any(), &format!("purge {job} --yes"));
+    assert_eq!(restore(&bed), "purged");
+    assert_eq!(ask(bed.cluster.any(), "jobs")["jobs"], json!([]));
+}
+
+#[test]
+fn a_restore_lets_nobody_in_who_was_shut_out() {
+    let mut cluster = TestCluster::new("shutout");
+    let peer = cluster.add("one", "dc1", &[]);
+    let token = write(
+        peer,
+        "token",
+        ask(peer, "token add ci --role operator")["token"].as_str().unwrap(),
+    );
+    let is_valid = |peer: &TestPeer| try_to(peer, &format!("jobs --token-file {token}")).is_ok();
+    ask(peer, "revoke early --force");
+    let file = save(peer);
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    for verb in ["save", "restore"] {
+        let refusal = try_to(peer, &format!("snapshot {verb} {file} --token-file {token}")).unwrap_err();
+        assert!(refusal.contains("admin"), "{refusal}");
+    }
+    let restore = |peer: &TestPeer, flags: &str| ask(peer, &format!("snapshot restore {file}{flags}"));
+    ask(peer, "token remove ci");
+    ask(peer, "revoke late --force");
+    assert_eq!(restore(peer, " --tokens")["revoked"], json!(["early", "late"]));
+    assert!(!is_valid(peer));
+
+    lose_all_disks(&mut cluster);
+    let peer = cluster.any();
+    assert_eq!(restore(peer, "")["revoked"], json!(["early"]));
+    assert!(!is_valid(peer));
+    assert_eq!(restore(peer, " --tokens")["tokens"], json!(["ci"]));
+    assert!(is_valid(peer));
+    ask(peer, "token remove ci");
+    restore(peer, " --tokens");
+    assert!(!is_valid(peer));
+}
+
+#[test]
+fn the_agent_keeps_the_newest_files_and_a_damaged_one_is_refused() {
+    let mut cluster = TestCluster::new("agent");
+    let peer = cluster.add("one", "dc1", &[]);
+    ask(peer, "alerts set profile:batch lag=1h");
+    let (other, folder) = (write(peer, "by-hand.snap", ""), peer.log_file().with_file_name(""));
+    let mut agent = peer.command(&[
+        "snapshot",
+        "agent",
+        folder.to_str().unwrap(),
+        "--interval",
+        "1s",
+        "--retain",
+        "2",
+    ]);
+    let mut agent = agent.stderr(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(agent.stderr.take().unwrap()).lines();
+    let files: Vec<String> = lines.take(3).map(|line| line.unwrap().replace("saved ", "")).collect();
+    agent.kill().unwrap();
+    agent.wait().unwrap();
+    assert_eq!(
+        [&files[0], &files[2], &other].map(|file| fs::exists(file).unwrap()),
+        [false, true, true],
+        "{files:?}"
+    );
+    assert_eq!(
+        ask(peer, &format!("snapshot inspect {}", files[2]))["settings"],
+        json!(["alerts:profile:batch"])
+    );
+
+    let damaged = write(
+        peer,
+        "damaged.snap",
+        &fs::read_to_string(&files[2]).unwrap().replace("batch", "botch"),
+    );
+    for verb in ["inspect", "restore"] {
+        let refusal = try_to(peer, &format!("snapshot {verb} {damaged}")).unwrap_err();
+        assert!(refusal.contains("PEER2110"), "{refusal}");
+    }
+}

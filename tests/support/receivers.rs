@@ -1,0 +1,110 @@
+//! Local web and mail servers that keep what alerts send them.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
+
+use super::wait::until;
+
+pub struct TestReceiver {
+    pub address: String,
+    accepted: Arc<Mutex<Vec<String>>>,
+}
+
+impl TestReceiver {
+    /// A web server that first gives these refusals, each a status and a body.
+    pub fn https(tls: Arc<ServerConfig>, mut refusals: Vec<(u16, &'static str)>) -> Self {
+        Self::serve(move |stream| {
+            let mut stream = encrypted(&tls, stream);
+            let mut request = read_through(&mut stream, "\r\n\r\n")?;
+            let length = request
+                .lines()
+                .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            stream.by_ref().take(length.expect("a length")).read_to_string(&mut request)?;
+            let refusal = refusals.pop();
+            let (status, body) = refusal.unwrap_or((200, r#"{"errcode":0}"#));
+            write!(
+                stream.get_mut(),
+                "HTTP/1.1 {status} \r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            )?;
+            Ok(refusal.is_none().then_some(request))
+        })
+    }
+
+    /// A mail server that expects STARTTLS, a login and two recipients, of which it refuses the first.
+    pub fn smtp(tls: Arc<ServerConfig>) -> Self {
+        Self::serve(move |mut stream| {
+            stream.write_all(b"220 ready\r\n")?;
+            let mut heard = answer(&mut BufReader::new(&stream), &["250-hello\r\n250 STARTTLS", "220 go on"])?;
+            let mut stream = encrypted(&tls, stream);
+            heard += &answer(
+                &mut stream,
+                &[
+                    "250-hello\r\n250 AUTH PLAIN",
+                    "235 ok",
+                    "250 ok",
+                    "550 unknown",
+                    "250 ok",
+                    "354 go on",
+                ],
+            )?;
+            heard += &read_through(&mut stream, "\r\n.\r\n")?;
+            stream.get_mut().write_all(b"250 queued\r\n")?;
+            Ok(Some(heard + &read_through(&mut stream, "QUIT\r\n")?))
+        })
+    }
+
+    fn serve(mut talk: impl FnMut(TcpStream) -> io::Result<Option<String>> + Send + 'static) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let address = listener.local_addr().expect("an address").to_string();
+        let accepted = Arc::new(Mutex::new(Vec::new()));
+        let kept = Arc::clone(&accepted);
+        std::thread::spawn(move || {
+            for message in listener.incoming().filter_map(|stream| stream.and_then(&mut talk).ok()?) {
+                kept.lock().expect("nobody panics").push(message);
+            }
+        });
+        Self { address, accepted }
+    }
+
+    /// Returns the accepted messages that contain a text.
+    pub fn messages(&self, part: &str) -> Vec<String> {
+        let accepted = self.accepted.lock().expect("nobody panics");
+        accepted.iter().filter(|message| message.contains(part)).cloned().collect()
+    }
+
+    /// Waits for the first of them.
+    pub fn await_message(&self, part: &str) -> String {
+        until(&format!("a message with {part}"), Duration::from_secs(20), || {
+            self.messages(part).into_iter().next()
+        })
+    }
+}
+
+fn encrypted(tls: &Arc<ServerConfig>, stream: TcpStream) -> BufReader<StreamOwned<ServerConnection, TcpStream>> {
+    BufReader::new(StreamOwned::new(ServerConnection::new(Arc::clone(tls)).expect("TLS"), stream))
+}
+
+/// Answers one line with each reply, and returns the lines.
+fn answer(stream: &mut BufReader<impl Read + Write>, replies: &[&str]) -> io::Result<String> {
+    let mut heard = String::new();
+    for reply in replies {
+        heard += &read_through(stream, "\r\n")?;
+        write!(stream.get_mut(), "{reply}\r\n")?;
+    }
+    Ok(heard)
+}
+
+fn read_through(stream: &mut impl BufRead, end: &str) -> io::Result<String> {
+    let mut text = String::new();
+    while !text.ends_with(end) {
+        if stream.read_line(&mut text)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(text)
+}
