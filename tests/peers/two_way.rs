@@ -76,6 +76,19 @@ fn p1_schema_changes_of_either_site_are_made_once_although_they_come_back_late()
 }
 
 #[test]
+fn schema_changes_of_one_table_that_cross_on_their_way_both_arrive() {
+    let sites = Sites::pair("pair_crossing");
+    sites.ask(&["stop", "0-1", "--fence"]);
+    sites.write(0, &["ALTER TABLE {}.t ADD INDEX crossing (id)"]);
+    sites.write(1, &["ALTER TABLE {}.t ADD n INT", "INSERT INTO {}.bag VALUES (1, 'behind')"]);
+    until("the new column has arrived", Duration::from_secs(60), || {
+        (sites.text(0, "SELECT COUNT(*) FROM {}.bag") == "1").then_some(())
+    });
+    sites.ask(&["resume", "0-1"]);
+    assert_eq!(sites.rows("bag"), 1);
+}
+
+#[test]
 fn a_row_that_both_sites_change_pauses_both_jobs_and_a_repair_does_not_come_back() {
     let sites = Sites::pair("pair_conflict");
     sites.write(

@@ -35,6 +35,8 @@ pub(super) struct DdlContext<'a> {
     pub is_shared: bool,
     /// The target's table is wider than the source's.
     pub is_wider: bool,
+    /// Applications write the target too. Its table may have changes that the source has not had yet, so it does not tell the source's definition.
+    pub has_loop_guard: bool,
 }
 
 /// What comes of a statement.
@@ -73,7 +75,12 @@ pub(super) async fn predict(session: &mut Session, at: &DdlContext<'_>, attempt:
         let change = ddl_mapped::altered(session, at.meta, at.ddl, at.before, at.wanted, at.is_shared).await?;
         (Some(change.table), change.text, change.session)
     } else {
-        (None, Some(at.ddl.statement.clone()), at.ddl.session.clone())
+        let table = if at.has_loop_guard {
+            source_table_after(session, at).await?
+        } else {
+            None
+        };
+        (table, Some(at.ddl.statement.clone()), at.ddl.session.clone())
     };
     let there = at.before.on_target();
     let now = definition(session, &there.name).await?;
@@ -153,6 +160,14 @@ async fn expected(
     };
     let found = possible(trying.await)?.flatten();
     Ok(found.map(|definition| hash(&without_counter(&definition))))
+}
+
+/// Returns the table of the source after the statement; `None` if that cannot be tried on an empty table.
+async fn source_table_after(session: &mut Session, at: &DdlContext<'_>) -> Result<Option<TableSchema>, Error> {
+    let mut shadows = Shadows::hold(session, at.meta).await?;
+    let found = shadows.after(at.before, at.ddl).await;
+    shadows.give_up(&at.before.name).await?;
+    possible(found)
 }
 
 /// Returns the definitions before and after without what only the target has; `None` if they cannot be made.

@@ -56,6 +56,8 @@ pub(super) struct DdlRun {
     is_refused: bool,
     /// The statement was on this target before it came to the source: nothing is to be done here.
     is_returning: bool,
+    /// See `DdlContext::has_loop_guard`.
+    has_loop_guard: bool,
     /// The table that another job made on the source with this statement; `None` if none did, or this job has no loop guard.
     made_by_peer: Option<TableSchema>,
     /// Progress before.
@@ -105,6 +107,7 @@ impl DdlRun {
             expectation: None,
             is_refused: false,
             is_returning,
+            has_loop_guard,
             made_by_peer: ddl.table_made_by_peer().filter(|_| has_loop_guard),
             progress,
         })
@@ -174,6 +177,7 @@ impl DdlRun {
             wanted: &self.wanted,
             is_shared,
             is_wider,
+            has_loop_guard: self.has_loop_guard,
         };
         let expectation = ddl_expectation::predict(&mut self.session, &at, &self.attempt).await;
         self.expectation = Some(expectation.map_err(|error| self.explain(error))?);
@@ -345,7 +349,7 @@ impl DdlRun {
         for (from, to) in moved {
             let Some(to) = to else { continue };
             let Some(before) = self.known(from).cloned() else { continue };
-            if before.map.is_some() || self.wanted.is_changed(to) || self.is_wider(&before).await? {
+            if self.has_loop_guard || before.map.is_some() || self.wanted.is_changed(to) || self.is_wider(&before).await? {
                 let ddl = &self.ddl;
                 tables.push(ddl_mapped::renamed(&mut self.session, &self.meta, ddl, &before, to, &self.wanted).await?);
             }
