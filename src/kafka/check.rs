@@ -119,8 +119,8 @@ impl ClusterCheck<'_> {
                 format!("{} exist, {} will be created", found.len(), missing.len()),
             ));
         }
-        if let Some((name, _)) = found.iter().find(|(_, facts)| !facts.is_writable) {
-            return Err(ClientError::Denied(format!("the user may not write to topic `{name}`")).into());
+        if let Some((name, _)) = found.iter().find(|(_, facts)| !facts.is_accessible) {
+            return Err(ClientError::Denied(format!("the user lacks the right Read or Write on topic `{name}`")).into());
         }
         let of_existing = found
             .iter()

@@ -22,6 +22,7 @@ use krafka::producer::{RecordMetadata, TransactionState, TransactionalProducer};
 use krafka::{CloseOptions, Compression, Headers, Kafka, KrafkaError, Record};
 use tokio::time::{sleep, timeout};
 
+use crate::core::kafka::hanging::{HangingTransaction, LastTransaction};
 use crate::kafka::client_error::ClientError;
 
 /// The time for one connection with TLS and login. It leaves room to try a second broker within `CONNECT_TIME_MAX`.
@@ -93,8 +94,8 @@ pub struct TopicFacts {
     pub deletes_old_records: bool,
     /// The topic's `min.insync.replicas`.
     pub min_insync_replicas: u32,
-    /// Whether the user may write to it, as far as the broker tells.
-    pub is_writable: bool,
+    /// Whether the user may read and write it, as far as the broker tells.
+    pub is_accessible: bool,
 }
 
 /// A topic that is to be created.
@@ -246,6 +247,52 @@ impl KafkaClient {
         .await
     }
 
+    /// Returns how the last transaction of an id ended; `None` if it is open, or the coordinator does not tell. A new producer makes it forget.
+    /// The answer holds only where [`KafkaProducer::has_epoch_per_transaction`].
+    pub async fn last_transaction(&self, transactional_id: &str) -> Result<Option<LastTransaction>, ClientError> {
+        let asking = self.admin.describe_transactions([transactional_id], Default::default());
+        let answers = call("describe the last transaction", CALL_TIME_MAX, asking).await?;
+        let Some(Ok(last)) = answers.into_values().next() else {
+            return Ok(None);
+        };
+        let is_committed = last.state.ends_with("Commit");
+        Ok((is_committed || last.state.ends_with("Abort")).then_some(LastTransaction {
+            // The end of a transaction raises the epoch.
+            producer_epoch: i32::from(last.producer_epoch) - 1,
+            is_committed,
+        }))
+    }
+
+    /// Returns what the predecessors of a new producer have left open in those of the topics that exist.
+    pub async fn hanging_transactions(
+        &self,
+        topics: &[String],
+        producer: &KafkaProducer,
+    ) -> Result<Vec<HangingTransaction>, ClientError> {
+        let (id, epoch) = (producer.producer.producer_id(), i32::from(producer.producer.producer_epoch()));
+        call("look for hanging transactions", CALL_TIME_MAX, async {
+            let partitions = partitions_of(&self.existing_topics(topics).await?);
+            let mut hanging = Vec::new();
+            for (place, states) in self.admin.describe_producers(partitions, Default::default()).await? {
+                let states = states.map_err(|error| with_topic(&place.topic, error))?;
+                if let Some(state) = states
+                    .iter()
+                    .find(|state| state.producer_id == id && state.producer_epoch < epoch)
+                    && let Some(start_offset) = state.current_transaction_start_offset
+                {
+                    hanging.push(HangingTransaction {
+                        topic: place.topic,
+                        partition: place.partition.cast_unsigned(),
+                        start_offset,
+                        producer_epoch: state.producer_epoch,
+                    });
+                }
+            }
+            Ok(hanging)
+        })
+        .await
+    }
+
     /// Ends the connections. Writers have their own and are not affected.
     pub async fn close(self) {
         // Closing an admin client cannot fail.
@@ -260,15 +307,7 @@ impl KafkaClient {
     /// Asks the leaders themselves, because the metadata names them before they serve.
     async fn have_leaders(&self, names: &[String]) -> krafka::Result<bool> {
         let topics = self.existing_topics(names).await?;
-        let mut ends = Vec::new();
-        for (name, topic) in &topics {
-            ends.extend(
-                topic
-                    .partitions
-                    .iter()
-                    .map(|each| (TopicPartition::new(name, each.partition), OffsetSpec::Latest)),
-            );
-        }
+        let ends = Vec::from_iter(partitions_of(&topics).into_iter().map(|place| (place, OffsetSpec::Latest)));
         let answers = self.admin.list_offsets(ends, Default::default()).await?;
         Ok(topics.len() == names.len() && answers.values().all(Result::is_ok))
     }
@@ -379,6 +418,11 @@ impl KafkaProducer {
     /// Returns whether a transaction has begun and is not known to have ended.
     pub fn is_open(&self) -> bool {
         self.producer.state() != TransactionState::Ready
+    }
+
+    /// Returns whether the cluster gives each transaction a producer epoch of its own, as Kafka 4.0 does (KIP-890).
+    pub fn has_epoch_per_transaction(&self) -> bool {
+        self.producer.transaction_version().is_v2()
     }
 
     async fn start(kafka: Kafka, settings: ProducerSettings) -> krafka::Result<Self> {
@@ -524,9 +568,9 @@ impl TopicFacts {
             is_compacted: policy.contains("compact"),
             deletes_old_records: policy.contains("delete"),
             min_insync_replicas: setting(&topic.name, config, "min.insync.replicas")?,
-            is_writable: topic
+            is_accessible: topic
                 .authorized_operations
-                .is_none_or(|allowed| allowed & WRITE_OPERATION != 0),
+                .is_none_or(|allowed| allowed & WRITE_OPERATION != 0 && allowed & READ_OPERATION != 0),
         })
     }
 }
@@ -540,6 +584,18 @@ impl NewTopicSpec {
         topic.configs.extend(self.config.clone());
         Ok(topic)
     }
+}
+
+fn partitions_of(topics: &BTreeMap<String, TopicDescription>) -> Vec<TopicPartition> {
+    topics
+        .iter()
+        .flat_map(|(name, topic)| {
+            topic
+                .partitions
+                .iter()
+                .map(move |each| TopicPartition::new(name, each.partition))
+        })
+        .collect()
 }
 
 fn setting<T: FromStr>(topic: &str, config: &[ConfigEntry], name: &str) -> krafka::Result<T> {

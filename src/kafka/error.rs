@@ -8,6 +8,7 @@ use crate::core::disposition::Disposition;
 use crate::core::fault::Fault;
 use crate::core::format::error::FormatError;
 use crate::core::kafka::fence::FenceRefusal;
+use crate::core::kafka::hanging::HangingTransaction;
 use crate::core::kafka::meta::DamagedMeta;
 use crate::core::size::show_time;
 use crate::core::table::schema::TableName;
@@ -52,6 +53,9 @@ pub enum KafkaError {
     /// The meta topic lacks progress that it must have. The job does not begin anew, which would write every row twice.
     #[error("{0}")]
     Meta(String),
+    /// The job's next marker in this partition would decide an earlier transaction too, perhaps wrongly.
+    #[error("an ended transaction of the job is still open in it, and Kafka no longer knows whether it was committed")]
+    Hanging(HangingTransaction),
     /// A table cannot be written in the job's format.
     #[error(transparent)]
     Format(#[from] FormatError),
@@ -109,6 +113,19 @@ impl KafkaError {
                 "meta topic",
                 "this job's own progress, or an empty topic for a new job",
                 "check `brokers` and `meta_topic`; if the progress is lost, purge the job and submit it again with another `meta_topic`, which writes all rows once more",
+            ),
+            Self::Hanging(HangingTransaction {
+                topic,
+                partition,
+                start_offset,
+                ..
+            }) => fault(
+                "PEER1512",
+                &format!("partition {partition} of topic {topic}"),
+                "a commit or abort marker",
+                &format!(
+                    "kafka-transactions.sh --bootstrap-server BROKER abort --topic {topic} --partition {partition} --start-offset {start_offset}; then restart the job and `peer resync` the table"
+                ),
             ),
             Self::Format(error) => fault(
                 FORMAT,

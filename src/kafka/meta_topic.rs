@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use tracing::warn;
 
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::kafka::meta::{MetaContent, MetaRecord, TAKEOVER};
@@ -48,11 +49,9 @@ pub(super) struct MetaWriter {
 
 impl MetaWriter {
     /// Takes the job's transactional id, which ends the owner's open transaction and all its later ones, and only then reads the topic.
-    pub async fn take_over(client: &KafkaClient, sink: &KafkaSink) -> Result<Self, KafkaError> {
-        let (mut producer, topic) = (
-            client.producer(producer_settings(sink)).await?,
-            sink.meta_topic.as_str().into(),
-        );
+    /// `seen` is what `read` gave before.
+    pub async fn take_over(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<Self, KafkaError> {
+        let (mut producer, topic) = (start_producer(client, sink, seen).await?, sink.meta_topic.as_str().into());
         // A leader that was replaced and does not know it yet answers with an old end. Only a record of this producer proves a read complete.
         let mark = Bytes::from(serde_json::json!([sink.transactional_id(), rand::random::<u64>()]).to_string());
         producer
@@ -91,6 +90,36 @@ impl MetaWriter {
         self.content.apply(records);
         Ok(())
     }
+}
+
+/// Returns a producer whose commits publish nothing that was aborted (docs/algorithms/kafka.md#hanging).
+async fn start_producer(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<KafkaProducer, KafkaError> {
+    let last = client.last_transaction(&sink.transactional_id()).await?;
+    let mut producer = client.producer(producer_settings(sink)).await?;
+    let last = last.filter(|_| producer.has_epoch_per_transaction());
+    let topics = Vec::from_iter(seen.partitions().into_keys().chain([sink.meta_topic.clone()]));
+    for hanging in client.hanging_transactions(&topics, &producer).await? {
+        let (topic, partition) = (hanging.topic.as_str(), hanging.partition);
+        match hanging.was_committed(last) {
+            None => return Err(KafkaError::Hanging(hanging)),
+            Some(true) => warn!(
+                topic,
+                partition, "Kafka has lost a commit marker, so consumers of this partition wait for the job's next commit in it"
+            ),
+            Some(false) => {
+                warn!(
+                    topic,
+                    partition, "Kafka has lost an abort marker, so the transaction is aborted again"
+                );
+                // Only a partition with a record gets a marker.
+                producer
+                    .send(&topic.into(), partition, Some("{}".into()), None, Vec::new())
+                    .await?;
+            }
+        }
+    }
+    producer.abort().await?;
+    Ok(producer)
 }
 
 /// Returns this machine's clock in microseconds since 1970. Kafka has no clock that a client could ask.

@@ -32,10 +32,10 @@ impl KafkaOwner {
     /// Takes the job over (docs/algorithms/kafka.md#takeover).
     pub async fn acquire(client: &KafkaClient, sink: &KafkaSink, request: AcquireRequest) -> Result<Self, KafkaError> {
         // A peer that may not have the job must not end its owner either.
-        let seen = meta_topic::read(client, sink).await?.fence()?;
-        FenceRecord::acquired(seen.as_ref(), &request, now_ms())?;
+        let seen = meta_topic::read(client, sink).await?;
+        FenceRecord::acquired(seen.fence()?.as_ref(), &request, now_ms())?;
         topics::ensure(client, &[NeededTopic::meta(sink)], &BTreeMap::new()).await?;
-        let mut writer = MetaWriter::take_over(client, sink).await?;
+        let mut writer = MetaWriter::take_over(client, sink, &seen).await?;
         let found = writer.content().fence()?;
         // Whoever won a race in the meantime has just lost its producer, so there is nobody left to protect.
         let request = AcquireRequest {

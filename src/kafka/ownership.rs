@@ -51,10 +51,11 @@ impl KafkaOwnership {
             Ok(change(&before)?.map(|after| (before, after)))
         };
         let client = connect(&self.sink).await?;
-        if decide(&meta_topic::read(&client, &self.sink).await?)?.is_none() {
+        let seen = meta_topic::read(&client, &self.sink).await?;
+        if decide(&seen)?.is_none() {
             return Ok(None);
         }
-        let mut writer = MetaWriter::take_over(&client, &self.sink).await?;
+        let mut writer = MetaWriter::take_over(&client, &self.sink, &seen).await?;
         let Some((before, after)) = decide(writer.content())? else {
             return Ok(None);
         };

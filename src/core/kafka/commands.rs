@@ -33,14 +33,14 @@ pub fn grant_rights(sink: &KafkaSink) -> Vec<String> {
         shell_word(&format!("User:{user}"))
     );
     let create = if sink.topics.create { " --operation Create" } else { "" };
-    let on_topic = format!("{allow} --operation DescribeConfigs{create}");
+    let on_topic = format!("{allow} --operation Read --operation DescribeConfigs{create}");
     let by_prefix = "--resource-pattern-type prefixed";
     let mut commands = vec![
         format!(
             "{allow} --transactional-id {} {by_prefix}",
             shell_word(&sink.transactional_id())
         ),
-        format!("{on_topic} --operation Read --topic {}", shell_word(&sink.meta_topic)),
+        format!("{on_topic} --topic {}", shell_word(&sink.meta_topic)),
     ];
     commands.extend(sink.records.topic_prefixes().iter().map(|prefix| match prefix.as_str() {
         "" => format!("{on_topic} --topic '*'"),

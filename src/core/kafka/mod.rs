@@ -4,6 +4,7 @@
 
 pub mod commands;
 pub mod fence;
+pub mod hanging;
 pub mod meta;
 pub mod split;
 pub mod table_changes;
