@@ -3,7 +3,6 @@
 //! Made by `target` for each stream. Records are sent as they come, so memory does not depend on the size of a transaction. One Kafka
 //! transaction holds a group of whole source transactions, a part of a large one, a chunk of the copy, or a schema change.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
@@ -25,7 +24,7 @@ use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::receiver::Arrived;
 use crate::flow::sink::{ApplyJob, ItemReceiver, SinkReporter, StreamEnd};
 use crate::flow::sink_meter::Committed;
-use crate::kafka::client::KafkaClient;
+use crate::kafka::client::cluster::KafkaClient;
 use crate::kafka::error::KafkaError;
 use crate::kafka::meta_topic::now_us;
 use crate::kafka::owner::KafkaOwner;
@@ -35,7 +34,8 @@ use crate::kafka::publisher::Publisher;
 const COMMIT_PAUSE: Duration = Duration::from_millis(15);
 /// How often the clock is looked at, and so the longest time for which a group stays open.
 const TICK: Duration = Duration::from_millis(250);
-/// Progress is committed this often, unless something cannot be split. It shows peers that reach only Kafka that the owner lives, and they wait 4 s for it.
+/// Progress is committed this often, except in the copy of a table without a key and in a transaction that stays whole.
+/// It shows peers that reach only Kafka that the owner lives, and they wait 4 s for it.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 /// Bytes of records after which a part of a large transaction is committed. Consumers of its partitions wait until then (guess).
 const PART_BYTES: u64 = 64 << 20;
@@ -52,7 +52,7 @@ pub(super) struct KafkaApplier<'a> {
     report: &'a SinkReporter,
     publisher: Publisher,
     /// Why no row can be written; `None` if all can. It is reported with the first row, since a change of the tables that comes before may mend it.
-    unfit: Option<KafkaError>,
+    deferred_error: Option<KafkaError>,
     /// The tables that were named before the start of a new job.
     first_tables: Vec<TableSchema>,
     group: OpenGroup,
@@ -98,13 +98,13 @@ impl<'a> KafkaApplier<'a> {
     ) -> Result<Self, KafkaError> {
         report.meter().scope(owner.progress().scope.as_deref());
         let written = owner.partitions();
-        let (publisher, unfit) = match Publisher::open(client, sink, &owner.progress().tables, &written).await {
+        let (publisher, deferred_error) = match Publisher::open(client, sink, &owner.progress().tables, &written).await {
             Ok(publisher) => (publisher, None),
             Err(error) => (Publisher::open(client, sink, &[], &written).await?, Some(error)),
         };
         Ok(Self {
             publisher,
-            unfit,
+            deferred_error,
             client,
             sink,
             owner,
@@ -152,9 +152,9 @@ impl<'a> KafkaApplier<'a> {
     }
 
     async fn apply(&mut self, item: Item) -> Result<(), KafkaError> {
-        let (is_fresh, is_between) = (self.owner.progress().is_fresh(), self.unfinished.is_none());
+        let (is_fresh, is_at_boundary) = (self.owner.progress().is_fresh(), self.unfinished.is_none());
         let has_rows = matches!(&item, Item::Txn(part) if !part.changes.is_empty()) || matches!(item, Item::Chunk(_));
-        if let Some(error) = self.unfit.take_if(|_| has_rows) {
+        if let Some(error) = self.deferred_error.take_if(|_| has_rows) {
             return Err(error);
         }
         match item {
@@ -181,8 +181,8 @@ impl<'a> KafkaApplier<'a> {
             }
             Item::Txn(part) if !is_fresh => self.transaction(part).await,
             Item::Chunk(chunk) => self.chunk(&chunk).await,
-            Item::Ddl(ddl) if !is_fresh && is_between => self.change_schema(*ddl).await,
-            Item::Scope(change) if !is_fresh && is_between => self.change_scope(&change).await,
+            Item::Ddl(ddl) if !is_fresh && is_at_boundary => self.change_schema(*ddl).await,
+            Item::Scope(change) if !is_fresh && is_at_boundary => self.change_scope(&change).await,
             other => Err(KafkaError::OutOfOrder(other.kind())),
         }
     }
@@ -378,11 +378,11 @@ impl<'a> KafkaApplier<'a> {
         let is_gone = |table: &&TableSchema| !next.tables.iter().any(|kept| kept.name == table.name);
         tables.extend(self.owner.progress().tables.iter().filter(is_gone).cloned());
         // Somebody may have deleted the topic of a dropped table before that is created again.
-        let written = if ddl.kind == DdlKind::CreateTable && self.unfit.is_none() {
-            BTreeMap::new()
-        } else {
-            self.owner.partitions()
-        };
+        let mut written = self.owner.partitions();
+        if ddl.kind == DdlKind::CreateTable && self.deferred_error.is_none() {
+            let in_use = self.publisher.partitions();
+            written.retain(|topic, _| in_use.contains_key(topic));
+        }
         self.publisher = Publisher::open(self.client, self.sink, &tables, &written).await?;
         self.encode_schema_change(&ddl, &next, is_skipped)?;
         self.group.gtids.add(&ddl.gtid);

@@ -13,8 +13,8 @@ use crate::core::job::spec::TlsMode;
 use crate::core::kafka::commands::grant_rights;
 use crate::core::kafka::fence::FenceRefusal;
 use crate::core::table::overlap;
-use crate::kafka::client::{KafkaClient, TopicFacts};
-use crate::kafka::client_error::ClientError;
+use crate::kafka::client::cluster::{KafkaClient, TopicFacts};
+use crate::kafka::client::error::ClientError;
 use crate::kafka::connection::{connect, producer_settings};
 use crate::kafka::error::{FORMAT, KafkaError, REACH, RIGHTS, TOPIC};
 use crate::kafka::meta_topic;
@@ -43,7 +43,7 @@ struct ClusterCheck<'a> {
 }
 
 impl ClusterCheck<'_> {
-    /// An error is a finding behind which nothing more can be looked at.
+    /// An error ends the check, and becomes its last finding.
     async fn run(&mut self) -> Result<(), KafkaError> {
         self.check_login();
         let client = connect(self.sink).await?;

@@ -9,7 +9,8 @@ use crate::core::job::kafka_sink::{KafkaSink, RecordCompression, SaslMechanism};
 use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode};
 use crate::core::placement::reach::address;
 use crate::core::stable_hash::hex256;
-use crate::kafka::client::{ClientSettings, ClientTls, KafkaClient, ProducerSettings, SaslLogin};
+use crate::kafka::client::cluster::{ClientSettings, ClientTls, KafkaClient, SaslLogin};
+use crate::kafka::client::producer::ProducerSettings;
 use crate::kafka::error::KafkaError;
 use crate::mysql::credentials::{Credentials, credentials_of};
 
@@ -53,7 +54,7 @@ fn login(sink: &KafkaSink) -> Result<SaslLogin, KafkaError> {
         credentials_of(&sink.endpoint.at(broker))?;
     }
     let mechanism = match sink.sasl {
-        SaslMechanism::Plain if !may_hear_password(&sink.endpoint, &credentials) => return Err(KafkaError::UnprovenBrokers),
+        SaslMechanism::Plain if !may_receive_password(&sink.endpoint, &credentials) => return Err(KafkaError::UnprovenBrokers),
         SaslMechanism::Plain => "PLAIN",
         SaslMechanism::ScramSha256 => "SCRAM-SHA-256",
         SaslMechanism::ScramSha512 => "SCRAM-SHA-512",
@@ -66,7 +67,7 @@ fn login(sink: &KafkaSink) -> Result<SaslLogin, KafkaError> {
 }
 
 /// Whoever wrote the job need not know a secret's password, so a CA in the job's text counts only if the secret names it too.
-fn may_hear_password(broker: &DatabaseSpec, credentials: &Credentials) -> bool {
+fn may_receive_password(broker: &DatabaseSpec, credentials: &Credentials) -> bool {
     let mut authorities = CertificateDer::pem_slice_iter(broker.tls_ca.as_deref().unwrap_or_default().as_bytes());
     matches!(broker.password, Secret::Text(_))
         || broker.tls == TlsMode::VerifyIdentity

@@ -13,7 +13,7 @@ use crate::core::kafka::meta::DamagedMeta;
 use crate::core::size::show_time;
 use crate::core::table::schema::TableName;
 use crate::flow::error::{BUG_ADVICE, FlowError, OUT_OF_ORDER};
-use crate::kafka::client_error::ClientError;
+use crate::kafka::client::error::ClientError;
 use crate::mysql;
 
 /// The code of a cluster that is not reached.

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::core::job::kafka_sink::KafkaSink;
+use crate::core::kafka::hanging::HangingTransaction;
 use crate::core::kafka::meta::{MetaContent, MetaRecord, TAKEOVER};
-use crate::kafka::client::{KafkaClient, KafkaProducer, ReadEnd};
-use crate::kafka::client_error::ClientError;
+use crate::kafka::client::cluster::{KafkaClient, ReadEnd};
+use crate::kafka::client::error::ClientError;
+use crate::kafka::client::producer::KafkaProducer;
 use crate::kafka::connection::producer_settings;
 use crate::kafka::error::KafkaError;
 use crate::kafka::topics::{self, NeededTopic};
@@ -92,34 +94,47 @@ impl MetaWriter {
     }
 }
 
-/// Returns a producer whose commits publish nothing that was aborted (docs/algorithms/kafka.md#hanging).
+/// Returns a producer whose markers decide no records of its predecessors (docs/algorithms/kafka.md#hanging).
 async fn start_producer(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<KafkaProducer, KafkaError> {
+    let topics = Vec::from_iter(seen.partitions().into_keys().chain([sink.meta_topic.clone()]));
+    // A new producer erases the outcome of the last transaction, so none is started while a partition could not be mended.
+    client.await_leaders(&topics).await?;
     let last = client.last_transaction(&sink.transactional_id()).await?;
     let mut producer = client.producer(producer_settings(sink)).await?;
     let last = last.filter(|_| producer.has_epoch_per_transaction());
-    let topics = Vec::from_iter(seen.partitions().into_keys().chain([sink.meta_topic.clone()]));
-    for hanging in client.hanging_transactions(&topics, &producer).await? {
-        let (topic, partition) = (hanging.topic.as_str(), hanging.partition);
-        match hanging.was_committed(last) {
-            None => return Err(KafkaError::Hanging(hanging)),
-            Some(true) => warn!(
-                topic,
-                partition, "Kafka has lost a commit marker, so consumers of this partition wait for the job's next commit in it"
-            ),
-            Some(false) => {
-                warn!(
-                    topic,
-                    partition, "Kafka has lost an abort marker, so the transaction is aborted again"
-                );
-                // Only a partition with a record gets a marker.
-                producer
-                    .send(&topic.into(), partition, Some("{}".into()), None, Vec::new())
-                    .await?;
-            }
-        }
+    let hanging = client.hanging_transactions(&topics, &producer).await?;
+    if let Some(unknown) = hanging.iter().find(|each| !last.is_some_and(|last| each.is_part_of(last))) {
+        return Err(KafkaError::Hanging(unknown.clone()));
     }
-    producer.abort().await?;
+    if let Some(last) = last.filter(|_| !hanging.is_empty()) {
+        repeat_markers(&mut producer, &hanging, last.is_committed).await?;
+    }
     Ok(producer)
+}
+
+/// Gives these partitions their marker, by a transaction without records.
+async fn repeat_markers(producer: &mut KafkaProducer, hanging: &[HangingTransaction], is_commit: bool) -> Result<(), KafkaError> {
+    for HangingTransaction {
+        topic,
+        partition,
+        start_offset,
+        ..
+    } in hanging
+    {
+        warn!(
+            topic,
+            partition, start_offset, is_commit, "Kafka has lost the marker of a transaction, so it is written again"
+        );
+    }
+    let partitions = Vec::from_iter(hanging.iter().map(|each| (Arc::from(each.topic.as_str()), each.partition)));
+    producer.add_partitions(&partitions).await?;
+    if is_commit {
+        producer.commit().await?;
+    } else {
+        producer.abort().await?;
+    }
+    info!("the lost markers are written");
+    Ok(())
 }
 
 /// Returns this machine's clock in microseconds since 1970. Kafka has no clock that a client could ask.

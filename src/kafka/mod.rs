@@ -5,7 +5,6 @@
 mod applier;
 pub mod check;
 pub mod client;
-pub mod client_error;
 pub mod connection;
 pub mod error;
 mod meta_topic;

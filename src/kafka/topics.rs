@@ -9,8 +9,8 @@ use tracing::warn;
 use crate::core::format::record::TopicUse;
 use crate::core::job::kafka_sink::{KafkaSink, MESSAGE_BYTES_DEFAULT};
 use crate::core::kafka::commands;
-use crate::kafka::client::{KafkaClient, NewTopicSpec, TopicFacts};
-use crate::kafka::client_error::ClientError;
+use crate::kafka::client::cluster::{KafkaClient, NewTopicSpec, TopicFacts};
+use crate::kafka::client::error::ClientError;
 use crate::kafka::error::KafkaError;
 
 /// Every takeover reads the whole meta topic, and only closed segments are compacted, so they are kept small.

@@ -80,6 +80,15 @@ impl KafkaBed {
         self.cluster.any().json(&Vec::from_iter(words.iter().map(String::as_str)))
     }
 
+    /// Runs the commands of Kafka's tools that stand in a text, against the listener that allows everything.
+    pub fn run_printed(&self, text: &str) {
+        for command in text.split("kafka-").skip(1) {
+            let words = Vec::from_iter(command.split([';', '"']).next().unwrap().split(' '));
+            self.broker
+                .script("tool", &[&[words[0].trim_end_matches(".sh")], &words[3..]].concat());
+        }
+    }
+
     /// Submits the job with these lines of `[sink]`, and waits until it has copied its tables.
     pub fn stream(&self, sink: &str) {
         self.peer(&["submit", &self.job_file(sink)]).unwrap();

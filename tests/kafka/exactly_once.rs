@@ -1,10 +1,13 @@
 //! Peers and brokers die and freeze, and a consumer of committed records still sees every change once, in order.
 
+use std::fs::File;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use peer::kafka::client::{KafkaProducer, ProducerSettings, ReadEnd};
-use peer::kafka::client_error::ClientError;
+use peer::kafka::client::cluster::ReadEnd;
+use peer::kafka::client::error::ClientError;
+use peer::kafka::client::producer::{KafkaProducer, ProducerSettings};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
@@ -80,11 +83,15 @@ fn open_transaction(bed: &KafkaBed, id: &str) -> KafkaProducer {
     bed.runtime
         .block_on(other.send(&topic.as_str().into(), 0, None, Some("1".into()), Vec::new()))
         .unwrap();
-    let segment = bed.broker.folder.join(format!("data/{topic}-0/{:020}.log", 0));
     until("the broker has that record", LIMIT, || {
-        segment.metadata().ok().filter(|file| file.len() > 0)
+        first_segment(bed).metadata().ok().filter(|file| file.len() > 0)
     });
     other
+}
+
+/// Returns the broker's file with the first records of `t`.
+fn first_segment(bed: &KafkaBed) -> PathBuf {
+    bed.broker.folder.join(bed.filled("data/{}.{}.t-0/00000000000000000000.log"))
 }
 
 fn delete_topic(bed: &KafkaBed, topic: &str) {
@@ -163,6 +170,64 @@ fn kf06_kf16_a_broker_that_restarts_or_answers_late_loses_and_doubles_nothing() 
         }
     });
     bed.broker.script("remove", &[]);
+}
+
+/// Pauses a new job and, under its transactional id, writes one record in a transaction that ends in this way.
+fn ended_transaction(word: &str, broker: &Broker, is_commit: bool) -> (KafkaBed, KafkaProducer) {
+    let bed = KafkaBed::between(word, servers().source, broker.clone());
+    bed.stream("topics.partitions = 1");
+    bed.act("pause");
+    until("the job has given its producer up", LIMIT, || {
+        meta(&bed, "fence")["owner"].is_null().then_some(())
+    });
+    let mut producer = open_transaction(&bed, meta(&bed, "takeover")[0].as_str().unwrap());
+    let ending = async {
+        if is_commit {
+            producer.commit().await
+        } else {
+            producer.abort().await
+        }
+    };
+    bed.runtime.block_on(ending).unwrap();
+    (bed, producer)
+}
+
+#[test]
+fn a_marker_that_the_broker_lost_is_written_again_or_stops_the_job() {
+    const MARKER_BYTES: u64 = 78;
+    let broker = Broker::own("markers");
+    let (committed, _) = ended_transaction("committed", &broker, true);
+    let (aborted, _) = ended_transaction("aborted", &broker, false);
+    let (forgotten, mut producer) = ended_transaction("forgotten", &broker, false);
+    forgotten.runtime.block_on(async {
+        producer
+            .add_partitions(&[(forgotten.filled("peer.{}").into(), 0)])
+            .await
+            .unwrap();
+        producer.commit().await.unwrap();
+    });
+
+    broker.signal("KILL");
+    broker.script("stop", &[]);
+    for bed in [&committed, &aborted, &forgotten] {
+        let segment = File::options().write(true).open(first_segment(bed)).unwrap();
+        segment.set_len(segment.metadata().unwrap().len() - MARKER_BYTES).unwrap();
+    }
+    broker.script("start", &[]);
+    assert!(committed.read("{}.{}.t").is_empty(), "consumers wait for the marker");
+
+    for bed in [&committed, &aborted, &forgotten] {
+        bed.act("resume");
+    }
+    committed.records("t", 1);
+    forgotten.run_printed(forgotten.await_failure("PEER1512")["fix"].as_str().unwrap());
+    forgotten.act("restart");
+    forgotten.await_state("streaming");
+    for bed in [&aborted, &forgotten] {
+        bed.fill(7, 7);
+        assert_eq!(bed.records("t", 1)[0].key["id"], 7);
+    }
+    broker.script("remove", &[]);
 }
 
 #[test]
@@ -333,6 +398,15 @@ fn a_deleted_topic_stops_the_job_until_its_table_leaves() {
     bed.act("restart");
     bed.await_state("streaming");
     bed.await_same_rows();
+}
+
+#[test]
+fn a_new_table_does_not_bring_the_deleted_topic_of_another_back() {
+    let bed = KafkaBed::new("unrelated");
+    bed.stream("");
+    delete_topic(&bed, "{}.{}.t");
+    bed.on_source(&["CREATE TABLE {}.u (id INT PRIMARY KEY)"]);
+    bed.await_failure("PEER1506");
 }
 
 #[test]

@@ -4,15 +4,6 @@ use crate::bed::{KafkaBed, LIMIT};
 use crate::support::peers::TestCluster;
 use crate::support::wait::until;
 
-/// Runs the commands of Kafka's tools that stand in a text, against the listener that allows everything.
-fn run_printed(bed: &KafkaBed, text: &str) {
-    for command in text.split("kafka-").skip(1) {
-        let words = Vec::from_iter(command.split([';', '"']).next().unwrap().split(' '));
-        bed.broker
-            .script("tool", &[&[words[0].trim_end_matches(".sh")], &words[3..]].concat());
-    }
-}
-
 fn with_login(bed: &mut KafkaBed, login: &str) {
     let ca = std::fs::read_to_string(bed.broker.folder.join("ca.pem")).unwrap();
     bed.connection = format!(
@@ -35,7 +26,7 @@ fn kf10_check_prints_the_rights_and_topics_with_which_a_job_runs() {
     refusal(&bed, &["check", &bed.job_file(sink)], "PEER1502");
     with_login(&mut bed, "user = \"limited\"\npassword = \"secret\"");
     for code in ["PEER1503", "PEER1506"] {
-        run_printed(&bed, &refusal(&bed, &["check", &bed.job_file(sink)], code));
+        bed.run_printed(&refusal(&bed, &["check", &bed.job_file(sink)], code));
     }
     bed.fill(1, 3);
     bed.stream(sink);

@@ -26,40 +26,9 @@ pub struct LastTransaction {
 }
 
 impl HangingTransaction {
-    /// Returns whether the missing marker is a commit; `None` if nobody knows that any more.
+    /// Returns whether these records belong to that transaction. If not, nobody knows any more which marker is missing.
     #[must_use]
-    pub fn was_committed(&self, last: Option<LastTransaction>) -> Option<bool> {
-        last.filter(|last| last.producer_epoch == self.producer_epoch)
-            .map(|last| last.is_committed)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_end_of_the_same_transaction_tells_which_marker_is_missing() {
-        let hanging = HangingTransaction {
-            topic: "t".into(),
-            partition: 0,
-            start_offset: 7,
-            producer_epoch: 26,
-        };
-        let after = |producer_epoch, is_committed| {
-            hanging.was_committed(Some(LastTransaction {
-                producer_epoch,
-                is_committed,
-            }))
-        };
-        assert_eq!(
-            [
-                after(26, false),
-                after(26, true),
-                after(27, false),
-                hanging.was_committed(None)
-            ],
-            [Some(false), Some(true), None, None]
-        );
+    pub fn is_part_of(&self, last: LastTransaction) -> bool {
+        last.producer_epoch == self.producer_epoch
     }
 }

@@ -1,12 +1,10 @@
-//! The Kafka client: topics, the content of a compacted topic, and transactions.
+//! The connections to a cluster: its topics, the content of a compacted topic, and what its coordinator knows of transactions.
 //!
-//! This file and `kafka::client_error` are the only ones that name the client library, so that another can take its place
-//! (docs/decisions/0011-kafka-client.md). They know nothing of jobs or rows. Every call is bounded in time.
+//! Made by `kafka::connection`. It starts each `producer`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,13 +15,13 @@ use krafka::admin::{
 use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel};
 use krafka::error::ErrorCode;
-use krafka::interceptor::{InterceptorResult, ProducerInterceptor, RecordContext};
-use krafka::producer::{RecordMetadata, TransactionState, TransactionalProducer};
-use krafka::{CloseOptions, Compression, Headers, Kafka, KrafkaError, Record};
-use tokio::time::{sleep, timeout};
+use krafka::{CloseOptions, Kafka, KrafkaError};
+use tokio::time::sleep;
 
 use crate::core::kafka::hanging::{HangingTransaction, LastTransaction};
-use crate::kafka::client_error::ClientError;
+use crate::kafka::client::call::{CALL_TIME_MAX, CLOSE_TIME_MAX, RETRY_DELAY, call, with_topic};
+use crate::kafka::client::error::ClientError;
+use crate::kafka::client::producer::{KafkaProducer, ProducerSettings};
 
 /// The time for one connection with TLS and login. It leaves room to try a second broker within `CONNECT_TIME_MAX`.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(4);
@@ -31,18 +29,6 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(4);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// The time for one answer. A cluster replaces a silent broker after 9 s by default, so the retry finds the new leader.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
-/// The time for a call with its retries: three requests.
-const CALL_TIME_MAX: Duration = Duration::from_secs(30);
-/// The time for tidying up, which the broker otherwise does later by itself (a guess).
-const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
-/// The first pause before a retry: about the time in which a broker completes the transaction before.
-const RETRY_DELAY: Duration = Duration::from_millis(10);
-/// The bytes of unacknowledged records from which `send` waits: full batches for 16 partitions.
-const BUFFER_BYTES: usize = 16 * BATCH_BYTES_MAX;
-/// The buffer must hold one record, so it grows up to this size for topics that allow very large ones.
-const BUFFER_BYTES_MAX: usize = 4 * BUFFER_BYTES;
-/// Kafka's default limit. Batches should be large, because a partition has only one in flight.
-const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The bit of the operation Read among a topic's authorized operations (KIP-430).
 const READ_OPERATION: i32 = 1 << 3;
 /// The bit of the operation Write.
@@ -123,28 +109,6 @@ pub enum ReadEnd {
     HighWatermark,
 }
 
-/// How transactions are written.
-#[derive(Clone, Debug)]
-pub struct ProducerSettings {
-    /// The id that only one producer has at a time.
-    pub transactional_id: String,
-    /// `none`, `lz4`, `snappy`, `gzip` or `zstd`.
-    pub compression: &'static str,
-    /// The age at which the broker aborts a transaction.
-    pub transaction_timeout: Duration,
-    /// The smallest limit of the topics. Only a batch of one record is ever larger.
-    pub record_bytes_max: usize,
-}
-
-impl ProducerSettings {
-    /// Returns the size of the largest record that the producer has room for.
-    #[must_use]
-    pub fn largest_record_bytes(&self) -> usize {
-        self.record_bytes_max
-            .clamp(BUFFER_BYTES - BATCH_BYTES_MAX, BUFFER_BYTES_MAX - BATCH_BYTES_MAX)
-    }
-}
-
 /// The connections to one cluster. They end when it is dropped.
 #[derive(Debug)]
 pub struct KafkaClient {
@@ -206,12 +170,23 @@ impl KafkaClient {
         call("create topics", CALL_TIME_MAX, async {
             let topics = specs.iter().map(NewTopicSpec::to_request).collect::<Result<Vec<_>, _>>()?;
             let options = CreateTopicsOptions::default().validate_only(validate_only);
-            without(
+            ignoring_code(
                 ErrorCode::TopicAlreadyExists,
                 self.admin.create_topics(topics, options).await?,
             )?;
             let names: Vec<_> = specs.iter().map(|spec| spec.name.clone()).collect();
-            while !validate_only && !self.have_leaders(&names).await? {
+            while !validate_only && self.count_served(&names).await? != Some(names.len()) {
+                sleep(RETRY_DELAY).await;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until every partition of those of the topics that exist has a leader that answers.
+    pub async fn await_leaders(&self, topics: &[String]) -> Result<(), ClientError> {
+        call("find a leader for each partition of the job", CALL_TIME_MAX, async {
+            while self.count_served(topics).await?.is_none() {
                 sleep(RETRY_DELAY).await;
             }
             Ok(())
@@ -247,13 +222,20 @@ impl KafkaClient {
         .await
     }
 
-    /// Returns how the last transaction of an id ended; `None` if it is open, or the coordinator does not tell. A new producer makes it forget.
+    /// Returns how the last transaction of an id ended; `None` if it is open, or there is none. Starting a producer erases this state.
     /// The answer holds only where [`KafkaProducer::has_epoch_per_transaction`].
     pub async fn last_transaction(&self, transactional_id: &str) -> Result<Option<LastTransaction>, ClientError> {
+        let action = "describe the last transaction";
         let asking = self.admin.describe_transactions([transactional_id], Default::default());
-        let answers = call("describe the last transaction", CALL_TIME_MAX, asking).await?;
-        let Some(Ok(last)) = answers.into_values().next() else {
-            return Ok(None);
+        let answers = call(action, CALL_TIME_MAX, asking).await?;
+        let last = match answers.into_values().next() {
+            Some(Ok(last)) => last,
+            None
+            | Some(Err(KrafkaError::Broker {
+                code: ErrorCode::TransactionalIdNotFound,
+                ..
+            })) => return Ok(None),
+            Some(Err(error)) => return Err(ClientError::new(action, &error)),
         };
         let is_committed = last.state.ends_with("Commit");
         Ok((is_committed || last.state.ends_with("Abort")).then_some(LastTransaction {
@@ -269,26 +251,10 @@ impl KafkaClient {
         topics: &[String],
         producer: &KafkaProducer,
     ) -> Result<Vec<HangingTransaction>, ClientError> {
-        let (id, epoch) = (producer.producer.producer_id(), i32::from(producer.producer.producer_epoch()));
         call("look for hanging transactions", CALL_TIME_MAX, async {
-            let partitions = partitions_of(&self.existing_topics(topics).await?);
-            let mut hanging = Vec::new();
-            for (place, states) in self.admin.describe_producers(partitions, Default::default()).await? {
-                let states = states.map_err(|error| with_topic(&place.topic, error))?;
-                if let Some(state) = states
-                    .iter()
-                    .find(|state| state.producer_id == id && state.producer_epoch < epoch)
-                    && let Some(start_offset) = state.current_transaction_start_offset
-                {
-                    hanging.push(HangingTransaction {
-                        topic: place.topic,
-                        partition: place.partition.cast_unsigned(),
-                        start_offset,
-                        producer_epoch: state.producer_epoch,
-                    });
-                }
-            }
-            Ok(hanging)
+            producer
+                .left_open_in(partitions_of(&self.existing_topics(topics).await?))
+                .await
         })
         .await
     }
@@ -301,15 +267,15 @@ impl KafkaClient {
 
     async fn existing_topics(&self, names: &[String]) -> krafka::Result<BTreeMap<String, TopicDescription>> {
         let answers = self.admin.describe_topics(names, Default::default()).await?;
-        without(ErrorCode::UnknownTopicOrPartition, answers)
+        ignoring_code(ErrorCode::UnknownTopicOrPartition, answers)
     }
 
-    /// Asks the leaders themselves, because the metadata names them before they serve.
-    async fn have_leaders(&self, names: &[String]) -> krafka::Result<bool> {
+    /// Returns how many of the topics exist; `None` if a leader of one does not answer. The metadata names leaders before they serve.
+    async fn count_served(&self, names: &[String]) -> krafka::Result<Option<usize>> {
         let topics = self.existing_topics(names).await?;
         let ends = Vec::from_iter(partitions_of(&topics).into_iter().map(|place| (place, OffsetSpec::Latest)));
         let answers = self.admin.list_offsets(ends, Default::default()).await?;
-        Ok(topics.len() == names.len() && answers.values().all(Result::is_ok))
+        Ok(answers.values().all(Result::is_ok).then_some(topics.len()))
     }
 
     /// The position also moves over control records and aborted records, but never into an open transaction.
@@ -364,143 +330,6 @@ impl KafkaClient {
             .next()
             .ok_or_else(|| KrafkaError::unknown_topic(topic))?;
         Ok(answer?.offset)
-    }
-}
-
-/// Writes one transaction after the other.
-///
-/// Its first failure is final: every later call returns it, so a transaction that lacks a record is never committed. It
-/// never takes the transactional id back from a newer producer. Dropping it aborts the open transaction, if the broker
-/// answers soon, and ends its tasks and connections.
-#[derive(Debug)]
-pub struct KafkaProducer {
-    producer: Arc<TransactionalProducer>,
-    failure: Arc<FirstFailure>,
-}
-
-impl KafkaProducer {
-    /// Queues a record, and begins a transaction if none is open. Waits while the buffer is full.
-    /// Records of one partition keep their order. A refusal by the broker is returned by a later call.
-    pub async fn send(
-        &mut self,
-        topic: &Arc<str>,
-        partition: u32,
-        key: Option<Bytes>,
-        value: Option<Bytes>,
-        headers: Vec<(&'static str, Bytes)>,
-    ) -> Result<(), ClientError> {
-        self.failure.check()?;
-        if !self.is_open() {
-            self.failure.record("begin a transaction", self.producer.begin())?;
-        }
-        let mut record = Record::new(&**topic, Bytes::new()).partition(partition.cast_signed());
-        record.key = key;
-        record.value = value;
-        record.headers = headers
-            .into_iter()
-            .map(|(name, value)| (name.to_owned(), Some(value)))
-            .collect();
-        self.failure
-            .record("send a record", self.producer.enqueue(record).await.map(drop))
-    }
-
-    /// Commits the open transaction, if there is one. After a failure, only reading tells whether it was committed.
-    pub async fn commit(&mut self) -> Result<(), ClientError> {
-        self.end("commit the transaction", self.producer.commit()).await
-    }
-
-    /// Aborts the open transaction, if there is one. Its records are delivered first, so success proves that the broker
-    /// accepts them.
-    pub async fn abort(&mut self) -> Result<(), ClientError> {
-        self.end("abort the transaction", self.producer.abort()).await
-    }
-
-    /// Returns whether a transaction has begun and is not known to have ended.
-    pub fn is_open(&self) -> bool {
-        self.producer.state() != TransactionState::Ready
-    }
-
-    /// Returns whether the cluster gives each transaction a producer epoch of its own, as Kafka 4.0 does (KIP-890).
-    pub fn has_epoch_per_transaction(&self) -> bool {
-        self.producer.transaction_version().is_v2()
-    }
-
-    async fn start(kafka: Kafka, settings: ProducerSettings) -> krafka::Result<Self> {
-        let failure = Arc::new(FirstFailure::default());
-        let batch_bytes = settings.record_bytes_max.clamp(1, BATCH_BYTES_MAX);
-        let producer = kafka
-            .producer()
-            .compression(codec(settings.compression)?)
-            // Compression makes random bytes a little longer.
-            .batch_size(batch_bytes - batch_bytes / 16)
-            .buffer_memory(settings.largest_record_bytes() + BATCH_BYTES_MAX)
-            .transaction_timeout(settings.transaction_timeout)
-            .delivery_timeout(CALL_TIME_MAX)
-            .max_block(CALL_TIME_MAX)
-            .retry_backoff(RETRY_DELAY)
-            .metrics_push(false)
-            .interceptor(Arc::clone(&failure))
-            .build_transactional(settings.transactional_id)
-            .await?;
-        Ok(Self {
-            producer: Arc::new(producer),
-            failure,
-        })
-    }
-
-    /// Delivers all records, and sends `decision` only if the broker accepted them.
-    async fn end(&self, action: &str, decision: impl Future<Output = krafka::Result<()>>) -> Result<(), ClientError> {
-        self.failure.check()?;
-        if !self.is_open() {
-            return Ok(());
-        }
-        self.failure
-            .record(action, within(CALL_TIME_MAX, self.producer.flush()).await)?;
-        self.failure.record(action, within(CALL_TIME_MAX, decision).await)
-    }
-}
-
-impl Drop for KafkaProducer {
-    /// The library would go on sending what is buffered. Nobody can wait for the task here, but it ends in bounded time.
-    fn drop(&mut self) {
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let producer = Arc::clone(&self.producer);
-            runtime.spawn(async move { producer.close_with(CloseOptions::new().timeout(CLOSE_TIME_MAX)).await });
-        }
-    }
-}
-
-/// The first failure of a writer. The later errors of the library no longer tell the cause.
-#[derive(Debug, Default)]
-struct FirstFailure(OnceLock<ClientError>);
-
-impl FirstFailure {
-    fn check(&self) -> Result<(), ClientError> {
-        self.0.get().cloned().map_or(Ok(()), Err)
-    }
-
-    fn record(&self, action: &str, outcome: krafka::Result<()>) -> Result<(), ClientError> {
-        if let Err(error) = outcome {
-            self.0.get_or_init(|| ClientError::in_transaction(action, &error));
-        }
-        self.check()
-    }
-}
-
-impl ProducerInterceptor for FirstFailure {
-    fn on_acknowledgement(
-        &self,
-        topic: &str,
-        _partition: i32,
-        outcome: Result<&RecordMetadata, &KrafkaError>,
-        _headers: &Headers,
-        _context: &mut RecordContext,
-    ) -> InterceptorResult {
-        if let Err(error) = outcome {
-            self.0
-                .get_or_init(|| ClientError::in_transaction(&format!("write to the topic `{topic}`"), error));
-        }
-        Ok(())
     }
 }
 
@@ -604,41 +433,12 @@ fn setting<T: FromStr>(topic: &str, config: &[ConfigEntry], name: &str) -> krafk
     value.ok_or_else(|| KrafkaError::config(format!("the broker reports no valid `{name}` for the topic `{topic}`")))
 }
 
-fn codec(name: &str) -> krafka::Result<Compression> {
-    match name {
-        "none" => Ok(Compression::None),
-        "lz4" => Ok(Compression::Lz4),
-        "snappy" => Ok(Compression::Snappy),
-        "gzip" => Ok(Compression::Gzip),
-        "zstd" => Ok(Compression::Zstd),
-        other => Err(KrafkaError::config(format!(
-            "the compression is `{other}`, expected `none`, `lz4`, `snappy`, `gzip` or `zstd`"
-        ))),
-    }
-}
-
 /// Leaves out the topics that were answered with the `harmless` code, and fails on any other error.
-fn without<T>(harmless: ErrorCode, answers: HashMap<String, krafka::Result<T>>) -> krafka::Result<BTreeMap<String, T>> {
+fn ignoring_code<T>(harmless: ErrorCode, answers: HashMap<String, krafka::Result<T>>) -> krafka::Result<BTreeMap<String, T>> {
     let kept = answers.into_iter().filter_map(|(topic, answer)| match answer {
         Ok(value) => Some(Ok((topic, value))),
         Err(KrafkaError::Broker { code, .. }) if code == harmless => None,
         Err(error) => Some(Err(with_topic(&topic, error))),
     });
     kept.collect()
-}
-
-fn with_topic(topic: &str, error: KrafkaError) -> KrafkaError {
-    match error {
-        KrafkaError::Broker { code, message } => KrafkaError::broker(code, format!("topic `{topic}`: {message}")),
-        other => other,
-    }
-}
-
-async fn call<T>(action: &str, limit: Duration, work: impl Future<Output = krafka::Result<T>>) -> Result<T, ClientError> {
-    within(limit, work).await.map_err(|error| ClientError::new(action, &error))
-}
-
-async fn within<T>(limit: Duration, work: impl Future<Output = krafka::Result<T>>) -> krafka::Result<T> {
-    let outcome = timeout(limit, work).await;
-    outcome.map_err(|_| KrafkaError::timeout(format!("it was not done within {} s", limit.as_secs())))?
 }
