@@ -27,6 +27,8 @@ impl PeerCommand for Explain {
 
     const ROUTES: &'static [Route] = &[Route::get("/v1/errors/{name}")];
 
+    const MAY_QUOTE_ROWS: bool = false;
+
     fn access(&self) -> Access<'_> {
         Access::to_look(Role::Viewer, AccessScope::Cluster)
     }

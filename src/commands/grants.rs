@@ -71,6 +71,8 @@ impl PeerCommand for PrintGrants {
 
     const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}/grants"), Route::post("/v1/grants")];
 
+    const MAY_QUOTE_ROWS: bool = false;
+
     fn access(&self) -> Access<'_> {
         match &self.job {
             JobOrText::Name(job) => Access::to_look(Role::Viewer, AccessScope::Job(job)),

@@ -69,8 +69,10 @@ use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::listeners::connection::ConnectionOrigin;
 use crate::core::access::audit::AuditEntry;
 use crate::core::access::caller::Caller;
+use crate::core::access::role::Role;
 use crate::core::access::token::TokenRefusal;
 use crate::core::fault::Faults;
+use crate::core::redaction::redact_json;
 
 /// Longest wait for an answer. A peer needs at most 5 s, so this cuts off only one that is stuck.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
@@ -87,6 +89,9 @@ pub trait PeerCommand: Args + Send {
 
     /// How long it may take.
     const TIME_MAX: Duration = ANSWER_TIME_MAX;
+
+    /// Whether its answer may hold the text of a job's error. Viewers get such an answer without the values of rows.
+    const MAY_QUOTE_ROWS: bool = true;
 
     /// Who may run it, on what, and whether it changes anything.
     fn access(&self) -> Access<'_>;
@@ -174,7 +179,10 @@ impl CommandRunner for PeerHandle {
             if let Some(text) = command.job_text().filter(|_| is_about_text) {
                 known_databases::check_text(&peer, text, is_change).await?;
             }
-            command.run(&peer).await
+            if peer.caller.may(Role::Operator) || !command.may_quote_rows() {
+                return command.run(&peer).await;
+            }
+            command.redacted(command.clone().run(&peer).await?)
         })
     }
 
@@ -312,6 +320,13 @@ macro_rules! commands {
                 }
             }
 
+            /// See [`PeerCommand::MAY_QUOTE_ROWS`].
+            fn may_quote_rows(&self) -> bool {
+                match self {
+                    $($(Self::$name(_) => <$arguments>::MAY_QUOTE_ROWS,)+)+
+                }
+            }
+
             /// See [`PeerCommand::typed`].
             fn typed(&self) -> Option<String> {
                 match self {
@@ -397,6 +412,16 @@ macro_rules! commands {
 }
 
 impl Command {
+    /// Returns its answer without the values of rows.
+    fn redacted(&self, answer: CommandAnswer) -> Result<CommandAnswer, CommandError> {
+        let mut json = serde_json::to_value(&answer).expect("an answer has only text keys");
+        if !redact_json(&mut json) {
+            return Ok(answer);
+        }
+        self.read_answer(&json.to_string())
+            .map_err(|_| CommandError::not_ready("this answer", "it cannot be shown without the values of rows"))
+    }
+
     /// What was typed beside its name and its job, for the audit. The text of a job is left out: its version stands in the history.
     fn arguments(&self) -> String {
         if let Some(typed) = self.typed() {

@@ -1,12 +1,13 @@
-//! Takes the values of rows out of a text for the log: keys of conflicts, statements of the source, and messages of MySQL.
+//! Takes the values of rows out of a text for the log or for a viewer: keys of conflicts, statements of the source, and messages of MySQL.
 //!
-//! Operators need them in `peer status`, and errors travel between peers as text. So they are removed in one place, where a line is
-//! written. A value may contain any quote, so everything behind the place where one can begin is dropped.
+//! Operators need them in `peer status`, and errors travel between peers as text. So they are removed at the end, where a line is
+//! written or a command answers. A value may contain any quote, so everything behind the place where one can begin is dropped.
 
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
 use regex::Regex;
+use serde_json::Value;
 
 /// MySQL errors whose messages name only accounts, objects and limits. Any other may quote a value, as "Duplicate entry" does.
 const HARMLESS_CODES: [u16; 21] = [
@@ -23,6 +24,7 @@ static LEAD_IN: LazyLock<Regex> = LazyLock::new(|| {
         r"(?:error|ERROR) (?<code>[0-9]+)[^:]*:",
         r"transaction [^ ]* on the source(?:,|: found)",
         r"outside of a transaction:",
+        r", row key",
         r"panicked with message",
         r"`(?i-u:insert|replace|update|delete|create|alter) ",
         // A conflict whose text was shortened.
@@ -41,7 +43,21 @@ pub fn redact(text: &str) -> Cow<'_, str> {
         .find(|found| !found.name("code").is_some_and(|code| is_harmless(code.as_str())))
         .and_then(|found| Some(found.get(0)?.end()));
     match end {
-        Some(end) => format!("{} [redacted; see `peer status`]", &text[..end]).into(),
+        Some(end) => format!("{} [redacted; operators see it in `peer status`]", &text[..end]).into(),
         None => text,
+    }
+}
+
+/// Redacts all texts in a JSON value, and returns whether one of them changed.
+pub fn redact_json(value: &mut Value) -> bool {
+    match value {
+        Value::String(text) => {
+            let Cow::Owned(redacted) = redact(text) else { return false };
+            *text = redacted;
+            true
+        }
+        Value::Array(values) => values.iter_mut().fold(false, |changed, value| changed | redact_json(value)),
+        Value::Object(fields) => fields.values_mut().fold(false, |changed, value| changed | redact_json(value)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }

@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use crate::core::redaction::redact;
+use crate::core::redaction::{redact, redact_json};
 
 /// The form of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -17,18 +17,18 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// Returns a line without the values of rows.
-    pub(super) fn redact(self, line: &str) -> Cow<'_, str> {
+    /// Returns a line as it is written, which is without the values of rows.
+    pub(super) fn redact_and_normalize(self, line: &str) -> Cow<'_, str> {
         if self == Self::Text {
             return redact(line);
         }
-        let mut fields: Map<String, Value> = serde_json::from_str(line).unwrap_or_default();
-        for field in fields.values_mut() {
-            if let Value::String(text) = field {
-                *text = redact(text).into_owned();
-            }
+        let mut fields = Value::Object(serde_json::from_str(line).unwrap_or_default());
+        redact_json(&mut fields);
+        // Tasks name their job with its incarnation, and one search for the name must find all lines.
+        if let Some((name, number)) = fields["job"].as_str().and_then(|job| job.split_once('#')) {
+            (fields["job"], fields["incarnation"]) = (json!(name), json!(number.parse::<u64>().ok()));
         }
-        Value::Object(fields).to_string().into()
+        fields.to_string().into()
     }
 
     /// Returns the line that stands for lines that were lost.

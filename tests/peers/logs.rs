@@ -1,4 +1,4 @@
-//! The log of a peer: its form, its level, and what never stands in it or in a core file.
+//! The log of a peer: its form, its level, and what never stands in it, in a core file or in an answer to a viewer.
 
 use std::fs;
 use std::time::Duration;
@@ -14,6 +14,30 @@ use crate::support::wait::until;
 
 const VALUE: &str = "7654321";
 
+fn assert_viewer_sees_no_value(bed: &JobBed, token: &str) {
+    let job = bed.job.name.as_str();
+    for words in [
+        &["status", job][..],
+        &["history", job],
+        &["overview"],
+        &["jobs"],
+        &["alerts"],
+        &["audit"],
+    ] {
+        let output = bed
+            .cluster
+            .any()
+            .command(words)
+            .arg("--json")
+            .env("PEER_TOKEN", token)
+            .output()
+            .unwrap();
+        let answer = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && !answer.contains(VALUE), "{words:?}: {output:?}");
+        assert!(words[0] != "status" || answer.contains("[redacted"), "{answer}");
+    }
+}
+
 /// Runs a job at the level `trace` into a conflict and then into a statement that MySQL refuses, and returns the log.
 fn log_of_failures(format: &str) -> String {
     let mut bed = JobBed::new(&format!("log{format}"), &["t"]);
@@ -28,6 +52,8 @@ fn log_of_failures(format: &str) -> String {
     bed.on_source(&[&insert, "ALTER TABLE {}.t ADD UNIQUE (v)"]);
     assert!(bed.await_state("paused").to_string().contains(VALUE));
     assert!(peer.log().contains("DEBUG"));
+    let token = String::from_utf8(peer.cli(&["token", "add", "looks", "--role", "viewer"]).stdout).unwrap();
+    assert_viewer_sees_no_value(&bed, token.trim());
 
     peer.json(&["log", "error"]).unwrap();
     bed.on_target(&["UPDATE {}.t SET id = 1"]);
@@ -37,6 +63,7 @@ fn log_of_failures(format: &str) -> String {
             .to_string()
             .contains(&format!("Duplicate entry '{VALUE}'"))
     );
+    assert_viewer_sees_no_value(&bed, token.trim());
     let log = until("both failures are logged", Duration::from_secs(20), || {
         Some(peer.log()).filter(|log| log.matches("sink task failed").count() == 2)
     });
@@ -67,6 +94,7 @@ fn a_text_log_names_a_conflict_without_its_key() {
 fn a_json_log_stays_json_where_values_are_taken_out() {
     for line in log_of_failures("json").lines() {
         let event: Value = serde_json::from_str(line).expect(line);
+        assert!(event["job"].is_null() || event["job"] == "logjson", "{line}");
         assert!(
             ["timestamp", "level", "message"].iter().all(|field| event[field].is_string()),
             "{line}"

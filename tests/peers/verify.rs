@@ -449,7 +449,7 @@ fn a_job_that_is_compared_all_the_time_says_in_its_status_what_differs() {
         seen["changed"]["differences"] == 1
             && seen["changed"]["last_difference"]
                 .as_str()
-                .is_some_and(|row| row.ends_with(".a id=2"))
+                .is_some_and(|row| row.ends_with(".a, row key id=2"))
     });
     bed.on_source(&["UPDATE {}.a SET v = 'newer' WHERE id = 2"]);
     status(&bed, "it is equal again", &|seen| {

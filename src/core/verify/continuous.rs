@@ -141,7 +141,7 @@ impl KnownResults {
             ..last
         });
         report.changed.differences = self.differing.len() as u64;
-        report.changed.last_difference = self.differing.last().map(|(table, key)| format!("{table} {key}"));
+        report.changed.last_difference = self.differing.last().map(|(table, key)| format!("{table}, row key {key}"));
     }
 }
 
@@ -208,6 +208,6 @@ mod tests {
         known.tell(&mut report, 8_500);
         assert_eq!(report.differences(), 4);
         assert_eq!(report.last_pass.map(|last| last.age_s), Some(7));
-        assert_eq!(report.changed.last_difference.as_deref(), Some("s.a id=1"));
+        assert_eq!(report.changed.last_difference.as_deref(), Some("s.a, row key id=1"));
     }
 }
