@@ -62,7 +62,17 @@ struct Comparison {
 
 impl Comparison {
     fn is_running(&self) -> bool {
-        self.report.has_changed().is_ok()
+        let report = self.report.borrow();
+        !report.is_done && report.reason.is_none() && self.report.has_changed().is_ok()
+    }
+
+    /// Returns the whole report once it has ended, and only its progress before that.
+    fn current_report(&self) -> VerifyReport {
+        let so_far = self.report.borrow().clone();
+        if self.is_running() {
+            return so_far.of_progress();
+        }
+        self.report.borrow().clone()
     }
 }
 
@@ -144,13 +154,9 @@ impl Verifications {
         match order {
             Some(order) => self.start(peer, job, &spec, order).await.map(Some),
             None => {
-                let known = self
-                    .lock()
-                    .get(&job)
-                    .map(|known| (known.report.borrow().clone(), known.is_running()));
+                let known = self.lock().get(&job).map(Comparison::current_report);
                 match known {
-                    Some((report, true)) => Ok(Some(report.of_progress())),
-                    Some((report, false)) => Ok(Some(report)),
+                    Some(report) => Ok(Some(report)),
                     None => Ok(read_report(&Ownership::of(spec.require_mysql("`peer verify`")?), &job)
                         .await?
                         .map(interrupted)),
@@ -209,7 +215,7 @@ impl Verifications {
             let ended = sender.subscribe();
             if run(peer.clone(), &job, args, target, sender, stop).await {
                 // The target has its report, and whoever asks reads it there.
-                known.lock().remove(&job);
+                known.lock().retain(|_, comparison| !comparison.report.same_channel(&ended));
             }
             publish_verdict(&peer, &job, &ended).await;
         });
@@ -363,22 +369,26 @@ async fn run(
             break Err(NOT_HERE);
         }
         report.send_modify(|report| report.seen_at = Some(peer.me.clock.wall_text()));
-        store_report(&target, job, &report).await;
+        let so_far = report.borrow().clone();
+        store_report(&target, job, &so_far).await;
     };
     let has_lost_sink = ended.is_err() && sink_status(&peer, &job.name).await.is_none();
-    report.send_modify(|report| {
-        report.seen_at = Some(peer.me.clock.wall_text());
-        report.has_lost_sink = has_lost_sink;
-        report.is_done = ended.is_ok();
-        report.reason = ended.as_ref().err().map(ToString::to_string);
-    });
+    let last = VerifyReport {
+        seen_at: Some(peer.me.clock.wall_text()),
+        has_lost_sink,
+        is_done: ended.is_ok(),
+        reason: ended.as_ref().err().map(ToString::to_string),
+        ..report.borrow().clone()
+    };
     if let (Some(feed), Some(started_at)) = (peer.me.verify_feeds.of(job), started_at)
-        && report.borrow().proves_equal()
+        && last.proves_equal()
     {
-        feed.offer_proof(report.borrow().clone(), started_at);
+        feed.offer_proof(last.clone(), started_at);
     }
-    let is_kept = store_report(&target, job, &report).await;
-    let (rows, differences) = (report.borrow().rows(), report.borrow().differences());
+    let (rows, differences) = (last.rows(), last.differences());
+    // Whoever sees the end may start the next comparison, which reads this report from the target.
+    let is_kept = store_report(&target, job, &last).await;
+    report.send_replace(last);
     match ended {
         Ok(()) => info!(job = %job, rows, differences, "both sides are compared"),
         Err(error) => warn!(job = %job, rows, differences, %error, "comparison ended early; `peer verify` goes on from here"),
@@ -398,8 +408,8 @@ async fn publish_verdict(peer: &PeerHandle, job: &JobId, report: &watch::Receive
 }
 
 /// Returns whether the target took it.
-async fn store_report(target: &Ownership, job: &JobId, report: &watch::Sender<VerifyReport>) -> bool {
-    let text = serde_json::to_string(&*report.borrow()).expect("a report has only text keys");
+async fn store_report(target: &Ownership, job: &JobId, report: &VerifyReport) -> bool {
+    let text = serde_json::to_string(report).expect("a report has only text keys");
     let kept = target.keep_report(job, ReportKind::Asked, &text).await;
     if let Err(error) = &kept {
         warn!(job = %job, %error, "the report of the comparison was not kept in the target");
