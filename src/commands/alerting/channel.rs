@@ -98,7 +98,7 @@ async fn post(server: &ReceiverServer, webhook: &WebhookConfig, notification: &A
         .await
         .map_err(|error| error.downcast::<hyper::Error>())
     {
-        // An answer that breaks off may have been a refusal. One that is too long is none.
+        // An answer that breaks off may have been a refusal. An oversized body is not searched for an error code.
         Err(Ok(broken)) => return Err((*broken).into()),
         whole => whole.ok(),
     };

@@ -60,12 +60,16 @@ impl AlertNotifier {
         notifier.set_failures(0);
         loop {
             table.mark_unchanged();
+            let failures_before = notifier.failures;
             if notifier.due().is_empty() {
                 let _ = timeout(IDLE_MAX, table.changed()).await;
             } else {
                 notifier.send_round().await;
             }
-            sleep(PAUSE * (1 << notifier.failures.min(DOUBLINGS_MAX))).await;
+            // After another peer has delivered what failed here, the next alert must not wait for this peer's back-off.
+            let has_failed = notifier.failures != failures_before;
+            let doublings = if has_failed { notifier.failures.min(DOUBLINGS_MAX) } else { 0 };
+            sleep(PAUSE * (1 << doublings)).await;
         }
     }
 

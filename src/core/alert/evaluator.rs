@@ -94,6 +94,7 @@ impl AlertEvaluator {
             } else if now - seen.last >= resolve_after(*rule, policy.threshold_ms(subject, *rule), open) {
                 let Some(open) = open else { continue };
                 changes.push(open.resolved(wall_ms));
+                seen.first = now;
             }
             self.seen.insert(key, seen);
         }
@@ -159,6 +160,12 @@ mod tests {
             (26, None),
         ];
         assert_eq!(changes(Some(10_000), vec![], &steps), [20, 26]);
+    }
+
+    #[test]
+    fn trouble_that_returns_right_after_its_end_must_last_again() {
+        let steps = [(0, ON), (10, ON), (15, None), (16, ON), (25, ON)];
+        assert_eq!(changes(Some(10_000), vec![], &steps), [10, 15, 25]);
     }
 
     #[test]

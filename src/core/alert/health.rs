@@ -58,13 +58,14 @@ impl ClusterHealth {
         &self.peers
     }
 
-    /// Returns how far a peer's clock is from the median of all; `None` if it did not answer.
+    /// Returns how far a peer's clock is from the median of all; `None` if it did not answer. Of two clocks that differ, both count as wrong.
     #[must_use]
     pub fn clock_skew_ms(&self, peer: &str) -> Option<u64> {
         let own = self.clock_offsets_ms.get(peer)?;
         let mut all: Vec<i128> = self.clock_offsets_ms.values().copied().collect();
         all.sort_unstable();
-        u64::try_from(own.abs_diff(all[all.len() / 2])).ok()
+        let (lower, upper) = (all[(all.len() - 1) / 2], all[all.len() / 2]);
+        u64::try_from(own.abs_diff(lower).max(own.abs_diff(upper))).ok()
     }
 
     /// Whether `me` sends to a receiver. The first peer that has it with the same filter and does not fail sends; if all fail, all try.
@@ -104,6 +105,19 @@ mod tests {
             ..PeerHealth::default()
         }));
         assert_eq!(PEERS.map(|peer| cluster.clock_skew_ms(peer)), [Some(9_000), Some(0), Some(0)]);
+    }
+
+    #[test]
+    fn of_two_clocks_that_differ_both_are_blamed() {
+        let mut cluster = ClusterHealth::default();
+        for (peer, wall_ms) in [("a", 150), ("b", 9_200)] {
+            let answer = PeerHealth {
+                wall_ms,
+                ..PeerHealth::default()
+            };
+            cluster.add(peer, answer, (100, 200));
+        }
+        assert_eq!(["a", "b"].map(|peer| cluster.clock_skew_ms(peer)), [Some(9_000); 2]);
     }
 
     #[test]

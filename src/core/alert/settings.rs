@@ -25,7 +25,7 @@ pub struct AlertSettings {
     version: u64,
     profile: Option<String>,
     thresholds_ms: BTreeMap<String, Option<u64>>,
-    /// An end that has passed stays: it tells that an incident before it was muted.
+    /// An expired mute is kept, because it tells that an earlier incident was muted.
     muted_until_ms: BTreeMap<String, u64>,
 }
 

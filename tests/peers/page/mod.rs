@@ -28,6 +28,7 @@ fn an_operator_submits_a_job_finds_its_bottleneck_and_settles_a_conflict_on_the_
     browser.open(&url(bed.cluster.any(), ""));
     browser.shows("No jobs yet");
     the_page_is_small_and_has_all_its_texts(&mut browser);
+    the_page_turns_dark_and_light_again(&mut browser);
     a_job_is_checked_planned_and_submitted(&bed, &mut browser);
     a_locked_target_is_the_bottleneck(&bed, &mut browser);
     a_conflict_is_shown_with_its_row(&bed, &mut browser);
@@ -49,6 +50,14 @@ fn the_page_is_small_and_has_all_its_texts(browser: &mut Browser) {
         browser.evaluate(include_str!("texts.js")),
         json!({"uneven": [], "wordless": [], "durations": durations})
     );
+}
+
+fn the_page_turns_dark_and_light_again(browser: &mut Browser) {
+    let red = "getComputedStyle(document.body).backgroundColor.match(/[0-9]+/)[0]";
+    for brightness in ["< 64", "> 192"] {
+        browser.evaluate("document.querySelector('[aria-label=\"Switch between light and dark\"]').click()");
+        browser.until(&format!("{red} {brightness}"));
+    }
 }
 
 fn a_job_is_checked_planned_and_submitted(bed: &JobBed, browser: &mut Browser) {
