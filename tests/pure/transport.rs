@@ -512,6 +512,8 @@ impl Log {
             .with_ansi(false)
             .with_writer(move || writer.clone())
             .finish();
+        // While there is only one subscriber, `tracing` lets the first thread that reaches a line switch it off for all threads.
+        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
         let guard = tracing::subscriber::set_default(subscriber);
         refused(from, to).await;
         drop(guard);
