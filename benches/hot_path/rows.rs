@@ -1,9 +1,11 @@
 //! What the operations work on: transactions of updates in a table of ten columns, as items and as the packets of a binlog dump.
 
+use peer::core::row::change::{Change, Row};
 use peer::core::row::layout::RowLayout;
-use peer::core::stream::change::{BinlogPosition, Change, Item, Row, TxnPart};
 use peer::core::stream::gtid_set::{Gtid, SourceId};
+use peer::core::stream::item::{Item, TxnPart};
 use peer::core::stream::origin::Origin;
+use peer::core::stream::position::BinlogPosition;
 use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
 
 /// Changes in each transaction.

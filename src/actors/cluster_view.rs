@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::core::ids::{JobId, JobName, NodeId};
+use crate::core::job::spec::Task;
 use crate::core::job::task_report::TaskBrief;
 use crate::core::member::Roster;
-use crate::core::placement::ranking::Task;
 use crate::gossip::Leaving;
 use crate::gossip::membership::Membership;
 use crate::gossip::view::PeerFacts;

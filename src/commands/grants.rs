@@ -14,8 +14,8 @@ use crate::commands::job_change::living_job;
 use crate::commands::target::readable_spec;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
+use crate::core::check::grants::{AccountGrants, GrantNeed, JobGrants};
 use crate::core::ids::JobName;
-use crate::core::job::grants::{AccountGrants, GrantNeed, JobGrants};
 use crate::core::job::spec::JobSpec;
 
 /// What `help grants` says beyond the flags.

@@ -26,8 +26,7 @@ use crate::core::fault::Fault;
 use crate::core::ids::Incarnation;
 use crate::core::job::database_group::{DatabaseGroup, unknown_group};
 use crate::core::job::register::Register;
-use crate::core::job::spec::JobSpec;
-use crate::core::placement::ranking::Task;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::stream::gtid_set::GtidSet;
 
 /// The most members, so that a group stays a small record (guess).

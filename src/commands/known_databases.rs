@@ -14,10 +14,10 @@ use crate::commands::arguments::JobText;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
+use crate::core::check::overlap::Own;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret};
-use crate::core::table::overlap::Own;
 
 /// Refuses a text whose job or databases are not the caller's, and gives it the passwords that are known. `is_change`: it is to be run.
 ///

@@ -25,8 +25,8 @@ use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::merge::{Effective, effective};
 use crate::core::job::record::JobRecord;
-use crate::core::job::spec::ChosenPeer;
-use crate::core::placement::ranking::{Outcome, Task};
+use crate::core::job::spec::{ChosenPeer, Task};
+use crate::core::placement::ranking::Outcome;
 use crate::core::placement::summary::Placed;
 
 /// How long a hand-over may take: a stop has 5 s, and a takeover as long again.

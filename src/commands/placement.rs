@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::commands::text::{UNKNOWN, or_unknown, put_wrapped, table};
 use crate::core::ids::NodeId;
+use crate::core::job::spec::Task;
 use crate::core::member::{Member, name_of};
 use crate::core::placement::explanation::Explanation;
-use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking, Task};
+use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking};
 use crate::core::placement::summary::{Placed, VerdictTotals, why};
 
 /// What one peer is for one task.

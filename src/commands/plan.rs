@@ -25,16 +25,16 @@ use crate::commands::text::{count, put, put_wrapped};
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::check::finding::{Finding, Severity, faults};
+use crate::core::check::overlap::Own;
 use crate::core::check::report::{CheckLine, Checks};
+use crate::core::check::table_plan::{ColumnPlan, TablePlan, TablesPlan};
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::merge::{Effective, with_orders};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::update_plan::{Difference, Impact, Recheck, UpdateBase, differences, recheck};
 use crate::core::placement::summary::Placed;
-use crate::core::table::job_scope::ScopeEffect;
-use crate::core::table::overlap::Own;
-use crate::core::table::table_plan::{ColumnPlan, TablePlan, TablesPlan};
+use crate::core::scope::job_scope::ScopeEffect;
 
 /// What `help plan` says beyond the flags.
 const HELP: &str = "\

@@ -1,7 +1,7 @@
 //! `resync`: copy tables of a job again, while the others stream on.
 //!
 //! The order is a new version of the job's text, so that it reaches whichever peer runs the sink, and the target remembers which orders it has
-//! carried out (`core::table::job_scope`).
+//! carried out (`core::scope::job_scope`).
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -19,13 +19,13 @@ use crate::commands::job_change::living_job;
 use crate::commands::submit::{SubmitView, next_version};
 use crate::commands::target::readable_spec;
 use crate::core::access::role::Role;
+use crate::core::check::overlap::{Certainty, OverlappingTable, Own};
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
-use crate::core::table::job_scope::{JobScope, ScopeEffect};
-use crate::core::table::overlap::{Certainty, OverlappingTable, Own};
+use crate::core::scope::job_scope::{JobScope, ScopeEffect};
+use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::TableName;
-use crate::core::table::selection::choose_one;
 
 /// What `help resync` says beyond the flags.
 const HELP: &str = "\
@@ -201,8 +201,8 @@ mod tests {
 
     use super::*;
     use crate::core::placement::ranking::tests::spec;
-    use crate::core::table::merge::Rows;
-    use crate::core::table::selection::{Renaming, Selection, TablePattern, TableRule};
+    use crate::core::scope::merge::Rows;
+    use crate::core::scope::selection::{Renaming, Selection, TablePattern, TableRule};
 
     #[test]
     fn an_update_does_not_copy_a_table_again_that_others_write_too() {

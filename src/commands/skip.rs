@@ -13,9 +13,9 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::job_change::{ChangeView, change_job, living_job};
 use crate::core::access::role::Role;
-use crate::core::apply::skip::REASON_CHARS_MAX;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
+use crate::core::job::skip::REASON_CHARS_MAX;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 
 /// What `help skip` says beyond the flags.

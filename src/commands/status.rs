@@ -29,6 +29,7 @@ use crate::core::ids::JobName;
 use crate::core::job::merge::Effective;
 use crate::core::job::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
 use crate::core::job::register::Register;
+use crate::core::job::spec::Task;
 use crate::core::job::stages::JobStages;
 use crate::core::job::status::{
     Activity, CopyHeld, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkStatus, SourceStatus, TableProgress,
@@ -36,7 +37,7 @@ use crate::core::job::status::{
 };
 use crate::core::job::task_report::{RetryReport, TaskReport};
 use crate::core::member::{Member, name_of, with_names};
-use crate::core::placement::ranking::{Ranking, Task};
+use crate::core::placement::ranking::Ranking;
 use crate::core::placement::reach::address;
 use crate::core::stream::retention::BinlogReport;
 use crate::core::verify::continuous::ContinuousReport;

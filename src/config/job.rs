@@ -25,9 +25,9 @@ use crate::core::job::spec::{
     SourceSpec,
 };
 use crate::core::placement::reach;
+use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
+use crate::core::scope::selection::SYSTEM_SCHEMAS;
 use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, parse_rate, parse_size, parse_time};
-use crate::core::table::protected_schemas::META_SCHEMA_DEFAULT;
-use crate::core::table::selection::SYSTEM_SCHEMAS;
 
 /// Longest job.toml that is read, in bytes. No job that is written by hand is longer, and memory stays bounded; a guess.
 const TEXT_BYTES_MAX: usize = 256 << 10;

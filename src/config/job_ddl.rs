@@ -4,7 +4,8 @@
 
 use crate::config::document::{Found, Section};
 use crate::config::fault_list::FaultList;
-use crate::core::ddl::policy::{DdlAction, DdlKind, DdlPolicy};
+use crate::core::ddl::policy::{DdlAction, DdlPolicy};
+use crate::core::stream::schema_change::DdlKind;
 
 const ACTIONS: [(&str, DdlAction); 3] = [
     ("apply", DdlAction::Apply),
@@ -73,7 +74,8 @@ fn refuse_skip(found: &Found<String>, faults: &mut FaultList) {
 #[cfg(test)]
 mod tests {
     use crate::config::job::parse_job;
-    use crate::core::ddl::policy::{DdlAction, DdlKind};
+    use crate::core::ddl::policy::DdlAction;
+    use crate::core::stream::schema_change::DdlKind;
 
     const JOB: &str = "name = \"n\"\n[source]\nhost = \"s\"\nuser = \"u\"\n[sink]\nhost = \"t\"\nuser = \"u\"\n";
 

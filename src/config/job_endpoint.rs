@@ -9,8 +9,8 @@ use crate::config::fault_list::FaultList;
 use crate::config::secrets;
 use crate::core::job::database_group::GROUP_PREFIX;
 use crate::core::job::spec::{DatabaseSpec, Secret, StartPoint, TlsMode};
-use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::position::BinlogPosition;
 
 /// Keys that both kinds of endpoint share.
 pub(crate) const ENDPOINT_KEYS: [&str; 12] = [

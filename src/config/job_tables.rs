@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::document::{Found, Section};
 use crate::config::fault_list::FaultList;
-use crate::core::ddl::policy::DdlKind;
 use crate::core::filter::parse::parse;
 use crate::core::filter::row_filter::FILTER_BYTES_MAX;
-use crate::core::table::protected_schemas::ProtectedSchemas;
-use crate::core::table::schema::TableName;
-use crate::core::table::selection::{
-    NAME_PATTERNS_MAX, NamePattern, Renaming, RowKind, Selection, TablePattern, TableRule, too_many_patterns,
+use crate::core::scope::protected_schemas::ProtectedSchemas;
+use crate::core::scope::selection::{
+    NAME_PATTERNS_MAX, NamePattern, Renaming, Selection, TablePattern, TableRule, too_many_patterns,
 };
+use crate::core::stream::schema_change::DdlKind;
+use crate::core::table::mapping::RowKind;
+use crate::core::table::schema::TableName;
 
 /// Most characters of a MySQL identifier.
 const IDENTIFIER_CHARS_MAX: usize = 64;

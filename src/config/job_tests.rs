@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::core::apply::conflict::{OnConflict, RowCheck};
-use crate::core::ddl::policy::{DdlAction, DdlKind};
+use crate::core::ddl::policy::DdlAction;
 use crate::core::job::spec::{ExistingTable, Secret, StartPoint, TlsMode};
+use crate::core::stream::schema_change::DdlKind;
 
 const SMALL: &str = r#"
 name = "orders"

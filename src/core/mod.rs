@@ -25,6 +25,7 @@ pub mod placement;
 pub mod printable;
 pub mod redaction;
 pub mod row;
+pub mod scope;
 pub mod size;
 pub mod snapshot;
 pub mod sql;

@@ -52,8 +52,10 @@ mod tests {
     use super::*;
     use crate::config::job::parse_job;
     use crate::core::ids::NodeId;
-    use crate::core::stream::change::{BinlogPosition, Change, Item, Row, TxnPart, memory_bytes};
+    use crate::core::row::change::{Change, Row, memory_bytes};
     use crate::core::stream::gtid_set::{Gtid, GtidSet};
+    use crate::core::stream::item::{Item, TxnPart};
+    use crate::core::stream::position::BinlogPosition;
     use crate::core::table::schema::SchemaId;
     use crate::flow::byte_channel::channel;
     use crate::flow::chunk_tasks::ChunkTasks;

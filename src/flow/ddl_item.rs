@@ -3,8 +3,8 @@
 //! Used by `merge_stage` before it emits the item. The table is taken as the source has it now, which may be later than the
 //! statement: everything it has executed by then is noted, and the next stream applies none of those transactions to the table.
 
-use crate::core::ddl::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::job::spec::JobSpec;
+use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

@@ -2,17 +2,16 @@
 //!
 //! Used by `merge_stage` in place of `ddl_item`, to which it leaves the tables that have to be copied.
 
-use crate::core::ddl::policy::DdlKind;
-use crate::core::ddl::schema_change::{Ddl, DdlResolution, DdlStep, Replacement};
 use crate::core::ddl::statement::{self, DdlStatement};
 use crate::core::ddl::table_history::{PastDefinition, TableHistory};
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
+use crate::core::scope::selection::choose_one;
+use crate::core::scope::table_map::map_of;
 use crate::core::stream::gtid_set::GtidSet;
-use crate::core::table::mapping::TableMap;
+use crate::core::stream::schema_change::{Ddl, DdlKind, DdlResolution, DdlStep, Replacement};
 use crate::core::table::reshape;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::selection::choose_one;
 use crate::flow::ddl_item;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::lookahead::Lookahead;
@@ -121,7 +120,7 @@ impl DdlResolver<'_> {
     /// Returns the table with what the job's rules make of it.
     fn mapped(&self, mut table: TableSchema) -> Result<TableSchema, Error> {
         if let Some(chosen) = choose_one(&self.spec.tables, &self.spec.selection, &table.name) {
-            let map = TableMap::of(&table, &chosen, &self.spec.selection.skip);
+            let map = map_of(&table, &chosen, &self.spec.selection.skip);
             table.map = map.map_err(|faults| tables::first(Faults(faults)))?.map(Box::new);
         }
         Ok(table)

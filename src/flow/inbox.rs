@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use crate::core::job::spec::LinkSpec;
 use crate::core::job::status::ErrorReport;
-use crate::core::stream::change::Item;
+use crate::core::stream::item::Item;
 use crate::flow::byte_channel::{ByteReceiver, Charge, Weighed};
 use crate::flow::sender::Outgoing;
 use crate::flow::split::split;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use crate::core::apply::conflict::ConflictPolicy;
 use crate::core::apply::group::GroupLimits;
 use crate::core::job::spec::JobSpec;
-use crate::core::table::job_scope::JobScope;
+use crate::core::scope::job_scope::JobScope;
 
 /// The limits of one sink flow.
 #[derive(Clone, Debug)]

@@ -7,8 +7,9 @@ use std::collections::{HashMap, HashSet};
 
 use tokio::sync::watch;
 
+use crate::core::row::change::Change;
 use crate::core::row::minimal_image::MinimalImages;
-use crate::core::stream::change::{Change, Item};
+use crate::core::stream::item::Item;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::source_start::schema_id;
 use crate::mysql::error::Error;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::position::BinlogPosition;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::prepared_search::{self, XA_RECOVER_REFUSED, is_xa_used};

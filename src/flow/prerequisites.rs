@@ -10,13 +10,13 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::core::check::finding::{Finding, Severity, faults};
+use crate::core::check::overlap::Own;
+use crate::core::check::table_plan::{TablePlan, TablesPlan};
 use crate::core::disposition::Disposition;
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::ErrorReport;
-use crate::core::table::overlap::Own;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::table_plan::{TablePlan, TablesPlan};
 use crate::flow::error::FlowError;
 use crate::flow::sink::{OwnershipStore, Sink};
 use crate::flow::sink_flow::{SinkArgs, SourcePeer};

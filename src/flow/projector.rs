@@ -1,16 +1,17 @@
 //! Puts what the merger emits into the form the target gets: other columns, fewer rows, fewer kinds of change.
 //!
 //! Stands between `flow::merge_stage` and the sender, behind the merger: the order, the copy and its folds work on whole rows of
-//! the source. What happens to a row is `core::row::projection`; rows that only the source server can judge are asked of it first
+//! the source. What happens to a row is `core::scope::projection`; rows that only the source server can judge are asked of it first
 //! (`mysql::source::chunks::filter_oracle`), an item's at once.
 
 use std::collections::HashMap;
 
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::row::change::Row;
 use crate::core::row::layout::RowError;
-use crate::core::row::projection::{Projection, ProjectionError};
-use crate::core::stream::change::{Chunk, Item, Row, TxnPart};
+use crate::core::scope::projection::{Projection, ProjectionError};
 use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::item::{Chunk, Item, TxnPart};
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::error::FlowError;
 use crate::flow::source_start::schema_id;

@@ -4,7 +4,7 @@
 
 use futures_util::FutureExt;
 
-use crate::core::stream::change::memory_bytes;
+use crate::core::row::change::memory_bytes;
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::table::schema::SchemaId;

@@ -5,7 +5,7 @@
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::core::apply::concurrent::RowVersion;
-use crate::core::stream::change::{Key, Row};
+use crate::core::row::change::{Key, Row};
 use crate::core::stream::gtid_set::{Gtid, GtidSet, SourceId};
 use crate::core::table::schema::SchemaId;
 use crate::flow::error::FlowError;

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::core::copy::scope_change::{ConcernedTables, ScopeChange};
-use crate::core::ddl::schema_change::Replacement;
 use crate::core::job::spec::JobSpec;
+use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::position::Position;
-use crate::core::table::job_scope::JobScope;
+use crate::core::stream::schema_change::Replacement;
+use crate::core::stream::scope_change::{ConcernedTables, ScopeChange};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::ddl_item::wait_until_visible;
 use crate::mysql::error::Error;

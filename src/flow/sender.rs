@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::core::job::spec::LinkSpec;
 use crate::core::job::status::{Durable, ErrorReport, PreparedWait, SentTotals};
-use crate::core::stream::change::Item;
-use crate::core::table::job_scope::JobScope;
+use crate::core::scope::job_scope::JobScope;
+use crate::core::stream::item::Item;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteReceiver;
 use crate::flow::error::FlowError;

@@ -11,9 +11,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::core::apply::conflict::TargetLook;
-use crate::core::apply::skip::Skips;
 use crate::core::check::finding::Finding;
 use crate::core::ids::{ClusterId, Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
+use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, SinkSpec, StartPoint};
 use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
 use crate::core::stream::progress::Progress;

@@ -15,10 +15,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::core::apply::skip::Skips;
+use crate::core::check::circular::Rivals;
 use crate::core::disposition::Disposition;
 use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
-use crate::core::job::circular::Rivals;
+use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
 use crate::core::ownership::crash_backoff::hold_after;

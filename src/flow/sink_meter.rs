@@ -20,12 +20,11 @@ use crate::core::job::status::{
 };
 use crate::core::link::recent_rate::RecentRate;
 use crate::core::link::wait_clock::WaitClock;
-use crate::core::stream::change::{BinlogPosition, CopyRow};
+use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::lag::LagClock;
-use crate::core::stream::position::Position;
-use crate::core::stream::progress::Progress;
-use crate::core::table::job_scope::JobScope;
+use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::table::schema::TableName;
 use crate::flow::byte_channel::Depth;
 use crate::flow::sink_series::SinkSeries;

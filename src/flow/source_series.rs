@@ -6,7 +6,7 @@
 use metrics::Counter;
 
 use crate::core::job::status::SenderWaits;
-use crate::core::stream::change::Chunk;
+use crate::core::stream::item::Chunk;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::telemetry::metrics::{
     COPY_CHUNKS, COPY_ROWS, GaugeGuard, READER_BYTES, READER_ROWS, READER_TRANSACTIONS, SENDER_BATCHES, SENDER_BYTES,
@@ -141,7 +141,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::core::stream::change::{BinlogPosition, Change, Row};
+    use crate::core::row::change::{Change, Row};
+    use crate::core::stream::position::BinlogPosition;
     use crate::core::table::schema::SchemaId;
     use crate::telemetry::metrics::Metrics;
 

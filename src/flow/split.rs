@@ -2,7 +2,8 @@
 //!
 //! Used by `flow::inbox`. Only transactions can be cut. A chunk is cut by whoever reads it, because its range must fit its rows.
 
-use crate::core::stream::change::{Change, TxnPart};
+use crate::core::row::change::Change;
+use crate::core::stream::item::TxnPart;
 use crate::wire::batch::change_bytes;
 
 /// The parts of a transaction in order, each with at most `bytes_max` bytes of changes or with a single change.
@@ -40,9 +41,10 @@ pub fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::stream::change::{BinlogPosition, Row};
+    use crate::core::row::change::Row;
     use crate::core::stream::gtid_set::{Gtid, SourceId};
     use crate::core::stream::origin::Origin;
+    use crate::core::stream::position::BinlogPosition;
     use crate::core::table::schema::SchemaId;
 
     fn txn(rows: usize, bytes: usize) -> TxnPart {

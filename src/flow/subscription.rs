@@ -8,11 +8,11 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::core::apply::skip;
 use crate::core::ids::SourceEpoch;
+use crate::core::job::skip;
 use crate::core::job::spec::JobSpec;
+use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::progress::Progress;
-use crate::core::table::job_scope::JobScope;
 use crate::flow::byte_channel::channel;
 use crate::flow::error::FlowError;
 use crate::flow::live_limits::LiveLimits;

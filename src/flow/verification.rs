@@ -18,11 +18,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::disposition::Disposition;
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::row::change::{Key, Row};
 use crate::core::row::key::key_of;
 use crate::core::row::layout::RowLayout;
 use crate::core::row::value::Value;
 use crate::core::stable_hash::hash64;
-use crate::core::stream::change::{Key, Row};
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::core::verify::question::{KEYS_MAX, RowDigest, RowsAnswer, RowsQuestion};

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::core::apply::group::{Group, GroupTables};
 use crate::core::ids::JobId;
-use crate::core::stream::change::Key;
+use crate::core::row::change::Key;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::schema::TableName;
 use crate::core::verify::continuous::ContinuousReport;

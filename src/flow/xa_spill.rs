@@ -10,9 +10,11 @@ use tokio::fs::File;
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 use crate::core::job::spec::Compression;
-use crate::core::stream::change::{BinlogPosition, Change, Item, TxnPart};
+use crate::core::row::change::Change;
 use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::item::{Item, TxnPart};
 use crate::core::stream::origin::Origin;
+use crate::core::stream::position::BinlogPosition;
 use crate::flow::error::FlowError;
 use crate::store::spill::SpillFolder;
 use crate::wire::batch::{BatchEncoder, decode_batch, encode_batch};
@@ -213,7 +215,7 @@ mod tests {
     use std::sync::LazyLock;
 
     use super::*;
-    use crate::core::stream::change::Row;
+    use crate::core::row::change::Row;
     use crate::core::stream::gtid_set::SourceId;
     use crate::core::table::schema::SchemaId;
 

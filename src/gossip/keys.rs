@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Generation, JobName, NodeId};
+use crate::core::job::spec::Task;
 use crate::core::member::TaskCounts;
-use crate::core::placement::ranking::Task;
 use crate::gossip::error::GossipError;
 
 /// Most bytes of one value. A value of 64 KiB blocks gossip for ever, measured; an eighth leaves room for the digest.

@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::core::ids::{Generation, JobName, NodeId};
+use crate::core::job::spec::Task;
 use crate::core::member::Member;
-use crate::core::placement::ranking::Task;
 use crate::gossip::error::GossipError;
 use crate::gossip::keys::{self, FORGOTTEN_MAX, Fact, ForgetOrder, ForgottenPeers, Leaving, Profile};
 use crate::gossip::lateness::{self, Late};

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::overlap;
 use crate::core::check::report::{CheckQuestion, TableFacts};
 use crate::core::format::encoder::Encoder;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::TlsMode;
 use crate::core::kafka::commands::grant_rights;
 use crate::core::kafka::fence::FenceRefusal;
-use crate::core::table::overlap;
 use crate::kafka::client::cluster::{KafkaClient, TopicFacts};
 use crate::kafka::client::error::ClientError;
 use crate::kafka::connection::{connect, producer_settings};

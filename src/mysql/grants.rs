@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::job::grants::schema_pattern;
+use crate::core::check::grants::schema_pattern;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

@@ -8,13 +8,14 @@
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 
-use crate::core::copy::scope_change::ScopeChange;
-use crate::core::ddl::schema_change::Ddl;
 use crate::core::job::spec::Compression;
+use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
-use crate::core::stream::change::{Change, Chunk, CopyPlan, Item, Key, Row, TxnPart};
 use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::origin::Origin;
+use crate::core::stream::schema_change::Ddl;
+use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::SchemaId;
 use crate::wire::codec;
 use crate::wire::compress::{Compressor, unpack};
@@ -450,15 +451,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::core::ddl::policy::DdlKind;
-    use crate::core::ddl::schema_change::{DdlSession, DdlStep, Replacement};
-    use crate::core::stream::change::BinlogPosition;
+    use crate::core::scope::job_scope::JobScope;
+    use crate::core::scope::selection::Selection;
     use crate::core::stream::gtid_set::{Gtid, SourceId};
     use crate::core::stream::log_details::{LogDetails, RowPlace};
-    use crate::core::stream::position::Position;
-    use crate::core::table::job_scope::JobScope;
+    use crate::core::stream::position::{BinlogPosition, Position};
+    use crate::core::stream::schema_change::{DdlKind, DdlSession, DdlStep, Replacement};
     use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
-    use crate::core::table::selection::Selection;
 
     fn row() -> impl Strategy<Value = Row> {
         vec(any::<u8>(), 0..40).prop_map(|bytes| Row(bytes.into()))

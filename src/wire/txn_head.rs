@@ -6,10 +6,12 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 
-use crate::core::stream::change::{BinlogPosition, Change, TxnPart};
+use crate::core::row::change::Change;
 use crate::core::stream::gtid_set::{Gtid, SourceId};
+use crate::core::stream::item::TxnPart;
 use crate::core::stream::log_details::{LogAuthor, LogDetails, RowPlace};
 use crate::core::stream::origin::Origin;
+use crate::core::stream::position::BinlogPosition;
 use crate::wire::batch::ChangeHead;
 
 /// A GTID.

@@ -2,7 +2,8 @@
 //!
 //! `batch` makes the bytes. What a change occupies in memory is `Change::memory_bytes`.
 
-use crate::core::stream::change::{Change, Item};
+use crate::core::row::change::Change;
+use crate::core::stream::item::Item;
 use crate::core::stream::log_details::LogDetails;
 use crate::wire::batch::{ddl_json, scope_json};
 use crate::wire::frame::DATA_BYTES_MAX;

@@ -8,7 +8,7 @@ use crate::support;
 
 use mysql_async::prelude::Queryable;
 use peer::core::filter::row_filter::RowFilter;
-use peer::core::stream::change::Row;
+use peer::core::row::change::Row;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::canonical::SESSION_SETTINGS;

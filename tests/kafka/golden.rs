@@ -11,12 +11,12 @@ pub mod input;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use peer::core::ddl::policy::DdlKind;
 use peer::core::format::encoder::Encoder;
 use peer::core::format::error::FormatError;
 use peer::core::format::record::{ChunkPlace, Record, RecordSource, SchemaEvent};
 use peer::core::format::spec::{RecordFormat, RecordSpec};
 use peer::core::stream::gtid_set::Gtid;
+use peer::core::stream::schema_change::DdlKind;
 use peer::core::table::schema::{SchemaId, TableSchema};
 use tokio::sync::OnceCell;
 

@@ -8,10 +8,10 @@ use mysql_async::prelude::Queryable;
 use peer::core::apply::group::Group;
 use peer::core::ids::{ClusterId, Seq};
 use peer::core::row::minimal_image::MinimalImages;
-use peer::core::stream::change::{Chunk, CopyPlan, TxnPart};
+use peer::core::scope::job_scope::JobScope;
 use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::item::{Chunk, CopyPlan, TxnPart};
 use peer::core::stream::reader_event::ReaderEvent;
-use peer::core::table::job_scope::JobScope;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
 use peer::mysql::error::Error;
 use peer::mysql::session::Session;
@@ -710,7 +710,7 @@ async fn an_account_without_the_privilege_for_row_events_applies_a_large_transac
 async fn a_copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
     let bed = Bed::new("copy").await;
     let mut target = bed.copying("a").await;
-    let high = peer::core::stream::change::Key(vec![2i32.to_le_bytes().to_vec()]);
+    let high = peer::core::row::change::Key(vec![2i32.to_le_bytes().to_vec()]);
     let chunk = Chunk {
         table: SchemaId(0),
         low: None,

@@ -7,14 +7,15 @@ use crate::support;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use peer::core::ddl::schema_change::DdlStep;
 use peer::core::disposition::Disposition;
 use peer::core::job::spec::{DatabaseSpec, Secret, TlsMode};
+use peer::core::row::change::{Change, Row};
 use peer::core::row::layout::RowLayout;
 use peer::core::row::value::{DateTimeValue, Value};
-use peer::core::stream::change::{BinlogPosition, Change, Row};
 use peer::core::stream::gtid_set::{Gtid, GtidSet};
+use peer::core::stream::position::BinlogPosition;
 use peer::core::stream::reader_event::ReaderEvent;
+use peer::core::stream::schema_change::DdlStep;
 use peer::core::table::schema::{ColumnKind, SchemaId, TableName, TableSchema};
 use peer::mysql::error::Error;
 use peer::mysql::session::Session;

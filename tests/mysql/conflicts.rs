@@ -4,9 +4,10 @@ use crate::support;
 
 use peer::core::apply::conflict::{Conflict, ConflictList, ConflictPolicy, OnConflict, RowCheck};
 use peer::core::apply::group::Group;
-use peer::core::apply::skip::{Skip, Skips};
 use peer::core::ids::Seq;
-use peer::core::stream::change::{Change, Chunk};
+use peer::core::job::skip::{Skip, Skips};
+use peer::core::row::change::Change;
+use peer::core::stream::item::Chunk;
 use peer::core::table::schema::{SchemaId, TableSchema};
 use peer::mysql::error::Error;
 use peer::mysql::session::Session;

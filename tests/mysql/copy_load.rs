@@ -3,9 +3,9 @@
 use crate::support;
 
 use mysql_async::prelude::Queryable;
-use peer::core::stream::change::Chunk;
+use peer::core::scope::job_scope::JobScope;
 use peer::core::stream::gtid_set::GtidSet;
-use peer::core::table::job_scope::JobScope;
+use peer::core::stream::item::Chunk;
 use peer::core::table::schema::{SchemaId, TableName};
 use peer::mysql::error::Error;
 use peer::mysql::session::Session;

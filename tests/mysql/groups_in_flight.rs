@@ -9,7 +9,7 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer::core::ids::Seq;
-use peer::core::stream::change::Change;
+use peer::core::row::change::Change;
 use peer::mysql::sink::commit_queue::Work;
 use peer::mysql::sink::target::Target;
 

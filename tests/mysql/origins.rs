@@ -4,8 +4,9 @@
 
 use std::time::Duration;
 
-use peer::core::stream::change::{Change, TxnPart};
+use peer::core::row::change::Change;
 use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::item::TxnPart;
 use peer::core::stream::origin::Origin;
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::table::schema::SchemaId;

@@ -10,9 +10,9 @@ use peer::core::disposition::Disposition;
 use peer::core::ids::{ClusterId, Incarnation, JobId, Seq};
 use peer::core::job::spec::JobSpec;
 use peer::core::job::status::ErrorReport;
-use peer::core::stream::change::{Chunk, CopyRow, Item};
 use peer::core::stream::gtid_set::GtidSet;
-use peer::core::stream::progress::Progress;
+use peer::core::stream::item::{Chunk, Item};
+use peer::core::stream::progress::{CopyRow, Progress};
 use peer::core::table::schema::TableName;
 use peer::flow::error::FlowError;
 use peer::flow::scope_lookup::ScopeLookup;
@@ -222,7 +222,7 @@ async fn a_resumed_copy_goes_on_behind_its_cursor_and_a_keyless_one_starts_anew(
     ];
     let schema = schema_with("resume", &tables).await;
     let spec = job_spec(&schema, &["a", "b"]);
-    let cursor = peer::core::stream::change::Key(vec![2_i32.to_le_bytes().to_vec()]);
+    let cursor = peer::core::row::change::Key(vec![2_i32.to_le_bytes().to_vec()]);
     let copy = |table: TableName| {
         let cursor = (table.table == "a").then(|| cursor.clone());
         CopyRow {

@@ -41,10 +41,10 @@ const GROUPS: &[(RangeInclusive<u16>, &[&str])] = &[
 const SHARED: &[(u16, &[&str])] = &[
     (1059, &["cli/client.rs", "cli/connection.rs", "cli/shell.rs"]),
     // What only a job that begins is refused for.
-    (1121, &["core/check/report.rs", "core/table/selection.rs"]),
-    (1122, &["core/check/report.rs", "core/table/merge.rs"]),
-    (1123, &["core/check/report.rs", "core/table/mapping.rs"]),
-    (1124, &["core/check/report.rs", "core/table/mapping.rs"]),
+    (1121, &["core/check/report.rs", "core/scope/selection.rs"]),
+    (1122, &["core/check/report.rs", "core/scope/merge.rs"]),
+    (1123, &["core/check/report.rs", "core/scope/table_map.rs"]),
+    (1124, &["core/check/report.rs", "core/scope/table_map.rs"]),
     (1211, &["node/parts.rs", "transport/key.rs"]),
     (1314, &["core/job/failure.rs", "mysql/error.rs"]),
     (1322, &["core/job/failure.rs", "mysql/error.rs"]),
@@ -60,7 +60,7 @@ const SHARED: &[(u16, &[&str])] = &[
     (1811, &["core/check/report.rs", "mysql/preflight/source_server.rs"]),
     (1822, &["core/check/report.rs", "mysql/preflight/pair.rs"]),
     (1824, &["core/check/report.rs", "mysql/preflight/target_tables.rs"]),
-    (1826, &["core/check/report.rs", "core/table/overlap.rs"]),
+    (1826, &["core/check/overlap.rs", "core/check/report.rs"]),
     (2041, &["core/check/report.rs", "mysql/preflight/try_out.rs"]),
     (2044, &["core/check/report.rs", "mysql/preflight/try_out.rs"]),
     (2047, &["core/check/report.rs", "mysql/preflight/source_values.rs"]),

@@ -17,11 +17,13 @@ use peer::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId
 use peer::core::job::spec::{JobSpec, SinkSpec};
 use peer::core::job::status::SinkPhase;
 use peer::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
+use peer::core::row::change::{Change, Row};
 use peer::core::row::layout::RowLayout;
-use peer::core::stream::change::{BinlogPosition, Change, Chunk, CopyPlan, CopyRow, Item, Row, TxnPart};
 use peer::core::stream::gtid_set::{Gtid, GtidSet};
+use peer::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use peer::core::stream::origin::Origin;
-use peer::core::stream::progress::Progress;
+use peer::core::stream::position::BinlogPosition;
+use peer::core::stream::progress::{CopyRow, Progress};
 use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
 use peer::flow::byte_channel::Weighed;
 use peer::flow::error::FlowError;

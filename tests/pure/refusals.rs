@@ -52,7 +52,7 @@ const AREAS: &[(&str, &str, &[&str])] = &[
     (
         "The choice of tables",
         "Told by `peer plan`, `peer check` and a submit.",
-        &["core/table/selection.rs", "core/table/mapping.rs"],
+        &["core/scope/selection.rs", "core/scope/table_map.rs"],
     ),
 ];
 

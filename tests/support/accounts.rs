@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, SslOpts};
 use peer::config::job::parse_job;
-use peer::core::job::grants::{AccountGrants, GrantNeed, JobGrants};
+use peer::core::check::grants::{AccountGrants, GrantNeed, JobGrants};
 use peer::core::job::spec::{DatabaseSpec, JobSpec, Secret, TlsMode};
 
 use super::servers::Server;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use peer::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, NodeId};
 use peer::core::job::spec::{Compression, JobSpec};
 use peer::core::job::status::SinkStatus;
-use peer::core::stream::change::Item;
+use peer::core::stream::item::Item;
 use peer::core::stream::progress::Progress;
 use peer::flow::error::FlowError;
 use peer::flow::sink::Sink;

@@ -24,8 +24,7 @@ use crate::core::job::operations::{self as operations, Actor, OperationError, Wr
 use crate::core::job::record::{Claim, HoldKind, JobRecord};
 use crate::core::job::register::{Register, RegisterWrite};
 use crate::core::job::setting::Setting;
-use crate::core::job::spec::ChosenPeer;
-use crate::core::placement::ranking::Task;
+use crate::core::job::spec::{ChosenPeer, Task};
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::table::schema::TableName;
 use crate::mysql::group_primaries;

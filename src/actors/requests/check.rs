@@ -18,9 +18,8 @@ use crate::core::check::report::{
 };
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, NodeId};
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Member, name_of};
-use crate::core::placement::ranking::Task;
 use crate::core::placement::reach::{ServerLogin, address};
 use crate::core::placement::summary::Placed;
 use crate::mysql::preflight;

@@ -20,7 +20,8 @@ use crate::actors::requests::verification::{Verifications, applied, begin, copie
 use crate::core::ids::JobId;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkPhase;
-use crate::core::stream::change::{CopyRow, Key};
+use crate::core::row::change::Key;
+use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::continuous::{
     ContinuousReport, ContinuousSpec, ContinuousState, KnownResults, PassProgress, PassResult,

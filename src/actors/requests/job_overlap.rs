@@ -2,7 +2,7 @@
 //! reads there.
 //!
 //! Asked by `peer plan` and `check`. Bounded in time; changes nothing anywhere. Judged by
-//! `core::table::overlap`.
+//! `core::check::overlap`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,17 +12,17 @@ use crate::actors::job_table::snapshot::TableView;
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::requests::check::{self, unbroken};
+use crate::core::check::circular::{self, OtherJob, Ring};
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::overlap::{self, OverlappingTable, Own};
 use crate::core::check::report::{CheckQuestion, Part};
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
-use crate::core::job::circular::{self, OtherJob, Ring};
 use crate::core::job::database_group::unknown_group;
 use crate::core::job::pair;
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
 use crate::core::placement::summary::Placed;
-use crate::core::table::overlap::{self, OverlappingTable, Own};
 use crate::mysql::group_primaries::with_primaries;
 
 /// How long the target's peer and its database may take; with the look at the source below what a command waits (10 s).

@@ -13,7 +13,7 @@ use crate::actors::requests::verification::{NOT_HERE, sink_status};
 use crate::core::disposition::Disposition;
 use crate::core::ids::JobId;
 use crate::core::job::spec::MysqlSink;
-use crate::core::stream::change::{Key, Row};
+use crate::core::row::change::{Key, Row};
 use crate::core::table::schema::TableSchema;
 use crate::core::verify::question::{KEYS_MAX, RowsAnswer, RowsQuestion};
 use crate::core::verify::report::Repair;

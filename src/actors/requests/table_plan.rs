@@ -7,13 +7,13 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;
+use crate::core::check::overlap::Own;
+use crate::core::check::table_plan::TablesPlan;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
 use crate::core::job::spec::JobSpec;
 use crate::core::member::name_of;
 use crate::core::placement::summary::Placed;
-use crate::core::table::overlap::Own;
-use crate::core::table::table_plan::TablesPlan;
 use crate::flow::prerequisites;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};

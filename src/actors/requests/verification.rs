@@ -22,7 +22,7 @@ use crate::core::job::spec::{DatabaseSpec, JobSpec};
 use crate::core::job::status::SinkStatus;
 use crate::core::placement::reach::address;
 use crate::core::placement::summary::Placed;
-use crate::core::stream::change::CopyRow;
+use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::question::RowsQuestion;
 use crate::core::verify::report::{TableResult, VerifyOrder, VerifyReport};

@@ -7,10 +7,10 @@ use tokio::sync::watch;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement::placement_actor::PlacementMsg;
-use crate::core::apply::skip::Skips;
+use crate::core::check::circular::Rivals;
 use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName, SourceEpoch};
-use crate::core::job::circular::Rivals;
 use crate::core::job::record::{Claim, Dot, LastProgress};
+use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::job::status::SourceStatus;
 use crate::core::job::task_report::TaskReport;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use crate::core::ids::NodeId;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Roster, find};
-use crate::core::placement::ranking::{Circumstances, Outcome, Task, rank_with};
+use crate::core::placement::ranking::{Circumstances, Outcome, rank_with};
 use crate::flow::sink_flow::{ChooseSource, LeaveSource, SourcePeer};
 
 /// Returns the choice for one job as its text is at that moment: best eligible peer, the avoided ones last.

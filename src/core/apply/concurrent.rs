@@ -7,9 +7,9 @@ use std::cmp::Ordering;
 
 use crate::core::apply::conflict::OnConflict;
 use crate::core::apply::group::GroupTable;
+use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::key::{compare_values, is_ordered_here, key_of};
 use crate::core::row::layout::RowError;
-use crate::core::stream::change::{Change, Key, Row};
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::table::schema::{Column, SchemaId};
 

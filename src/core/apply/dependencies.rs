@@ -21,7 +21,7 @@ impl Span {
     #[must_use]
     pub fn of(group: &Group) -> Option<Self> {
         let last = group.parts.last()?;
-        let is_numbered = |part: &crate::core::stream::change::TxnPart| {
+        let is_numbered = |part: &crate::core::stream::item::TxnPart| {
             part.sequence_number > 0 && part.prepared.is_none() && part.position.file == last.position.file
         };
         let is_plain = group.tables.iter().all(|effect| effect.in_order.is_empty());
@@ -42,9 +42,10 @@ impl Span {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::stream::change::{BinlogPosition, TxnPart};
     use crate::core::stream::gtid_set::Gtid;
+    use crate::core::stream::item::TxnPart;
     use crate::core::stream::origin::Origin;
+    use crate::core::stream::position::BinlogPosition;
 
     fn group(file: &str, numbers: &[(i64, i64)]) -> Group {
         let part = |(last_committed, sequence_number): &(i64, i64)| TxnPart {

@@ -7,11 +7,13 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::core::apply::net_effect::{FoldError, NetEffect, TableEffect};
+use crate::core::row::change::Change;
 use crate::core::row::layout::RowLayout;
 use crate::core::row::row_counter::counted_column;
-use crate::core::stream::change::{BinlogPosition, Change, TxnPart};
 use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::item::TxnPart;
 use crate::core::stream::origin::Origin;
+use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::{SchemaId, TableSchema};
 
 /// Rows in one group: bounds how long its locks are held; beyond some hundred rows a larger group gains little

@@ -1,4 +1,4 @@
-//! From source transactions to target transactions: groups, net effects, dependencies, conflicts, skips.
+//! From source transactions to target transactions: groups, net effects, dependencies, conflicts.
 
 pub mod commit_sizes;
 pub mod concurrent;
@@ -7,4 +7,3 @@ pub mod dependencies;
 pub mod group;
 pub mod net_effect;
 pub mod row_by_row;
-pub mod skip;

@@ -13,11 +13,11 @@ use std::collections::HashMap;
 use thiserror::Error;
 
 use crate::core::apply::group::{GroupTable, GroupTables};
+use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::{PartialRow, bitmap};
 use crate::core::row::key::{KeyOrder, compare, key_of};
 use crate::core::row::layout::RowError;
 use crate::core::row::row_counter::number_of;
-use crate::core::stream::change::{Change, Key, Row};
 use crate::core::table::schema::{SchemaId, TableName};
 
 /// Changes that cannot be folded: nothing of the group may be applied; the stream cannot be trusted.

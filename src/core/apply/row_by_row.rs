@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::core::apply::group::{Group, GroupTable, GroupTables};
-use crate::core::stream::change::Change;
+use crate::core::row::change::Change;
 use crate::core::table::schema::TableName;
 
 /// Why a change was carried out by itself. Stored nowhere; a word of the JSON, which only grows.
@@ -119,8 +119,8 @@ mod tests {
     use crate::core::apply::group::Grouper;
     use crate::core::apply::net_effect::tests::{row, table_with_key};
     use crate::core::row::image::PartialRow;
-    use crate::core::stream::change::TxnPart;
     use crate::core::stream::gtid_set::Gtid;
+    use crate::core::stream::item::TxnPart;
     use crate::core::stream::origin::Origin;
     use crate::core::table::schema::{SchemaId, TableSchema};
 

@@ -5,7 +5,8 @@
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{ClockReading, Side};
 use crate::core::ids::NodeId;
-use crate::core::placement::ranking::{Ranking, Task};
+use crate::core::job::spec::Task;
+use crate::core::placement::ranking::Ranking;
 
 /// How far two clocks may be apart, microseconds: lag and times in logs are as wrong as they.
 const SKEW_MAX_US: u64 = 1_000_000;

@@ -5,13 +5,13 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::check::circular::{Ring, Upstream};
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::overlap::{OverlappingTable, Own};
 use crate::core::fault::{Fault, Faults};
-use crate::core::job::circular::{Ring, Upstream};
 use crate::core::job::spec::JobSpec;
-use crate::core::table::overlap::{OverlappingTable, Own};
+use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
-use crate::core::table::selection::choose_one;
 
 /// What a finding is about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -190,7 +190,7 @@ pub struct SourceFacts {
     /// Jobs that write into these tables on the source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub upstream: Vec<Upstream>,
-    /// A table that only a target whose engine cascades keeps right (`core::table::cascade`); `None` if there is none.
+    /// A table that only a target whose engine cascades keeps right (`core::row::cascade`); `None` if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deep_cascade: Option<TableName>,
 }

@@ -9,9 +9,12 @@ use std::collections::BTreeMap;
 
 use crate::core::copy::fold::RouteError;
 use crate::core::copy::table_copy::{CopyTable, DiscardReason, ReadRows};
+use crate::core::row::cascade::Family;
+use crate::core::row::change::{Change, Key};
 use crate::core::row::layout::RowError;
-use crate::core::stream::change::{BinlogPosition, Change, CopyRow, Item, Key};
-use crate::core::table::cascade::Family;
+use crate::core::stream::item::Item;
+use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 
 /// Orders a key against a border of the copy, as the source's index orders them.

@@ -9,8 +9,8 @@ use super::tests::{InRust, TABLE, at, copy_state, delete, insert, key, read, row
 use super::*;
 use crate::core::copy::fold::RouteError;
 use crate::core::copy::table_copy::KeyState;
+use crate::core::row::change::Row;
 use crate::core::row::image::PartialRow;
-use crate::core::stream::change::Row;
 
 /// What the source's clients and the merger do, in any order.
 #[derive(Clone, Debug)]

@@ -3,9 +3,10 @@
 use super::*;
 use crate::core::apply::net_effect::tests::table_with_key;
 use crate::core::copy::table_copy::KeyState;
+use crate::core::row::change::Row;
 use crate::core::row::key::compare;
 use crate::core::row::layout::RowLayout;
-use crate::core::stream::change::{Chunk, Row};
+use crate::core::stream::item::Chunk;
 
 pub(crate) const TABLE: SchemaId = SchemaId(0);
 
@@ -318,7 +319,7 @@ fn a_row_and_its_image_are_one_key_a_new_row_beside_it_is_another() {
 fn parent_and_child(parent: Option<Option<i32>>, child: Option<Option<i32>>) -> CopyState {
     let mut tables = [table(true), table(true)];
     tables[1].name.table = "c".into();
-    tables[1].cascades.push(crate::core::table::cascade::Cascade {
+    tables[1].cascades.push(crate::core::table::schema::Cascade {
         constraint: "fk".into(),
         parent: tables[0].name.clone(),
         columns: vec!["id".into()],

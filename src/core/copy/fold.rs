@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::core::row::change::{Key, Row};
 use crate::core::row::image::PartialRow;
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::stream::change::{Key, Row};
 use crate::core::table::schema::TableName;
 
 /// A change that cannot be placed. Nothing of its transaction may be emitted: an operator must act.

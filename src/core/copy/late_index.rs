@@ -4,7 +4,7 @@
 //! `table_definition` does, and gives them back as they are. An index that the server needs at once (of the row counter, of a foreign key of another
 //! table) is not known here: the server does not let it go.
 
-use crate::core::table::definition::{identifier_bytes, is_foreign_key, split_definition, unquoted};
+use crate::core::table::definition::{PlainIndex, definition_lines, is_foreign_key, plain_indexes};
 use crate::core::table::schema::TableSchema;
 
 /// Fewer indexes are not worth it: 4 × 250k rows with one took 10.3 and 13.4 s, built behind the load 11.1 to 13.7 s; with three 31.7 s
@@ -13,45 +13,17 @@ const INDEXES_MIN: usize = 2;
 /// Fewer rows are copied in a second or two, index by index: what is won is less than what an ALTER TABLE more may cost (guess).
 const ROWS_MIN: u64 = 100_000;
 
-/// A plain index: it only makes reading faster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlainIndex {
-    /// Its name.
-    pub name: String,
-    /// What stands behind `ADD` to make it.
-    pub definition: String,
-}
-
 /// Those that this table, about to be made and copied, gets afterwards; empty: it is made with all it has.
 #[must_use]
 pub fn late(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<PlainIndex> {
     // A new index stands behind the others of its kind, where a spatial one that stayed would be before it.
     let is_kept_whole = |line: &str| is_foreign_key(line) || line.starts_with("  SPATIAL KEY ");
     let is_large = rows_estimate >= Some(ROWS_MIN) && table.key.is_some();
-    if !is_large || lines(&table.create_sql).into_iter().any(is_kept_whole) {
+    if !is_large || definition_lines(&table.create_sql).into_iter().any(is_kept_whole) {
         return Vec::new();
     }
-    let found = plain(&table.create_sql);
+    let found = plain_indexes(&table.create_sql);
     if found.len() < INDEXES_MIN { Vec::new() } else { found }
-}
-
-/// All plain indexes of a definition. Those of expressions are not: no server builds them while rows are written.
-#[must_use]
-pub fn plain(create_sql: &str) -> Vec<PlainIndex> {
-    let read = |line: &str| {
-        let quoted = line.strip_prefix("  KEY ")?;
-        let (name, parts) = quoted.split_at(identifier_bytes(quoted)?);
-        let is_plain = !parts.contains("((") && !parts.contains(",(");
-        is_plain.then(|| PlainIndex {
-            name: unquoted(name),
-            definition: line.trim_start().to_owned(),
-        })
-    };
-    lines(create_sql).into_iter().filter_map(read).collect()
-}
-
-fn lines(create_sql: &str) -> Vec<&str> {
-    split_definition(create_sql).map(|(lines, _)| lines).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -5,5 +5,4 @@ pub mod copy_state;
 pub mod fold;
 pub mod late_index;
 pub mod row_bag;
-pub mod scope_change;
 pub mod table_copy;

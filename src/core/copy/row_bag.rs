@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::core::json::tree;
+use crate::core::row::change::{Change, Row};
 use crate::core::row::layout::RowLayout;
-use crate::core::stream::change::{Change, Chunk, Row};
+use crate::core::stream::item::Chunk;
 use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
 
 /// Rows of one piece of a keyless table, in bytes: far below the frame limit of 16 MiB, large enough that its group pays.

@@ -10,13 +10,14 @@ use crate::core::copy::chunk_size::ChunkSize;
 use crate::core::copy::copy_state::{BorderOrder, is_at_or_after};
 use crate::core::copy::fold::{KeyFold, RouteError};
 use crate::core::copy::row_bag::{RowBag, pieces};
+use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
 use crate::core::row::key::key_of;
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::row::row_counter::{counted_column, next_number, number_of, with_next_number};
-use crate::core::stream::change::{BinlogPosition, Change, Chunk, Item, Key, Row};
 use crate::core::stream::gtid_set::GtidSet;
-use crate::core::stream::position::Position;
+use crate::core::stream::item::{Chunk, Item};
+use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{SchemaId, TableSchema};
 
 /// Bytes one chunk may hold with its fold: it travels as one frame of at most 16 MiB.

@@ -1,10 +1,8 @@
 //! Schema changes: reading the statement, deciding what it means for the target.
 
 pub mod ddl_plan;
-pub mod online_tool;
 pub mod policy;
 pub mod rewrite;
-pub mod schema_change;
 pub mod scope;
 pub mod statement;
 pub mod table_history;

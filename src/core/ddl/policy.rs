@@ -7,66 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A kind of change, as job.toml names it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum DdlKind {
-    /// CREATE TABLE.
-    CreateTable,
-    /// ALTER TABLE.
-    #[default]
-    AlterTable,
-    /// ALTER TABLE that drops a column.
-    DropColumn,
-    /// DROP TABLE.
-    DropTable,
-    /// RENAME TABLE, and ALTER TABLE … RENAME.
-    RenameTable,
-    /// TRUNCATE.
-    Truncate,
-    /// CREATE INDEX.
-    CreateIndex,
-    /// DROP INDEX.
-    DropIndex,
-    /// DROP DATABASE.
-    DropDatabase,
-}
-
-impl DdlKind {
-    /// All of them with their words.
-    pub const ALL: [(&'static str, Self); 9] = [
-        ("create-table", Self::CreateTable),
-        ("alter-table", Self::AlterTable),
-        ("drop-column", Self::DropColumn),
-        ("drop-table", Self::DropTable),
-        ("rename-table", Self::RenameTable),
-        ("truncate", Self::Truncate),
-        ("create-index", Self::CreateIndex),
-        ("drop-index", Self::DropIndex),
-        ("drop-database", Self::DropDatabase),
-    ];
-
-    /// The kind of this name.
-    #[must_use]
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind)
-    }
-
-    /// Its name.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        Self::ALL
-            .iter()
-            .find(|(_, kind)| *kind == self)
-            .map_or("alter-table", |(word, _)| word)
-    }
-
-    /// Leaving it out still leaves known which row belongs to which table.
-    #[must_use]
-    pub fn can_be_skipped(self) -> bool {
-        self != Self::RenameTable
-    }
-}
+use crate::core::stream::schema_change::DdlKind;
 
 /// What to do with a change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

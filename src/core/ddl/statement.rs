@@ -4,9 +4,9 @@
 //! heads of a few statements and the clauses of ALTER TABLE that are about other tables or rows from elsewhere. Whatever it
 //! does not surely understand it leaves to `ddl_scope`, which refuses what may concern a replicated table.
 
-use crate::core::ddl::policy::DdlKind;
 use crate::core::sql::token::{FOREIGN, Reading, SqlToken, characters, tokens};
 use crate::core::sql::versioned_comment::depends_on_version;
+use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::schema::TableName;
 
 /// Functions that another server and another session answer otherwise. Time zones by name are among them: `SYSTEM` is the host's.

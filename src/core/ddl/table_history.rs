@@ -3,10 +3,10 @@
 //! Fed by `mysql::source::binlog::lookahead` for sinks that have no server to interpret a statement (docs/algorithms/kafka.md#definitions).
 //! It never guesses: of all statements it takes back only those that add columns, and knows those that leave columns and key alone.
 
-use crate::core::ddl::schema_change::DdlSession;
 use crate::core::ddl::scope::{ReplicatedNames, Touch};
 use crate::core::ddl::statement::{self, DdlStatement, clauses};
 use crate::core::sql::token::{FOREIGN, SqlToken, characters, tokens};
+use crate::core::stream::schema_change::DdlSession;
 use crate::core::table::reshape;
 use crate::core::table::schema::{TableName, TableSchema};
 

@@ -1,6 +1,6 @@
 //! `where`: which rows of a table are replicated.
 //!
-//! Compiled once per table, by preflight to refuse it and by `core::row::projection` to use it. Decides a row or says that only the
+//! Compiled once per table, by preflight to refuse it and by `core::scope::projection` to use it. Decides a row or says that only the
 //! server can (`mysql::source::chunks::filter_oracle`). The chunk reads of the copy use the same filter as SQL.
 
 use crate::core::filter::collation;
@@ -10,8 +10,8 @@ use crate::core::filter::form::ValueForm;
 use crate::core::filter::input::{Input, Inputs};
 use crate::core::filter::parse::parse;
 use crate::core::filter::type_check::check;
+use crate::core::row::change::Row;
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::stream::change::Row;
 use crate::core::table::schema::{Column, TableSchema};
 
 /// Longest filter in bytes. A guess.

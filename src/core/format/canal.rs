@@ -4,7 +4,6 @@
 
 use encoding_rs::mem::decode_latin1;
 
-use crate::core::ddl::policy::DdlKind;
 use crate::core::format::column::Datum;
 use crate::core::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
 use crate::core::format::geometry::Geometry;
@@ -14,6 +13,7 @@ use crate::core::format::record::{Record, RecordSource};
 use crate::core::format::spec::{CanalSpec, EnumMode};
 use crate::core::format::table::{RawValues, RecordTable};
 use crate::core::row::value::ValueError;
+use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::definition::quoted;
 use crate::core::table::schema::{ColumnKind, TableName};
 

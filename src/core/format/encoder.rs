@@ -14,7 +14,7 @@ use crate::core::format::spec::{RecordFormat, RecordSpec};
 use crate::core::format::table::{RawValues, RecordTable};
 use crate::core::format::topic::TopicList;
 use crate::core::format::transaction::TransactionEvents;
-use crate::core::stream::change::{Change, Row};
+use crate::core::row::change::{Change, Row};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 
 /// Encodes the rows of a fixed set of tables. A schema change needs a new one.

@@ -4,13 +4,13 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::core::ddl::policy::DdlKind;
 use crate::core::format::partition::partition_hash;
 use crate::core::format::spec::{NameAdjustment, Oversized, Partitioning, TimeMode};
 use crate::core::format::topic::TopicTemplate;
 use crate::core::row::image::PartialRow;
 use crate::core::row::layout::RowLayout;
 use crate::core::row::layout::tests::{any_kind, table_of};
+use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::schema::{ColumnKind, Storage};
 
 const ID: SchemaId = SchemaId(0);

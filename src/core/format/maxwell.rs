@@ -5,7 +5,6 @@
 use bytes::Bytes;
 use data_encoding::BASE64;
 
-use crate::core::ddl::policy::DdlKind;
 use crate::core::format::column::{Datum, vector_elements};
 use crate::core::format::declaration::{ColumnDeclaration, TableDeclaration};
 use crate::core::format::envelope::{ControlEvent, DataEvent, DataOperation, Envelope};
@@ -14,6 +13,7 @@ use crate::core::format::record::{Record, RecordSource, SchemaEvent};
 use crate::core::format::spec::MaxwellSpec;
 use crate::core::format::table::{RawValues, RecordTable, own_key_names};
 use crate::core::row::value::ValueError;
+use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 
 /// Writes `maxwell-json`.

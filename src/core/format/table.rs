@@ -10,8 +10,8 @@ use crate::core::format::partition::partition_hash;
 use crate::core::format::record::{FormatWarning, Record};
 use crate::core::format::spec::{ColumnLists, Partitioning, RecordSpec};
 use crate::core::format::topic::TopicList;
+use crate::core::row::change::Row;
 use crate::core::row::layout::RowLayout;
-use crate::core::stream::change::Row;
 use crate::core::table::definition::{identifier_bytes, listed_columns, quoted};
 use crate::core::table::schema::{TableName, TableSchema};
 

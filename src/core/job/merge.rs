@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::core::apply::skip;
 use crate::core::ids::JobName;
 use crate::core::job::failure::merge_moves;
 use crate::core::job::record::{Dot, Extra, HistoryEntry, PastSpec, canonical_json};
+use crate::core::job::skip;
 use crate::core::job::spec::JobSpec;
 use crate::core::stable_hash::hex256;
 

@@ -1,9 +1,7 @@
 //! Jobs: what an operator asks for, the record that peers share, and what may happen to it.
 
-pub mod circular;
 pub mod database_group;
 pub mod failure;
-pub mod grants;
 pub mod kafka_sink;
 pub mod merge;
 pub mod operations;
@@ -12,6 +10,7 @@ pub mod policy;
 pub mod record;
 pub mod register;
 pub mod setting;
+pub mod skip;
 pub mod spec;
 pub mod spec_diff;
 pub mod stages;

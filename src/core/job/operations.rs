@@ -5,7 +5,6 @@
 
 use serde_json::{Map, Value};
 
-use crate::core::apply::skip::{self, REASON_CHARS_MAX, Skip};
 use crate::core::ids::{Incarnation, JobInstanceId, JobName};
 use crate::core::job::failure::{
     COMPLETED, CONFLICT, CONFLICT_REASON, Cause, Move, RunId, SCHEMA_CHANGE, SCHEMA_CHANGE_REASON, merge_moves,
@@ -15,9 +14,9 @@ use crate::core::job::merge::{
 };
 use crate::core::job::record::{Claim, Dot, Extra, HistoryEntry, Hold, HoldKind, JobRecord, SpecEntry};
 use crate::core::job::setting::Setting;
-use crate::core::job::spec::{ChosenPeer, Preferences};
+use crate::core::job::skip::{self, REASON_CHARS_MAX, Skip};
+use crate::core::job::spec::{ChosenPeer, Preferences, Task};
 use crate::core::job::versions::{self, past_of};
-use crate::core::placement::ranking::Task;
 use crate::core::snapshot::{RestoreOutcome, without_running_cutover};
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::table::schema::TableName;

@@ -11,9 +11,9 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::core::apply::skip::Skips;
 use crate::core::ids::{Epoch, Generation, Incarnation, JobInstanceId, JobName, NodeId, SourceEpoch};
 use crate::core::job::failure::{Cause, Move};
+use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
 use crate::core::stable_hash::hash64;

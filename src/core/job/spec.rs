@@ -14,13 +14,12 @@ use crate::core::ids::JobName;
 use crate::core::job::database_group::GROUP_PREFIX;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::policy::{Policy, ReschedulePolicy, RestartPolicy};
-use crate::core::placement::ranking::Task;
-use crate::core::stream::change::BinlogPosition;
+use crate::core::scope::job_scope::JobScope;
+use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
+use crate::core::scope::selection::Selection;
 use crate::core::stream::gtid_set::GtidSet;
-use crate::core::table::job_scope::JobScope;
-use crate::core::table::protected_schemas::META_SCHEMA_DEFAULT;
+use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::TableName;
-use crate::core::table::selection::Selection;
 use crate::core::verify::continuous::ContinuousSpec;
 
 /// A valid job.
@@ -137,6 +136,27 @@ impl JobSpec {
         ConflictPolicy {
             on_conflict: self.sink.as_mysql().map_or(OnConflict::Pause, |sink| sink.on_conflict),
             check: self.apply.check,
+        }
+    }
+}
+
+/// The two tasks of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Task {
+    /// Reads.
+    Source,
+    /// Writes, and owns the job.
+    Sink,
+}
+
+impl Task {
+    /// `source` or `sink`.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Sink => "sink",
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::core::disposition::Disposition;
 use crate::core::fault::Fault;
 use crate::core::ids::{Epoch, NodeId};
 use crate::core::link::wait_clock::WaitTime;
-use crate::core::stream::change::BinlogPosition;
+use crate::core::stream::position::BinlogPosition;
 use crate::core::verify::continuous::ContinuousReport;
 
 /// What the sink flow is doing.

@@ -2,7 +2,7 @@
 //!
 //! Used by row filters (`core::filter::row_filter`). Names and numbers only: wildcards, ranges and `last` are not read.
 
-use crate::core::json::jsonb::{self, Container, DEPTH_MAX, kinds};
+use crate::core::row::jsonb::{self, Container, DEPTH_MAX, kinds};
 use crate::core::row::value::ValueError;
 
 /// Longest number in a document, in bytes.

@@ -1,8 +1,7 @@
-//! JSON documents: MySQL's binary form, text, paths and differences.
+//! JSON documents: trees, text, paths and differences. `core::row::jsonb` reads MySQL's binary form.
 
 pub mod diff;
 pub mod json_path;
-pub mod jsonb;
 pub mod scalar_order;
 pub mod text;
 pub mod tree;

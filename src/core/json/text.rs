@@ -3,9 +3,9 @@
 //! Text alone does not tell DECIMAL from DOUBLE, DATE from STRING or 5 from UNSIGNED 5, so `mysql::source::chunks::canonical` also asks
 //! for one letter per scalar, in the order of the text. What does not fit them is an error: then the assumption is wrong.
 
-use crate::core::json::jsonb::{DEPTH_MAX, TYPE_DATE, TYPE_DATETIME, TYPE_DECIMAL, TYPE_TIME, TYPE_TIMESTAMP};
 use crate::core::json::scalar_order::{PARTS_MARK, in_text_order};
 use crate::core::json::tree::{JsonTree, decimal_value};
+use crate::core::row::jsonb::{DEPTH_MAX, TYPE_DATE, TYPE_DATETIME, TYPE_DECIMAL, TYPE_TIME, TYPE_TIMESTAMP};
 use crate::core::row::value::ValueError;
 
 /// `JSON_TYPE` of a scalar and its letter; BLOB, BIT and others are `OPAQUE_LETTER`.
@@ -278,7 +278,7 @@ fn base64(text: &str) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::json::jsonb;
+    use crate::core::row::jsonb;
 
     #[test]
     fn text_and_types_are_the_document_the_server_stored() {

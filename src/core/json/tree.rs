@@ -4,8 +4,8 @@
 //! does. Two documents are one when their normal forms are equal: the server leaves gaps in documents that were updated in
 //! place, and gives decimals more digits than they need.
 
-use crate::core::json::jsonb::{self, Container, DEPTH_MAX, TYPE_DECIMAL, kinds};
 use crate::core::row::decimal;
+use crate::core::row::jsonb::{self, Container, DEPTH_MAX, TYPE_DECIMAL, kinds};
 use crate::core::row::value::ValueError;
 
 /// The largest container with offsets of two bytes.

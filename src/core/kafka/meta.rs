@@ -10,12 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Epoch, Seq};
 use crate::core::kafka::fence::FenceRecord;
-use crate::core::stream::change::{BinlogPosition, CopyRow};
+use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::gtid_set::GtidSet;
-use crate::core::stream::position::Position;
-use crate::core::stream::progress::Progress;
+use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::table::definition::quoted;
-use crate::core::table::job_scope::JobScope;
 use crate::core::table::schema::TableName;
 
 /// The key of the record by which a new owner finds the end of the topic. Its value is the transactional id and a random number.

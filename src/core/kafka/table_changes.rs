@@ -3,15 +3,13 @@
 //! Asked by `kafka::applier`. The difference to a MySQL target is that nothing can be emptied: a table that is copied again keeps sending all
 //! its changes, so that consumers miss no delete (docs/algorithms/kafka.md#copy).
 
-use crate::core::copy::scope_change::ScopeChange;
-use crate::core::ddl::policy::DdlKind;
-use crate::core::ddl::schema_change::{Ddl, DdlOutcome, DdlResolution, DdlStep, has_other_key, progress_after};
-use crate::core::stream::change::{CopyRow, OldRows};
-use crate::core::stream::progress::Progress;
-use crate::core::table::job_scope::JobScope;
-use crate::core::table::mapping::TableMap;
+use crate::core::scope::job_scope::JobScope;
+use crate::core::scope::selection::choose_one;
+use crate::core::scope::table_map::map_of;
+use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::stream::schema_change::{Ddl, DdlKind, DdlOutcome, DdlResolution, DdlStep, has_other_key, progress_after};
+use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::selection::choose_one;
 
 /// Returns the progress after a schema change.
 #[must_use]
@@ -115,7 +113,7 @@ fn old_rows(known: Option<&TableSchema>) -> OldRows {
 /// Returns the table with the mapping of this scope; `None` if its rules do not fit the table.
 fn under_rules(table: &TableSchema, scope: &JobScope) -> Option<TableSchema> {
     let chosen = choose_one(scope.tables(), scope.selection(), &table.name)?;
-    let map = TableMap::of(table, &chosen, &scope.selection().skip).ok()?;
+    let map = map_of(table, &chosen, &scope.selection().skip).ok()?;
     Some(TableSchema {
         map: map.map(Box::new),
         ..table.clone()

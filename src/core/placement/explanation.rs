@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::core::ids::NodeId;
-use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking, Task};
+use crate::core::job::spec::Task;
+use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking};
 use crate::core::placement::summary::{Placed, VerdictTotals};
 
 /// Explanations kept per job.

@@ -7,10 +7,9 @@
 use std::collections::BTreeMap;
 
 use crate::core::ids::NodeId;
-use crate::core::job::spec::{Constraint, JobSpec, Spread};
+use crate::core::job::spec::{Constraint, JobSpec, Spread, Task};
 use crate::core::member::{Attributes, Member};
 use crate::core::placement::constraint::{CONSTRAINTS_MAX, Rule, compile};
-use crate::core::placement::ranking::Task;
 
 /// Parts that a whole score is told in.
 const THOUSAND: i64 = 1000;

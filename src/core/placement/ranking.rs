@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::glob::matches_glob;
 use crate::core::ids::NodeId;
-use crate::core::job::spec::{Constraint, JobSpec};
+use crate::core::job::spec::{Constraint, JobSpec, Task};
 use crate::core::member::{Attributes, Member, MemberState};
 use crate::core::placement::constraint::{CONSTRAINTS_MAX, Rule, compile};
 use crate::core::placement::preference::Wishes;
@@ -21,27 +21,6 @@ use crate::core::stable_hash::hash64;
 const WEIGHT_MAX: u32 = 64;
 /// Most peers named where no peer may run a task; the rest is counted, and the table has them all. A guess at what is read.
 const NAMED_MAX: usize = 20;
-
-/// The two tasks of a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Task {
-    /// Reads.
-    Source,
-    /// Writes, and owns the job.
-    Sink,
-}
-
-impl Task {
-    /// `source` or `sink`.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Source => "source",
-            Self::Sink => "sink",
-        }
-    }
-}
 
 /// What a peer's verdict is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

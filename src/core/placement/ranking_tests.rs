@@ -6,7 +6,7 @@ use crate::core::job::spec::{
     StartPoint, TlsMode,
 };
 use crate::core::member::TaskCounts;
-use crate::core::table::selection::Selection;
+use crate::core::scope::selection::Selection;
 
 fn database() -> DatabaseSpec {
     DatabaseSpec {

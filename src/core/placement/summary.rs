@@ -3,9 +3,9 @@
 //! Pure; made from `core::placement::ranking`'s ranking for `peer plan` and `peer status`. Decides nothing: placement has decided.
 
 use crate::core::ids::NodeId;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Member, find, name_of};
-use crate::core::placement::ranking::{Circumstances, Outcome, Ranking, Task, rank_with};
+use crate::core::placement::ranking::{Circumstances, Outcome, Ranking, rank_with};
 
 /// How many peers have each verdict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

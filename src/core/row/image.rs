@@ -6,8 +6,8 @@
 
 use bytes::Bytes;
 
+use crate::core::row::change::Row;
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::stream::change::Row;
 
 /// First byte of a JSON value that is a list of changes to the document; no document begins with it.
 pub const JSON_CHANGES: u8 = 0xFD;

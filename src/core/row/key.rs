@@ -5,8 +5,8 @@
 
 use std::cmp::Ordering;
 
+use crate::core::row::change::{Key, Row};
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::stream::change::{Key, Row};
 use crate::core::table::schema::{ColumnKind, TableSchema};
 
 /// Who can order the keys of a table.

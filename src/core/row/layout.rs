@@ -5,8 +5,8 @@
 
 use bytes::{BufMut, BytesMut};
 
+use crate::core::row::change::Row;
 use crate::core::row::image::is_set;
-use crate::core::stream::change::Row;
 use crate::core::table::schema::{ColumnKind, Storage, TableSchema};
 
 /// The bytes are not a row of this table, or the values cannot be one. Nothing was changed; a stream that holds such a row

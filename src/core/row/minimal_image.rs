@@ -4,9 +4,9 @@
 //! Used at the end of the source task (`flow::minimal_cut`) for the tables that the sink asked for. The copy, filters and maps before it
 //! work on whole rows. An insert stays whole; so do a change of the key and whatever cascades.
 
+use crate::core::row::change::Change;
 use crate::core::row::image::{PartialRow, bitmap};
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::stream::change::Change;
 use crate::core::table::schema::TableSchema;
 
 /// How changes of one table are cut down.
@@ -84,8 +84,8 @@ impl MinimalImages {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::row::change::Row;
     use crate::core::row::layout::tests::table_of;
-    use crate::core::stream::change::Row;
     use crate::core::table::schema::{ColumnKind, SchemaId};
 
     const TABLE: SchemaId = SchemaId(3);

@@ -4,9 +4,9 @@
 //! place. Used by `core::apply::net_effect` for rows that came and went, by `core::copy::table_copy` for what happened during a copy, and by
 //! `mysql::sink::counters`, which sets it. Numbers that no committed row ever had are not carried.
 
+use crate::core::row::change::Row;
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::row::value::Value;
-use crate::core::stream::change::Row;
 use crate::core::table::definition::identifier_bytes;
 use crate::core::table::schema::{ColumnKind, TableSchema};
 

@@ -5,8 +5,8 @@
 
 use std::borrow::Cow;
 
-use crate::core::json::jsonb;
 use crate::core::row::decimal;
+use crate::core::row::jsonb;
 use crate::core::table::schema::{ColumnKind, Storage};
 
 /// The bytes are no value of this kind. The row cannot be trusted; nothing was changed.

@@ -1,8 +1,8 @@
-//! What the source sends in one order, and how far it is: changes, GTID sets, progress, lag.
+//! What the source sends in one order, and how far it is: transactions, schema changes, GTID sets, progress, lag.
 
-pub mod change;
 pub mod failover;
 pub mod gtid_set;
+pub mod item;
 pub mod lag;
 pub mod log_details;
 pub mod origin;
@@ -10,3 +10,5 @@ pub mod position;
 pub mod progress;
 pub mod reader_event;
 pub mod retention;
+pub mod schema_change;
+pub mod scope_change;

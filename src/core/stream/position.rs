@@ -58,6 +58,15 @@ impl fmt::Display for Position {
     }
 }
 
+/// An offset in the source's binlog. It is shown to operators, and tells when a chunk can close. A stream never begins from it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BinlogPosition {
+    /// File name, `binlog.000003`.
+    pub file: String,
+    /// Byte offset in it.
+    pub offset: u64,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

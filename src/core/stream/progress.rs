@@ -5,11 +5,11 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::ids::Seq;
-use crate::core::stream::change::{BinlogPosition, CopyRow};
+use crate::core::row::change::Key;
+use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::gtid_set::GtidSet;
-use crate::core::stream::position::Position;
-use crate::core::table::job_scope::JobScope;
-use crate::core::table::schema::TableSchema;
+use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::table::schema::{TableName, TableSchema};
 
 /// Everything a source task needs to go on where the target is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,5 +74,86 @@ impl Progress {
     #[must_use]
     pub fn is_index_due(&self) -> bool {
         self.copy.iter().any(|row| row.is_done && row.lacks_indexes)
+    }
+}
+
+/// How far the copy of one table is, as `peer_meta.copy` has it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyRow {
+    /// The table.
+    pub table: TableName,
+    /// Last key that was copied. `None` if nothing is copied yet.
+    pub cursor: Option<Key>,
+    /// Rows copied so far.
+    pub rows: u64,
+    /// The source's estimate of its rows when the copy began, to show progress. `None` if it is unknown.
+    pub rows_estimate: Option<u64>,
+    /// All rows of the table are on the target.
+    pub is_done: bool,
+    /// The target's table may lack plain indexes (`core::copy::late_index`), which it gets when all rows are there. Nothing to the source.
+    #[serde(default, rename = "is_bare", skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_indexes: bool,
+    /// The definition is that of the source after these transactions, and the copy began after them: what they did to the table is
+    /// ignored. Empty for a table that was there when the job began.
+    #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
+    pub since: GtidSet,
+    /// What becomes of rows that the target's table had before.
+    #[serde(default, skip_serializing_if = "OldRows::is_none")]
+    pub old_rows: OldRows,
+}
+
+impl CopyRow {
+    /// A table of which nothing is copied yet.
+    #[must_use]
+    pub fn begun(table: TableName, rows_estimate: Option<u64>) -> Self {
+        Self {
+            table,
+            cursor: None,
+            rows: 0,
+            rows_estimate,
+            is_done: false,
+            lacks_indexes: false,
+            since: GtidSet::default(),
+            old_rows: OldRows::None,
+        }
+    }
+}
+
+/// What becomes of the rows that the target's table had before its copy began. Of a copied table that is decided.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OldRows {
+    /// There are none.
+    #[default]
+    None,
+    /// Each chunk takes the place of those in its range, in one transaction: the table is never empty.
+    Replaced,
+    /// The table is emptied before its first chunk.
+    Emptied,
+    /// The table is made anew before its first chunk.
+    Dropped,
+    /// They stay, unless a chunk has a row with the same key.
+    Merged,
+    /// Consumers have them, and no chunk can take one back. So the source sends every change, also of rows that are not copied again yet.
+    Published,
+}
+
+impl OldRows {
+    /// There are none.
+    #[must_use]
+    pub fn is_none(&self) -> bool {
+        *self == Self::None
+    }
+
+    /// Chunks meet them.
+    #[must_use]
+    pub fn are_met(self) -> bool {
+        matches!(self, Self::Replaced | Self::Merged)
+    }
+
+    /// The table must be emptied or made anew before its first chunk.
+    #[must_use]
+    pub fn is_due(self) -> bool {
+        matches!(self, Self::Emptied | Self::Dropped)
     }
 }

@@ -2,11 +2,12 @@
 //!
 //! Given by each `flow::change_reader::ChangeReader`, merged with the copy by `flow::merger`.
 
-use crate::core::ddl::schema_change::Ddl;
-use crate::core::stream::change::{BinlogPosition, Change};
+use crate::core::row::change::Change;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::log_details::{LogAuthor, RowPlace};
 use crate::core::stream::origin::Origin;
+use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::SchemaId;
 
 /// One piece of the stream of a source, in its order.

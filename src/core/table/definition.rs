@@ -501,6 +501,35 @@ pub(crate) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
+/// A plain index: it only makes reading faster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlainIndex {
+    /// Its name.
+    pub name: String,
+    /// What stands behind `ADD` to make it.
+    pub definition: String,
+}
+
+/// All plain indexes of a definition. Those of expressions are not: no server builds them while rows are written.
+#[must_use]
+pub fn plain_indexes(create_sql: &str) -> Vec<PlainIndex> {
+    let read = |line: &str| {
+        let quoted = line.strip_prefix("  KEY ")?;
+        let (name, parts) = quoted.split_at(identifier_bytes(quoted)?);
+        let is_plain = !parts.contains("((") && !parts.contains(",(");
+        is_plain.then(|| PlainIndex {
+            name: unquoted(name),
+            definition: line.trim_start().to_owned(),
+        })
+    };
+    definition_lines(create_sql).into_iter().filter_map(read).collect()
+}
+
+/// Returns the lines of a definition that name columns and indexes; none if the text is no definition.
+pub(crate) fn definition_lines(create_sql: &str) -> Vec<&str> {
+    split_definition(create_sql).map(|(lines, _)| lines).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

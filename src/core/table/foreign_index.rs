@@ -3,8 +3,9 @@
 //! The printed definition of a table does not tell such an index from one that a user made, so a table that is made from it keeps what the
 //! source gives up. Used by `mysql::sink::foreign_indexes`, which follows the source. Works on the lines that `SHOW CREATE TABLE` prints.
 
-use crate::core::copy::late_index::{PlainIndex, plain};
-use crate::core::table::definition::{foreign_keys, identifier_bytes, listed_columns, split_definition};
+use crate::core::table::definition::{
+    PlainIndex, foreign_keys, identifier_bytes, listed_columns, plain_indexes, split_definition,
+};
 
 /// Indexes as a server makes them for a foreign key, for which another index serves too: it may have taken them away.
 #[must_use]
@@ -26,7 +27,7 @@ pub fn made_for_keys(create_sql: &str) -> Vec<PlainIndex> {
         let columns = columns_of(&index.definition);
         index.definition.ends_with("`)") && keys.contains(&columns)
     };
-    plain(create_sql).into_iter().filter(is_made).collect()
+    plain_indexes(create_sql).into_iter().filter(is_made).collect()
 }
 
 /// What stands behind `ADD` to make the index that a server made under this name for a foreign key of the table; `None` if it would give none

@@ -9,7 +9,6 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::core::printable::one_line;
-use crate::core::table::cascade::Cascade;
 use crate::core::table::mapping::TableMap;
 
 /// `schema.table`, as the server spells it.
@@ -132,6 +131,20 @@ pub struct RowKey {
     pub index: String,
     /// Ordinals into `TableSchema::columns`, in key order.
     pub columns: Vec<usize>,
+}
+
+/// One foreign key with CASCADE or SET NULL, in the definition of the child.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cascade {
+    /// Its name, without quotes.
+    pub constraint: String,
+    /// The table it refers to, on the source.
+    pub parent: TableName,
+    /// The columns it refers to.
+    pub columns: Vec<String>,
+    /// The server did not log what its engine did for it, when the definition was read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unlogged: bool,
 }
 
 /// Logical type of a column. Lengths of strings are in bytes, as TABLE_MAP has them.

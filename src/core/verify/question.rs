@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::stream::change::Key;
+use crate::core::row::change::Key;
 use crate::core::stream::gtid_set::GtidSet;
 
 /// Keys in one question: each becomes a condition of its own.

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::core::apply::group::{Group, GroupTable, GroupTables};
 use crate::core::apply::net_effect::TableEffect;
+use crate::core::row::change::{Key, Row};
 use crate::core::row::key::key_of;
-use crate::core::stream::change::{Key, Row};
 use crate::core::table::schema::TableName;
 
 /// Seconds for which keys are taken when nobody compares: then the oldest are forgotten.

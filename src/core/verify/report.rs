@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::core::stream::change::Key;
+use crate::core::row::change::Key;
 use crate::core::table::schema::TableName;
 use crate::core::verify::suspects::DifferenceKind;
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::stream::change::Key;
+use crate::core::row::change::Key;
 use crate::core::verify::question::RowDigest;
 
 /// Times in a row that a difference must be seen. A row that changes between two values all the time passes one of them with a chance of 1/4.

@@ -2,11 +2,11 @@
 
 use crate::config::secrets;
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use crate::core::check::report::NotReached;
 use crate::core::disposition::Disposition;
-use crate::core::job::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret};
-use crate::core::table::protected_schemas::shadow_schema;
+use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::{Error, is_mended_at_the_server};
 use crate::mysql::error_fix::prove_fix;

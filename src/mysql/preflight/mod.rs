@@ -21,13 +21,13 @@ mod try_out;
 
 use std::collections::BTreeSet;
 
+use crate::core::check::circular::{self, rings_with};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{CheckQuestion, CheckReport, ClockReading, SourceFacts, TableFacts};
-use crate::core::job::circular::{self, rings_with};
 use crate::core::job::spec::JobSpec;
+use crate::core::scope::selection::target_schemas;
 use crate::core::table::definition;
 use crate::core::table::schema::TableName;
-use crate::core::table::selection::target_schemas;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::group_primaries;

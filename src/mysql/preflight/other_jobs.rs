@@ -1,14 +1,14 @@
 //! The jobs that write into tables of a server, as peer's own tables there tell it, of any cluster.
 //!
-//! Read on the target for two jobs in one table, judged by `core::table::overlap`, and on the source for rows that come back, judged by
-//! `core::job::circular`. Also read alone, for `peer plan`.
+//! Read on the target for two jobs in one table, judged by `core::check::overlap`, and on the source for rows that come back, judged by
+//! `core::check::circular`. Also read alone, for `peer plan`.
 
 use std::collections::HashSet;
 
-use crate::core::job::circular::Upstream;
+use crate::core::check::circular::Upstream;
+use crate::core::check::overlap::{Certainty, OverlappingTable, Own};
 use crate::core::job::spec::JobSpec;
-use crate::core::table::merge::Rows;
-use crate::core::table::overlap::{Certainty, OverlappingTable, Own};
+use crate::core::scope::merge::Rows;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

@@ -1,8 +1,8 @@
 //! The source's server beside its settings: its number, how long it keeps its binlog, whether the job can begin where it says,
 //! and what stands in the way of a copy.
 
+use crate::core::check::circular::Upstream;
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::job::circular::Upstream;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::schema::TableName;

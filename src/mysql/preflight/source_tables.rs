@@ -5,16 +5,16 @@
 use std::collections::BTreeSet;
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::grants::pattern_scopes;
 use crate::core::check::report::TableFacts;
 use crate::core::disposition::Disposition;
 use crate::core::fault::Faults;
-use crate::core::job::grants::pattern_scopes;
 use crate::core::job::spec::JobSpec;
 use crate::core::nearest_name::nearest;
-use crate::core::table::cascade::beyond_the_server;
-use crate::core::table::mapping::TableMap;
+use crate::core::row::cascade::beyond_the_server;
+use crate::core::scope::selection::Chosen;
+use crate::core::scope::table_map::map_of;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
-use crate::core::table::selection::Chosen;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::{grant, refused, unseen};
@@ -78,7 +78,7 @@ pub(super) async fn check(
         if is_placed(&schema.create_sql) {
             tables.placed.push(schema.name.to_string());
         }
-        match TableMap::of(&schema, table, &spec.selection.skip) {
+        match map_of(&schema, table, &spec.selection.skip) {
             Ok(map) => {
                 schema.map = map.map(Box::new);
                 schema.schema_collation = schema_collations.get(&schema.name.schema).cloned();

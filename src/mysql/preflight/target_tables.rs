@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::overlap::{self, Certainty, OverlappingTable, Own};
 use crate::core::check::report::{SourceFacts, TableFacts};
 use crate::core::disposition::Disposition;
 use crate::core::job::spec::{ExistingTable, JobSpec, StartPoint};
 use crate::core::table::fit;
-use crate::core::table::overlap::{self, Certainty, OverlappingTable, Own};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;

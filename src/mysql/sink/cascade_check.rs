@@ -2,7 +2,7 @@
 //!
 //! Asked by `writer` before it writes to tables with such foreign keys, and by `peer check`. Changes nothing.
 
-use crate::core::table::cascade::beyond_the_server;
+use crate::core::row::cascade::beyond_the_server;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

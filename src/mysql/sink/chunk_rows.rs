@@ -2,7 +2,7 @@
 //!
 //! Used by `commit_queue`. Commits nothing and keeps nothing.
 
-use crate::core::stream::change::Chunk;
+use crate::core::stream::item::Chunk;
 use crate::mysql::error::Error;
 use crate::mysql::sink::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::load_data::{self, LOAD_BYTES, Loaded};

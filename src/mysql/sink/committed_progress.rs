@@ -4,13 +4,13 @@
 //! written beside progress, because a transaction that was skipped, or paused the job, is part of progress from then on.
 
 use crate::core::apply::group::Group;
-use crate::core::apply::skip::Skips;
 use crate::core::ids::Seq;
-use crate::core::stream::change::{BinlogPosition, Chunk, CopyRow, OldRows};
+use crate::core::job::skip::Skips;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::item::Chunk;
 use crate::core::stream::origin::Origin;
-use crate::core::stream::position::Position;
-use crate::core::stream::progress::Progress;
+use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::progress::{CopyRow, OldRows, Progress};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::sink::conflict_store::{self, RecordedConflicts};

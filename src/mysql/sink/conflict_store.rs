@@ -4,8 +4,8 @@
 //! are committed; `read` is for anybody who reaches the target. Holds the newest records of a job; the numbers tell how many there were.
 
 use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictList, RowDisplay, SourceChange};
-use crate::core::apply::skip::Skip;
 use crate::core::ids::{JobId, Seq};
+use crate::core::job::skip::Skip;
 use crate::core::stream::gtid_set::Gtid;
 use crate::mysql::error::Error;
 use crate::mysql::quote;

@@ -8,7 +8,7 @@ use tracing::warn;
 use crate::core::check::finding::Severity;
 use crate::core::job::spec::ExistingTable;
 use crate::core::row::row_counter::{next_number, with_next_number};
-use crate::core::stream::change::OldRows;
+use crate::core::stream::progress::OldRows;
 use crate::core::table::definition;
 use crate::core::table::fit;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};

@@ -4,13 +4,13 @@
 //! empty table with the definition that the target's table has (`shadow`); what comes out is what must come out. Where that is
 //! impossible (a right is missing, a name cannot be read) only the definition before is known.
 
-use crate::core::ddl::schema_change::{Ddl, DdlSession, DdlStep};
 use crate::core::ddl::takeover::{Attempt, TakeoverDecision, needs_effect, verdict};
 use crate::core::disposition::Disposition;
+use crate::core::scope::wanted::Wanted;
 use crate::core::stable_hash::hex256;
+use crate::core::stream::schema_change::{Ddl, DdlSession, DdlStep};
 use crate::core::table::difference;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::wanted::Wanted;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

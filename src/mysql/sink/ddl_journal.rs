@@ -4,11 +4,11 @@
 //! (`core::ddl::takeover`); one that renames tables renames a marker along in the same atomic statement, because names that are exchanged
 //! may look the same afterwards.
 
-use crate::core::ddl::schema_change::Ddl;
 use crate::core::ddl::takeover::Attempt;
 use crate::core::ids::{JobId, Seq};
 use crate::core::stable_hash::hex256;
 use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;

@@ -5,12 +5,13 @@
 //! difference of the two definitions (`core::table::difference`), tried on empty tables before.
 
 use crate::core::ddl::rewrite::{self, ColumnChanges};
-use crate::core::ddl::schema_change::{Ddl, DdlSession, DdlStep};
 use crate::core::fault::Fault;
+use crate::core::scope::table_map::map_without;
+use crate::core::scope::wanted::Wanted;
+use crate::core::stream::schema_change::{Ddl, DdlSession, DdlStep};
 use crate::core::table::difference::{self, ColumnOutcome};
 use crate::core::table::mapping::{MappedColumn, TableMap};
 use crate::core::table::schema::{Column, TableName, TableSchema};
-use crate::core::table::wanted::Wanted;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -292,7 +293,7 @@ fn way(ddl: &Ddl, after: &TableSchema, wanted: &Wanted, left_out: &[String]) -> 
             "the job's rules as they were",
         ));
     };
-    let map = TableMap::without(after, &chosen, &wanted.selection.skip, left_out);
+    let map = map_without(after, &chosen, &wanted.selection.skip, left_out);
     map.map(|map| map.map(Box::new)).map_err(|faults| {
         let told: Vec<String> = faults
             .iter()

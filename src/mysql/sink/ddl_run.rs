@@ -7,18 +7,19 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::ddl::policy::DdlKind;
-use crate::core::ddl::schema_change::{Ddl, DdlOutcome, DdlSession, DdlStep, Replacement, has_other_key, progress_after};
 use crate::core::ddl::takeover::{Attempt, TakeoverDecision};
 use crate::core::disposition::Disposition;
 use crate::core::ids::{JobId, Seq};
+use crate::core::scope::protected_schemas::ProtectedSchemas;
+use crate::core::scope::wanted::Wanted;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::progress::Progress;
+use crate::core::stream::schema_change::{
+    Ddl, DdlKind, DdlOutcome, DdlSession, DdlStep, Replacement, has_other_key, progress_after,
+};
 use crate::core::table::definition;
 use crate::core::table::fit;
-use crate::core::table::protected_schemas::ProtectedSchemas;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::wanted::Wanted;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::core::ddl::schema_change::DdlSession;
 use crate::core::ids::JobId;
 use crate::core::stable_hash::hex256;
+use crate::core::stream::schema_change::DdlSession;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

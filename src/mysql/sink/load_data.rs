@@ -11,8 +11,8 @@ use futures_util::StreamExt as _;
 use futures_util::stream;
 use mysql_async::prelude::Queryable;
 
+use crate::core::row::change::Row;
 use crate::core::row::value::{Value, ValueError};
-use crate::core::stream::change::Row;
 use crate::core::table::schema::{Column, ColumnKind};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

@@ -4,7 +4,7 @@
 //! that marks a schema beside it, is never replicated, whatever its name. All tables are InnoDB: they must commit and roll back with the rows.
 
 use crate::core::ids::JobId;
-use crate::core::table::protected_schemas::ProtectedSchemas;
+use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::core::apply::group::GroupTable;
-use crate::core::stream::change::Chunk;
+use crate::core::stream::item::Chunk;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::sink::statement::{ANY_COUNT, CheckedStatement, TableSql};

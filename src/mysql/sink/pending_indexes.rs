@@ -10,9 +10,10 @@ use std::time::Duration;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use crate::core::copy::late_index::{late, plain};
+use crate::core::copy::late_index::late;
 use crate::core::disposition::Disposition;
-use crate::core::stream::change::CopyRow;
+use crate::core::stream::progress::CopyRow;
+use crate::core::table::definition::plain_indexes;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -191,7 +192,9 @@ async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> 
     );
     let there: Vec<String> = session.rows(sql).await?;
     let is_missing = |name: &str| !there.iter().any(|there| there.to_lowercase() == name.to_lowercase());
-    let missing = plain(&table.create_sql).into_iter().filter(|index| is_missing(&index.name));
+    let missing = plain_indexes(&table.create_sql)
+        .into_iter()
+        .filter(|index| is_missing(&index.name));
     let mut clauses: Vec<String> = missing.map(|index| format!("ADD {}", index.definition)).collect();
     if !clauses.is_empty() {
         clauses.extend((!is_exclusive).then(|| "LOCK = NONE".to_owned()));

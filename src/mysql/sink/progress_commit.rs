@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use crate::core::ids::{Epoch, JobId, Seq};
-use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::origin::Origin;
+use crate::core::stream::position::BinlogPosition;
 use crate::mysql::quote;
 use crate::mysql::sink::fence::IS_FENCED;
 use crate::mysql::sink::meta::{Meta, job_values};

@@ -6,10 +6,11 @@
 use data_encoding::HEXLOWER;
 
 use crate::core::ids::{Epoch, JobId, Seq};
-use crate::core::stream::change::{BinlogPosition, CopyRow, Key, OldRows};
+use crate::core::row::change::Key;
+use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::gtid_set::GtidSet;
-use crate::core::stream::progress::Progress;
-use crate::core::table::job_scope::JobScope;
+use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::progress::{CopyRow, OldRows, Progress};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

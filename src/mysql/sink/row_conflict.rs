@@ -12,7 +12,7 @@ use crate::core::apply::concurrent::{KeyChange, Resolution};
 use crate::core::apply::conflict::{ConflictKind, ConflictPolicy, OnConflict, RowCheck, RowDisplay, SourceChange};
 use crate::core::apply::group::GroupTables;
 use crate::core::apply::net_effect::NetEffect;
-use crate::core::stream::change::{Change, Row};
+use crate::core::row::change::{Change, Row};
 use crate::core::table::schema::{SchemaId, TableName};
 use crate::mysql::error::{Error, MismatchedRow};
 use crate::mysql::quote;

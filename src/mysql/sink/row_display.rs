@@ -9,8 +9,8 @@ use serde_json::Value as Json;
 
 use crate::core::apply::conflict::RowDisplay;
 use crate::core::apply::group::GroupTable;
+use crate::core::row::change::Row;
 use crate::core::row::value::Value;
-use crate::core::stream::change::Row;
 use crate::core::table::schema::{Column, ColumnKind};
 use crate::core::verify::report::ColumnDifference;
 use crate::mysql::sink::literal;

@@ -10,7 +10,7 @@ use crate::core::apply::group::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
 use crate::core::ids::{Epoch, JobId};
 use crate::core::job::spec::MysqlSink;
-use crate::core::stream::change::{Change, Row};
+use crate::core::row::change::{Change, Row};
 use crate::core::stream::origin::Origin;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::core::verify::report::ColumnDifference;

@@ -11,10 +11,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::core::copy::late_index::late;
-use crate::core::copy::scope_change::ScopeChange;
-use crate::core::ddl::schema_change::Replacement;
 use crate::core::ids::Seq;
-use crate::core::stream::change::{CopyRow, OldRows};
+use crate::core::stream::progress::{CopyRow, OldRows};
+use crate::core::stream::schema_change::Replacement;
+use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::fit;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;

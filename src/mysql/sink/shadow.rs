@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use crate::core::ddl::rewrite;
-use crate::core::ddl::schema_change::{Ddl, DdlSession};
+use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::stable_hash::hex256;
+use crate::core::stream::schema_change::{Ddl, DdlSession};
 use crate::core::table::difference;
-use crate::core::table::protected_schemas::shadow_schema;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

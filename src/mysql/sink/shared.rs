@@ -4,9 +4,9 @@
 //! is believed. A job that keeps its tables in another schema is not seen, and an application neither: of those only the job itself can tell, by
 //! `merge = true`.
 
-use crate::core::ddl::schema_change::Ddl;
 use crate::core::ids::JobId;
-use crate::core::table::merge::{Rows, may_clash};
+use crate::core::scope::merge::{Rows, may_clash};
+use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::core::apply::conflict::RowCheck;
 use crate::core::apply::group::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
-use crate::core::stream::change::Row;
+use crate::core::row::change::Row;
 use crate::core::table::schema::{ColumnKind, TableName};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

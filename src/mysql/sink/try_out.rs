@@ -16,8 +16,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::table::definition;
-use crate::core::table::protected_schemas::shadow_schema;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

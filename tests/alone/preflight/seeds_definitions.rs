@@ -2,7 +2,7 @@
 //! out that was told.
 
 use peer::core::job::spec::{JobSpec, Secret};
-use peer::core::table::selection::{NamePattern, Renaming, TablePattern, TableRule};
+use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
 
 use super::bed::{Bed, On, Seed, seed};
 use super::support::servers::servers;

@@ -1,10 +1,10 @@
 //! What can be wrong on the source.
 
 use peer::core::job::spec::{JobSpec, Secret, StartPoint, TlsMode};
-use peer::core::stream::change::BinlogPosition;
+use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
 use peer::core::stream::gtid_set::GtidSet;
+use peer::core::stream::position::BinlogPosition;
 use peer::core::table::schema::TableName;
-use peer::core::table::selection::{NamePattern, Renaming, TablePattern, TableRule};
 
 use super::bed::{Bed, On, Seed, seed};
 use super::support::servers::servers;

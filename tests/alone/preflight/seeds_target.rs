@@ -1,7 +1,7 @@
 //! What can be wrong on the target, and between the two.
 
 use peer::core::job::spec::{JobSpec, Secret, TlsMode};
-use peer::core::table::selection::{NamePattern, Renaming, TablePattern, TableRule};
+use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
 
 use super::bed::{Bed, On, Seed, seed};
 use super::support::servers::servers;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use peer::core::ddl::policy::DdlKind;
 use peer::core::ddl::statement::{self, DdlStatement};
+use peer::core::row::change::{Change, Row};
 use peer::core::sql::token::Reading;
-use peer::core::stream::change::{Change, Row};
 use peer::core::stream::reader_event::ReaderEvent;
+use peer::core::stream::schema_change::DdlKind;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::ddl::policy::DdlKind;
 use crate::core::format::column::members;
 use crate::core::format::debezium::connect_schema::ConnectSchema;
 use crate::core::format::debezium::control_topic::ControlTopic;
@@ -19,6 +18,7 @@ use crate::core::format::spec::{DebeziumSpec, DebeziumVersion, RecordSpec};
 use crate::core::format::table::{RecordTable, own_key_names};
 use crate::core::format::topic::{TopicList, sanitized};
 use crate::core::sql::token::{Escapes, tokens};
+use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::definition::quoted;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use crate::core::apply::conflict::RowCheck;
 use crate::core::json::diff::{self, JsonOperation};
+use crate::core::row::change::{Change, Row};
 use crate::core::row::image::{JSON_CHANGES, PartialRow};
 use crate::core::row::value::ValueError;
-use crate::core::stream::change::{Change, Row};
 use crate::core::table::schema::ColumnKind;
 use crate::mysql::error::Error;
 use crate::mysql::quote;

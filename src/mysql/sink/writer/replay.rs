@@ -10,7 +10,9 @@ use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictPolicy, OnC
 use crate::core::apply::group::Group;
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
-use crate::core::stream::change::{BinlogPosition, Change, TxnPart};
+use crate::core::row::change::Change;
+use crate::core::stream::item::TxnPart;
+use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::SchemaId;
 use crate::mysql::error::Error;
 use crate::mysql::sink::apply_session::GroupFailure;

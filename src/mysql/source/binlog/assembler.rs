@@ -12,9 +12,10 @@ use mysql_common::binlog::events::Event;
 
 use crate::core::ddl::scope::Touch;
 use crate::core::ids::JobName;
-use crate::core::stream::change::{BinlogPosition, Change, memory_bytes};
+use crate::core::row::change::{Change, memory_bytes};
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::origin::Origin;
+use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::details::DetailReader;
@@ -610,10 +611,10 @@ mod tests {
     use mysql_common::binlog::events::FormatDescriptionEvent;
 
     use super::*;
-    use crate::core::ddl::schema_change::DdlStep;
     use crate::core::disposition::Disposition;
+    use crate::core::row::change::{Change, Row};
     use crate::core::row::layout::tests::table_of;
-    use crate::core::stream::change::{Change, Row};
+    use crate::core::stream::schema_change::DdlStep;
     use crate::core::table::schema::{ColumnKind, SchemaId};
 
     const UUID: [u8; 16] = [0x11; 16];

@@ -3,7 +3,7 @@
 use mysql_common::binlog::consts::BinlogVersion;
 use mysql_common::binlog::events::{Event, FormatDescriptionEvent};
 
-use crate::core::stream::change::Row;
+use crate::core::row::change::Row;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::mysql::source::binlog::assembler::Assembler;

@@ -7,7 +7,7 @@
 use std::sync::{Arc, LazyLock};
 
 use crate::core::ids::JobName;
-use crate::core::stream::change::{Change, Row};
+use crate::core::row::change::{Change, Row};
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::origin::Origin;
 use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};

@@ -4,9 +4,9 @@
 //! logs the values of expressions), an UPDATE whose image before is whole by that. The rest goes on as `Change::Partial`, which
 //! needs the row's key. A change that is not known without the missing columns is an error that names them.
 
+use crate::core::row::change::Change;
 use crate::core::row::image::{JSON_CHANGES, PartialRow, bitmap, is_set};
 use crate::core::row::layout::RowError;
-use crate::core::stream::change::Change;
 use crate::mysql::source::binlog::event::{ByteCursor, Damaged, kind};
 use crate::mysql::source::binlog::rows_event::{RowsError, RowsHead};
 use crate::mysql::source::binlog::scope::{LeftOut, ScopeTable};
@@ -185,8 +185,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
+    use crate::core::row::change::Row;
     use crate::core::row::layout::tests::table_of;
-    use crate::core::stream::change::Row;
     use crate::core::table::mapping::TableMap;
     use crate::core::table::schema::{ColumnKind, SchemaId};
     use crate::mysql::source::binlog::rows_event;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use crate::core::copy::copy_state::is_at_or_after;
-use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::position::BinlogPosition;
 use crate::mysql::source::binlog::xid::Xid;
 
 /// Those that wait, by name.

@@ -3,7 +3,7 @@
 //! Used by `assembler` for statements that define tables. A variable this version does not know ends the reading, because its
 //! length is not known; those that matter here come before newer ones.
 
-use crate::core::ddl::schema_change::DdlSession;
+use crate::core::stream::schema_change::DdlSession;
 use crate::mysql::source::binlog::event::ByteCursor;
 
 /// Count of schemas above which the server lists none.

@@ -9,15 +9,15 @@ use mysql_common::packets::{GnoInterval, Sid, Tag};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::core::ddl::schema_change::Ddl;
 use crate::core::ids::{ClusterId, JobId};
 use crate::core::job::spec::{DatabaseSpec, MysqlSink, SinkSpec};
+pub use crate::core::scope::wanted::Wanted;
 use crate::core::sql::versioned_comment;
 use crate::core::stable_hash::{hash64, hex256};
-use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::{GtidSet, SourceId};
+use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::reader_event::ReaderEvent;
-pub use crate::core::table::wanted::Wanted;
+use crate::core::stream::schema_change::Ddl;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::assembler::Assembler;

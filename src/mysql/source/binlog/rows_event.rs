@@ -5,10 +5,10 @@
 
 use bytes::Bytes;
 
+use crate::core::row::cascade::is_cascading;
+use crate::core::row::change::{Change, Row};
 use crate::core::row::image::is_set;
 use crate::core::row::layout::RowError;
-use crate::core::stream::change::{Change, Row};
-use crate::core::table::cascade::is_cascading;
 use crate::mysql::source::binlog::event::{ByteCursor, Damaged, kind};
 use crate::mysql::source::binlog::partial_image;
 use crate::mysql::source::binlog::scope::ScopeTable;

@@ -10,19 +10,18 @@ use std::sync::Arc;
 use data_encoding::HEXLOWER_PERMISSIVE;
 
 use crate::core::ddl::ddl_plan::{self, TableRole};
-use crate::core::ddl::policy::DdlKind;
-use crate::core::ddl::schema_change::{Ddl, DdlSession, DdlStep};
 use crate::core::ddl::scope::{ReplicatedNames, Touch, changes_rows};
 use crate::core::ddl::statement::{self, DdlStatement};
+use crate::core::row::cascade::referenced;
 use crate::core::row::layout::RowLayout;
+use crate::core::scope::selection::Chosen;
+use crate::core::scope::wanted::Wanted;
 use crate::core::sql::token::Reading;
 use crate::core::sql::versioned_comment;
-use crate::core::stream::change::CopyRow;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
-use crate::core::table::cascade::referenced;
+use crate::core::stream::progress::CopyRow;
+use crate::core::stream::schema_change::{Ddl, DdlKind, DdlSession, DdlStep};
 use crate::core::table::schema::{Column, SchemaId, TableName, TableSchema};
-use crate::core::table::selection::Chosen;
-use crate::core::table::wanted::Wanted;
 use crate::mysql::source::binlog::query_session::updated_schemas;
 
 /// The tables that a reader decodes. Rows of all others are skipped.

@@ -3,8 +3,8 @@
 //! Used once, by `flow::source_start`. Reads the file's events through SHOW BINLOG EVENTS, in pages, up to the position; that
 //! takes as long as the server reads the file.
 
-use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::position::BinlogPosition;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::heartbeat::parse_set;

@@ -6,15 +6,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::core::ddl::policy::DdlKind;
 use crate::core::ddl::rewrite;
-use crate::core::ddl::schema_change::{Ddl, DdlSession, DdlStep};
 use crate::core::ddl::scope::Touch;
 use crate::core::ddl::table_history::{TableEvent, TableHistory};
 use crate::core::sql::client_charset::is_to_be_written_anew;
-use crate::core::stream::change::BinlogPosition;
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::stream::origin::Origin;
+use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::schema_change::{Ddl, DdlKind, DdlSession, DdlStep};
 use crate::mysql::source::binlog::event::{Query, excerpt};
 use crate::mysql::source::binlog::query_session;
 use crate::mysql::source::binlog::scope::{Meaning, Scope};

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::core::ddl::schema_change::{Ddl, DdlStep};
 use crate::core::ddl::time_zone::{Moment, ZoneUse, offset_text};
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::stream::schema_change::{Ddl, DdlStep};
 use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::quote;

@@ -9,9 +9,9 @@ use thiserror::Error;
 
 use crate::core::json::scalar_order::PARTS_MARK;
 use crate::core::json::text::{self, LETTERS, OPAQUE_LETTER};
+use crate::core::row::change::{Key, Row};
 use crate::core::row::decimal;
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::stream::change::{Key, Row};
 use crate::core::table::schema::{Column, ColumnKind, RowKey, Storage, TableSchema};
 use crate::mysql::quote;
 

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 
 use crate::core::copy::copy_state::{BorderOrder, KeyComparison};
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::row::change::Key;
 use crate::core::row::key::{KeyOrder, compare};
-use crate::core::stream::change::Key;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;

@@ -2,7 +2,7 @@
 //!
 //! Used by `chunk_reader`. `a > 1 OR (a = 1 AND b > 2)` instead of `(a, b) > (1, 2)`: MySQL does not use an index for the latter.
 
-use crate::core::stream::change::Key;
+use crate::core::row::change::Key;
 use crate::core::table::schema::{ColumnKind, RowKey, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;

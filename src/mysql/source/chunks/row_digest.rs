@@ -9,8 +9,8 @@ use std::time::Duration;
 use data_encoding::HEXLOWER;
 use tokio::time::{Instant, sleep};
 
-use crate::core::row::projection::Projection;
-use crate::core::stream::change::{Key, Row};
+use crate::core::row::change::{Key, Row};
+use crate::core::scope::projection::Projection;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 use crate::core::verify::question::{ROWS_MAX, RangeDigest, RowDigest, RowsAnswer, RowsDigest, RowsQuestion};
 use crate::mysql::error::Error;

@@ -4,8 +4,7 @@
 //! Read into each definition by `inspect`, on a source and on a target. The rules are asked by `tables` when a job starts and by
 //! `flow::source_start` when it goes on. Changes nothing.
 
-use crate::core::table::cascade::Cascade;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::{Cascade, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::TablesRead;
+use crate::core::scope::selection::Chosen;
 use crate::core::sql::token::{Escapes, SqlToken, tokens};
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::selection::Chosen;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;

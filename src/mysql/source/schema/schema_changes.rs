@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::copy::copy_state::is_at_or_after;
 use crate::core::ddl::scope::{ReplicatedNames, Touch};
-use crate::core::stream::change::BinlogPosition;
+use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;

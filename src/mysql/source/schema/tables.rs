@@ -1,4 +1,4 @@
-//! The tables of a job, found on its source: names by `core::table::selection`, definitions by `inspect`, their way by `core::table::mapping`.
+//! The tables of a job, found on its source: names by `core::scope::selection`, definitions by `inspect`, their way by `core::table::mapping`.
 //!
 //! Used when a job starts (the outcome is kept in the target, so a resumed job goes on with the same tables), by preflight and
 //! by `peer plan`. A table that comes later is looked up when it does.
@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
-use crate::core::table::mapping::TableMap;
-use crate::core::table::protected_schemas::ProtectedSchemas;
+use crate::core::scope::protected_schemas::ProtectedSchemas;
+use crate::core::scope::selection::{self, Chosen, SYSTEM_SCHEMAS, Selection, choose, choose_one};
+use crate::core::scope::table_map::map_of;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::selection::{self, Chosen, SYSTEM_SCHEMAS, Selection, choose, choose_one};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -122,7 +122,7 @@ pub async fn definitions_of(
             // Only a MySQL target can repeat a cascade. `peer check` warns of the rows that other targets do not get.
             table.cascades.clear();
         }
-        match TableMap::of(table, chosen, &spec.selection.skip) {
+        match map_of(table, chosen, &spec.selection.skip) {
             Ok(map) => table.map = map.map(Box::new),
             Err(faults) => all.0.extend(faults),
         }

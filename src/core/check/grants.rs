@@ -11,8 +11,8 @@ use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, SinkSpec, StartPoint};
 use crate::core::kafka::commands::grant_rights;
 use crate::core::placement::reach::address;
-use crate::core::table::protected_schemas::shadow_schema;
-use crate::core::table::selection::{NamePattern, TableRule, rules_of};
+use crate::core::scope::protected_schemas::shadow_schema;
+use crate::core::scope::selection::{NamePattern, TableRule, rules_of};
 
 /// With these an account reads the binlog and asks where it ends.
 pub const BINLOG_PRIVILEGES: [&str; 2] = ["REPLICATION SLAVE", "REPLICATION CLIENT"];
@@ -314,8 +314,8 @@ mod tests {
     use super::*;
     use crate::core::job::spec::Secret;
     use crate::core::placement::ranking::tests::spec;
+    use crate::core::scope::selection::{Renaming, TablePattern};
     use crate::core::table::schema::TableName;
-    use crate::core::table::selection::{Renaming, TablePattern};
 
     fn needed(account: &AccountGrants) -> Vec<&str> {
         let always = account.statements.iter().filter(|one| one.need == GrantNeed::Always);

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use crate::core::fault::Fault;
+use crate::core::scope::selection::SYSTEM_SCHEMAS;
 use crate::core::table::schema::TableName;
-use crate::core::table::selection::SYSTEM_SCHEMAS;
 
 /// Where peer keeps progress and fences unless a job says otherwise.
 pub const META_SCHEMA_DEFAULT: &str = "peer_meta";

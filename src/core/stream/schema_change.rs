@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::ddl::policy::DdlKind;
 use crate::core::printable::one_line;
 use crate::core::sql::token::Reading;
-use crate::core::stream::change::{BinlogPosition, CopyRow};
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::log_details::LogAuthor;
 use crate::core::stream::origin::Origin;
-use crate::core::stream::progress::Progress;
+use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// Collation of a session that says nothing: utf8mb4_0900_ai_ci. Servers write the real one with every statement of this kind.
@@ -55,6 +54,67 @@ pub struct Ddl {
     /// What the source task found out for a sink that cannot execute statements; `None` for other sinks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolution: Option<DdlResolution>,
+}
+
+/// A kind of change, as job.toml names it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DdlKind {
+    /// CREATE TABLE.
+    CreateTable,
+    /// ALTER TABLE.
+    #[default]
+    AlterTable,
+    /// ALTER TABLE that drops a column.
+    DropColumn,
+    /// DROP TABLE.
+    DropTable,
+    /// RENAME TABLE, and ALTER TABLE … RENAME.
+    RenameTable,
+    /// TRUNCATE.
+    Truncate,
+    /// CREATE INDEX.
+    CreateIndex,
+    /// DROP INDEX.
+    DropIndex,
+    /// DROP DATABASE.
+    DropDatabase,
+}
+
+impl DdlKind {
+    /// All of them with their words.
+    pub const ALL: [(&'static str, Self); 9] = [
+        ("create-table", Self::CreateTable),
+        ("alter-table", Self::AlterTable),
+        ("drop-column", Self::DropColumn),
+        ("drop-table", Self::DropTable),
+        ("rename-table", Self::RenameTable),
+        ("truncate", Self::Truncate),
+        ("create-index", Self::CreateIndex),
+        ("drop-index", Self::DropIndex),
+        ("drop-database", Self::DropDatabase),
+    ];
+
+    /// The kind of this name.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind)
+    }
+
+    /// Its name.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        Self::ALL
+            .iter()
+            .find(|(_, kind)| *kind == self)
+            .map_or("alter-table", |(word, _)| word)
+    }
+
+    /// Leaving it out still leaves known which row belongs to which table.
+    #[must_use]
+    pub fn can_be_skipped(self) -> bool {
+        self != Self::RenameTable
+    }
 }
 
 /// What a statement made of the job's tables (docs/algorithms/kafka.md#definitions).
@@ -330,8 +390,7 @@ pub fn has_other_key(before: &TableSchema, after: &TableSchema) -> bool {
 mod tests {
     use super::*;
     use crate::core::row::layout::tests::table_of;
-    use crate::core::table::schema::Column;
-    use crate::core::table::schema::ColumnKind;
+    use crate::core::table::schema::{Column, ColumnKind};
 
     fn name(table: &str) -> TableName {
         TableName::new("s", table)
@@ -408,7 +467,7 @@ mod tests {
             (name("tmp"), name("b")),
             (name("c"), name("x")),
         ];
-        let refers_to = |parent: &str| crate::core::table::cascade::Cascade {
+        let refers_to = |parent: &str| crate::core::table::schema::Cascade {
             constraint: "fk".into(),
             parent: name(parent),
             columns: vec!["id".into()],

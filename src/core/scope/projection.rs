@@ -5,11 +5,11 @@
 //! leaves it goes. A change of nothing but columns that were left out is no change.
 
 use crate::core::filter::row_filter::RowFilter;
+use crate::core::row::change::{Change, Row};
 use crate::core::row::image::{PartialRow, bitmap};
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::stream::change::{Change, Row};
+use crate::core::table::mapping::RowKind;
 use crate::core::table::schema::TableSchema;
-use crate::core::table::selection::RowKind;
 
 /// A change that has no form for the target. Nothing of its transaction may be emitted: an operator must act.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,6 +1,6 @@
 //! The tables that gh-ost and pt-online-schema-change make beside the one they change.
 //!
-//! Asked by `core::table::selection`: a rule by pattern does not take them. What they hold arrives with the rename that ends the change.
+//! Asked by `core::scope::selection`: a rule by pattern does not take them. What they hold arrives with the rename that ends the change.
 
 /// `_t_gho`, `_t_ghc`, `_t_del` of gh-ost; `_t_new`, `_t_old` of pt-online-schema-change, which puts more underscores in front when a name
 /// is taken. (The tools' own documentation.)

@@ -1,6 +1,6 @@
 //! A regular expression over names of schemas or tables, compiled once however many tables are held against it.
 //!
-//! Part of `core::table::selection::NamePattern`; clones share what was compiled. A few letters can ask for a machine of hundreds of megabytes
+//! Part of `core::scope::selection::NamePattern`; clones share what was compiled. A few letters can ask for a machine of hundreds of megabytes
 //! (`\w{200}` does), so its size is bounded, for texts that arrive now and for those of jobs that are stored.
 
 use std::fmt;

@@ -1,11 +1,11 @@
 //! Names and patterns of tables, compiled, and the new names that their groups give.
 //!
-//! Used by `core::table::selection` for each rule and exclude, and by `core::table::overlap` for rules of other jobs.
+//! Used by `core::scope::selection` for each rule and exclude, and by `core::check::overlap` for rules of other jobs.
 
 use regex::{Captures, Regex};
 
+use crate::core::scope::selection::{NamePattern, Renaming, TablePattern};
 use crate::core::table::schema::TableName;
-use crate::core::table::selection::{NamePattern, Renaming, TablePattern};
 
 /// A pattern that is no regular expression, and why not.
 pub(crate) struct BadPattern {

@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::job::spec::JobSpec;
-use crate::core::table::matcher::{Matcher, leads_to};
-use crate::core::table::merge::{Rows, may_clash};
+use crate::core::scope::matcher::{Matcher, leads_to};
+use crate::core::scope::merge::{Rows, may_clash};
+use crate::core::scope::selection::{Chosen, TablePattern, choose_one, rules_of};
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::table::selection::{Chosen, TablePattern, choose_one, rules_of};
 
 /// Number of the check.
 pub const OTHER_JOBS: &str = "PEER1826";
@@ -246,7 +246,7 @@ fn words(writer: &OverlappingTable) -> String {
 pub(crate) mod tests {
     use super::*;
     use crate::core::placement::ranking::tests::spec;
-    use crate::core::table::selection::{NamePattern, Renaming, TableRule};
+    use crate::core::scope::selection::{NamePattern, Renaming, TableRule};
 
     fn pattern(schema: &str, table: &str) -> TablePattern {
         TablePattern {

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::scope::selection::{Chosen, Selection, choose_one};
 use crate::core::stable_hash::hash64;
 use crate::core::table::schema::TableName;
-use crate::core::table::selection::{Chosen, Selection, choose_one};
 
 /// The tables a job asks for, what becomes of each, and how often each was to be copied again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,7 +118,8 @@ fn is_same_way(a: &Chosen, b: &Chosen) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::table::selection::{NamePattern, RowKind, TablePattern, TableRule};
+    use crate::core::scope::selection::{NamePattern, TablePattern, TableRule};
+    use crate::core::table::mapping::RowKind;
 
     fn rule(table: &str) -> TableRule {
         TableRule {
@@ -128,7 +129,7 @@ mod tests {
             },
             filter: None,
             columns: Vec::new(),
-            to: crate::core::table::selection::Renaming::default(),
+            to: crate::core::scope::selection::Renaming::default(),
             merge: false,
         }
     }

@@ -4,10 +4,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::check::overlap::Own;
 use crate::core::fault::Fault;
 use crate::core::job::spec::JobSpec;
-use crate::core::table::job_scope::{JobScope, ScopeEffect};
-use crate::core::table::overlap::Own;
+use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::table::schema::TableSchema;
 
 /// What the source has of the tables a job chooses.

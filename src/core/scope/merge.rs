@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::core::fault::Fault;
 use crate::core::filter::expr::{Comparison, Expr};
 use crate::core::filter::parse::parse;
+use crate::core::scope::selection::Chosen;
 use crate::core::table::schema::TableSchema;
-use crate::core::table::selection::Chosen;
 
 /// Two tables would be one on the target.
 pub(crate) const TWO_SOURCES: &str = "PEER1122";

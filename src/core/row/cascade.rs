@@ -6,27 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use serde::{Deserialize, Serialize};
-
+use crate::core::row::change::Change;
 use crate::core::row::image::PartialRow;
 use crate::core::row::layout::{RowError, RowLayout};
-use crate::core::stream::change::Change;
 use crate::core::table::definition::{cascading_keys, listed_columns};
-use crate::core::table::schema::{SchemaId, TableName, TableSchema};
-
-/// One foreign key with CASCADE or SET NULL, in the definition of the child.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cascade {
-    /// Its name, without quotes.
-    pub constraint: String,
-    /// The table it refers to, on the source.
-    pub parent: TableName,
-    /// The columns it refers to.
-    pub columns: Vec<String>,
-    /// The server did not log what its engine did for it, when the definition was read.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_unlogged: bool,
-}
+use crate::core::table::schema::{Cascade, SchemaId, TableName, TableSchema};
 
 /// Who cascades to whom among the tables of a job.
 #[derive(Clone, Debug, Default)]

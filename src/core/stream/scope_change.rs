@@ -5,10 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::ddl::schema_change::Replacement;
-use crate::core::stream::change::CopyRow;
-use crate::core::stream::progress::Progress;
-use crate::core::table::job_scope::{JobScope, ScopeEffect};
+use crate::core::scope::job_scope::{JobScope, ScopeEffect};
+use crate::core::stream::progress::{CopyRow, Progress};
+use crate::core::stream::schema_change::Replacement;
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// The tables that a change of scope concerns; all others stream on.
@@ -109,10 +108,9 @@ mod tests {
 
     use super::*;
     use crate::core::row::layout::tests::table_of;
+    use crate::core::scope::selection::Selection;
     use crate::core::stream::gtid_set::GtidSet;
-    use crate::core::table::cascade::Cascade;
-    use crate::core::table::schema::ColumnKind;
-    use crate::core::table::selection::Selection;
+    use crate::core::table::schema::{Cascade, ColumnKind};
 
     fn name(table: &str) -> TableName {
         TableName::new("s", table)

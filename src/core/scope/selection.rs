@@ -2,7 +2,7 @@
 //!
 //! Written by `config::job_tables` into the spec, resolved against the tables a server really has when the task starts
 //! (`mysql::source::schema::tables`) and for `peer plan`. Pure: names in, names and faults out. What the mapping does to a table's
-//! columns is `core::table::mapping`.
+//! columns is `core::scope::table_map`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -10,11 +10,12 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::ddl::online_tool::is_of_online_tool;
 use crate::core::fault::{Fault, Faults};
-use crate::core::table::matcher::Matcher;
-use crate::core::table::merge::clashes;
-use crate::core::table::name_regex::NameRegex;
+use crate::core::scope::matcher::Matcher;
+use crate::core::scope::merge::clashes;
+use crate::core::scope::name_regex::NameRegex;
+use crate::core::scope::online_tool::is_of_online_tool;
+use crate::core::table::mapping::RowKind;
 use crate::core::table::schema::TableName;
 
 /// Schemas that belong to the server: never replicated.
@@ -65,18 +66,6 @@ impl Selection {
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty() && self.excludes.is_empty() && self.skip.is_empty()
     }
-}
-
-/// A kind of row change, as it would reach the target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum RowKind {
-    /// A row appears.
-    Insert,
-    /// A row changes.
-    Update,
-    /// A row goes.
-    Delete,
 }
 
 /// One `[[tables]]`.

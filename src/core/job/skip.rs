@@ -7,10 +7,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::ddl::policy::DdlKind;
-use crate::core::ddl::schema_change::{Ddl, DdlStep};
 use crate::core::job::record::{Extra, canonical_json};
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep};
 use crate::core::table::schema::TableSchema;
 
 /// Orders kept per job, the newest. An operator who skips more in one incarnation wants `on_conflict` (guess).
@@ -90,7 +89,7 @@ mod tests {
 
     use super::*;
     use crate::core::apply::net_effect::tests::table_with_key;
-    use crate::core::stream::change::BinlogPosition;
+    use crate::core::stream::position::BinlogPosition;
 
     fn ddl(kind: DdlKind, steps: Vec<DdlStep>) -> Ddl {
         Ddl {

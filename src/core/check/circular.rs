@@ -11,13 +11,13 @@ use serde_json::Value;
 
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::overlap::{OverlappingTable, Own};
 use crate::core::job::merge::{Effective, effective};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint};
-use crate::core::table::merge::{Answer, Rows};
-use crate::core::table::overlap::{OverlappingTable, Own};
+use crate::core::scope::merge::{Answer, Rows};
+use crate::core::scope::selection::{NamePattern, choose_one, rules_of};
 use crate::core::table::schema::TableName;
-use crate::core::table::selection::{NamePattern, choose_one, rules_of};
 
 /// Number of the check.
 pub const CIRCULAR: &str = "PEER2062";
@@ -505,9 +505,9 @@ fn likely_tables(spec: &JobSpec, others: &[OtherJob]) -> Vec<Own> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::check::overlap;
     use crate::core::placement::ranking::tests::spec;
-    use crate::core::table::overlap;
-    use crate::core::table::selection::TableRule;
+    use crate::core::scope::selection::TableRule;
 
     /// A job of `rules`, each `pattern -> target [where]`, between two hosts.
     fn job(name: &str, from: &str, to: &str, rules: &[(&str, &str, &str)]) -> JobSpec {

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::core::scope::selection::{Chosen, Selection, choose_one};
 use crate::core::table::schema::TableName;
-use crate::core::table::selection::{Chosen, Selection, choose_one};
 
 /// The tables a job asks for, there or not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,0 +1,302 @@
+//! Makes the `TableMap` of a table from the rule that chose it, and refuses a rule that does not fit the table.
+//!
+//! Asked at the source when a job starts (`mysql::source::schema::tables`), and again after each schema change.
+
+use crate::core::fault::Fault;
+use crate::core::filter::row_filter::RowFilter;
+use crate::core::scope::merge::TWO_SOURCES;
+use crate::core::scope::selection::{Chosen, TableRule};
+use crate::core::table::mapping::{MappedColumn, RowKind, TableMap, definition, is_same};
+use crate::core::table::schema::TableSchema;
+
+/// The columns that a job chooses or renames do not fit the table.
+const BAD_COLUMNS: &str = "PEER1123";
+
+/// The filter of a job does not fit the table.
+const BAD_FILTER: &str = "PEER1124";
+
+/// The way of a table; None: it goes as it is.
+///
+/// # Errors
+/// Every column that is missing, needed, or would have the name of another.
+pub fn map_of(table: &TableSchema, chosen: &Chosen, skip: &[RowKind]) -> Result<Option<TableMap>, Vec<Fault>> {
+    map_without(table, chosen, skip, &[])
+}
+
+/// The same without these columns.
+///
+/// # Errors
+/// As `map_of`.
+pub fn map_without(
+    table: &TableSchema,
+    chosen: &Chosen,
+    skip: &[RowKind],
+    left_out: &[String],
+) -> Result<Option<TableMap>, Vec<Fault>> {
+    let mut faults = Vec::new();
+    let columns = columns(table, chosen, left_out, &mut faults);
+    faults.extend(not_apart(table, &columns, chosen));
+    let map = TableMap {
+        to: chosen.to.clone(),
+        columns,
+        filter: chosen.rule.as_ref().and_then(|rule| rule.filter.clone()),
+        skip: skip.to_vec(),
+        merge: chosen.rule.as_ref().is_some_and(|rule| rule.merge),
+        left_out: left_out.to_vec(),
+        plain_columns: plain_columns(table, chosen),
+    };
+    let is_as_it_is = map.to == table.name
+        && map.columns.is_empty()
+        && map.filter.is_none()
+        && map.skip.is_empty()
+        && !map.merge
+        && map.plain_columns.is_empty();
+    if is_as_it_is && faults.is_empty() {
+        return Ok(None);
+    }
+    if faults.is_empty() {
+        faults.extend(needed(table, &map));
+    }
+    if faults.is_empty() { Ok(Some(map)) } else { Err(faults) }
+}
+
+/// The columns of the target; empty when the job says nothing about them.
+fn columns(table: &TableSchema, chosen: &Chosen, left_out: &[String], faults: &mut Vec<Fault>) -> Vec<MappedColumn> {
+    let is_said = |rule: &&TableRule| !rule.columns.is_empty() || !rule.to.columns.is_empty() || !left_out.is_empty();
+    let Some(rule) = chosen.rule.as_ref().filter(is_said) else {
+        return Vec::new();
+    };
+    let mut named: Vec<usize> = Vec::new();
+    for name in &rule.columns {
+        match ordinal(table, name) {
+            Some(at) if named.contains(&at) => faults.push(bad(table, format!("column `{name}` twice"), "each column once")),
+            Some(at) => named.push(at),
+            None => faults.push(bad(table, format!("no column `{name}`"), &column_names(table))),
+        }
+    }
+    if rule.columns.is_empty() {
+        let travels = |at: &usize| !left_out.iter().any(|name| is_same(name, &table.columns[*at].name));
+        named.extend((0..table.columns.len()).filter(travels));
+    }
+    for old in rule.to.columns.keys() {
+        if !ordinal(table, old).is_some_and(|at| named.contains(&at)) {
+            faults.push(bad(
+                table,
+                format!("a new name for `{old}`, which is not among the columns"),
+                &column_names(table),
+            ));
+        }
+    }
+    let new_name = |at: usize| {
+        let old = &table.columns[at].name;
+        let renamed = rule.to.columns.iter().find(|(name, _)| is_same(name, old));
+        renamed.map_or_else(|| old.clone(), |(_, new)| new.clone())
+    };
+    let columns: Vec<MappedColumn> = named.into_iter().map(|at| MappedColumn { at, name: new_name(at) }).collect();
+    for (at, column) in columns.iter().enumerate() {
+        if columns[..at].iter().any(|other| is_same(&other.name, &column.name)) {
+            faults.push(bad(
+                table,
+                format!("two columns `{}` on the target", column.name),
+                "one column of each name",
+            ));
+        }
+    }
+    columns
+}
+
+/// Those of the job's plain columns that the table has: one rule may be for many tables, and a column may go.
+fn plain_columns(table: &TableSchema, chosen: &Chosen) -> Vec<String> {
+    let named = chosen.rule.iter().flat_map(|rule| &rule.to.plain_columns);
+    named
+        .filter_map(|name| Some(table.columns[ordinal(table, name)?].name.clone()))
+        .collect()
+}
+
+/// What a target cannot do without: the key, and what the definitions of the chosen columns speak of.
+fn needed(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
+    let is_chosen = |at: &usize| map.columns.is_empty() || map.columns.iter().any(|mapped| mapped.at == *at);
+    let key = table.key.as_ref().map_or(&[][..], |key| &key.columns);
+    let missing = key.iter().filter(|at| !is_chosen(at));
+    let mut faults: Vec<Fault> = missing
+        .map(|at| {
+            let found = format!("columns without `{}`, which is part of the key", table.columns[*at].name);
+            bad(table, found, "every column of the key: without it no row is found again")
+        })
+        .collect();
+    if let Some(filter) = &map.filter
+        && let Err(reason) = RowFilter::of(filter, table)
+    {
+        faults.push(Fault::new(
+            BAD_FILTER,
+            format!("where of table {}", table.name),
+            reason,
+            "a condition on the columns of the row, docs/filters.md",
+            "correct `where` of its [[tables]]",
+        ));
+    }
+    if let Err(reason) = definition(table, map) {
+        faults.push(bad(table, reason, "columns whose definitions speak of chosen columns only"));
+    }
+    faults
+}
+
+/// A column that keeps the table apart from another must be part of the key: else one key may come from both.
+fn not_apart(table: &TableSchema, columns: &[MappedColumn], chosen: &Chosen) -> Vec<Fault> {
+    let name_of = |at: &usize| {
+        let mapped = columns.iter().find(|mapped| mapped.at == *at);
+        mapped.map_or(&table.columns[*at].name, |mapped| &mapped.name).to_lowercase()
+    };
+    let key: Vec<String> = table.key.iter().flat_map(|key| key.columns.iter().map(name_of)).collect();
+    let is_loose = |column: &&String| !key.contains(column);
+    let fault = |column: &String| {
+        Fault::new(
+            TWO_SOURCES,
+            format!("table {} of the target", chosen.to),
+            format!(
+                "several sources, of which {} is kept apart by `{column}`, which is no part of its key",
+                table.name
+            ),
+            "a column of the key: else one key may come from both",
+            "bound a column of the key by `where`, or write merge = true in the [[tables]] of each when you know that no key is in both",
+        )
+    };
+    chosen.apart.iter().filter(is_loose).map(fault).collect()
+}
+
+fn ordinal(table: &TableSchema, name: &str) -> Option<usize> {
+    table.columns.iter().position(|column| is_same(&column.name, name))
+}
+
+fn column_names(table: &TableSchema) -> String {
+    let names: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
+    format!("columns of {}", names.join(", "))
+}
+
+fn bad(table: &TableSchema, found: String, expected: &str) -> Fault {
+    Fault::new(
+        BAD_COLUMNS,
+        format!("columns of table {}", table.name),
+        found,
+        expected,
+        "correct `columns` and `to.columns` of its [[tables]]",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
+    use crate::core::table::schema::{Column, ColumnKind, TableName};
+
+    fn table() -> TableSchema {
+        let kind = ColumnKind::Int {
+            bytes: 4,
+            unsigned: false,
+        };
+        let column = |name| Column::new(name, kind.clone());
+        let columns = ["id", "total", "note"].map(column).into();
+        TableSchema {
+            create_sql: "CREATE TABLE `orders` (\n  `id` int NOT NULL,\n  `total` int,\n  `note` int,\n  PRIMARY KEY (`id`),\n  \
+                         KEY `n` (`note`)\n) ENGINE=InnoDB"
+                .into(),
+            ..TableSchema::new(TableName::new("shop", "orders"), columns, 1)
+        }
+    }
+
+    fn map(columns: &[&str], renamed: &[(&str, &str)]) -> Result<Option<TableMap>, String> {
+        let table = table();
+        let rule = TableRule {
+            which: TablePattern {
+                schema: NamePattern::Exact("shop".into()),
+                table: None,
+            },
+            merge: false,
+            filter: None,
+            columns: columns.iter().map(|name| (*name).to_owned()).collect(),
+            to: Renaming {
+                columns: renamed
+                    .iter()
+                    .map(|(old, new)| ((*old).to_owned(), (*new).to_owned()))
+                    .collect(),
+                ..Renaming::default()
+            },
+        };
+        let chosen = Chosen {
+            name: table.name.clone(),
+            to: table.name.clone(),
+            rule: Some(rule),
+            apart: Vec::new(),
+        };
+        map_of(&table, &chosen, &[]).map_err(|faults| faults.iter().map(ToString::to_string).collect())
+    }
+
+    #[test]
+    fn a_table_that_goes_as_it_is_has_no_map() {
+        assert_eq!(map(&[], &[]), Ok(None));
+    }
+
+    #[test]
+    fn chosen_columns_come_in_their_order_under_their_new_names() {
+        let mut table = table();
+        table.map = map(&["TOTAL", "id"], &[("total", "amount")]).expect("maps").map(Box::new);
+        let target = table.on_target();
+        let names: Vec<&str> = target.columns.iter().map(|column| column.name.as_str()).collect();
+        assert_eq!(names, ["amount", "id"]);
+        assert_eq!(target.key.as_ref().expect("has a key").columns, [1]);
+        assert_eq!(
+            target.create_sql,
+            "CREATE TABLE `orders` (\n  `amount` int,\n  `id` int NOT NULL,\n  PRIMARY KEY (`id`)\n) ENGINE=InnoDB"
+        );
+    }
+
+    #[test]
+    fn every_column_that_does_not_fit_is_named() {
+        let text = map(&["total", "total", "nothing"], &[("note", "x")]).expect_err("refused");
+        for word in ["`total` twice", "no column `nothing`", "a new name for `note`"] {
+            assert!(text.contains(word), "{word}: {text}");
+        }
+        let text = map(&["total"], &[]).expect_err("refused");
+        assert!(text.contains("without `id`"), "{text}");
+        let text = map(&[], &[("total", "ID")]).expect_err("refused");
+        assert!(text.contains("two columns"), "{text}");
+    }
+
+    #[test]
+    fn tables_are_apart_only_by_columns_of_their_key() {
+        let table = table();
+        let chosen = |column: &str| Chosen {
+            name: table.name.clone(),
+            to: table.name.clone(),
+            rule: None,
+            apart: vec![column.to_owned()],
+        };
+        assert_eq!(map_of(&table, &chosen("id"), &[]), Ok(None));
+        let faults = map_of(&table, &chosen("total"), &[]).expect_err("refused");
+        assert!(faults[0].to_string().contains("no part of its key"), "{}", faults[0]);
+    }
+
+    #[test]
+    fn columns_that_came_unseen_do_not_travel() {
+        let mut table = table();
+        let chosen = Chosen {
+            name: table.name.clone(),
+            to: table.name.clone(),
+            rule: Some(TableRule {
+                which: TablePattern {
+                    schema: NamePattern::Exact("shop".into()),
+                    table: None,
+                },
+                filter: None,
+                columns: Vec::new(),
+                to: Renaming::default(),
+                merge: false,
+            }),
+            apart: Vec::new(),
+        };
+        let map = map_without(&table, &chosen, &[], &["TOTAL".to_owned()]).expect("maps");
+        table.map = map.map(Box::new);
+        let names: Vec<String> = table.on_target().columns.iter().map(|column| column.name.clone()).collect();
+        assert_eq!(names, ["id", "note"]);
+    }
+}
