@@ -21,6 +21,7 @@ use crate::kafka::target::KafkaTarget;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::{self, WallClock};
 use crate::mysql::sink::ownership::Ownership;
+use crate::mysql::sink::preflight::check_target;
 use crate::mysql::sink::target::Target;
 
 /// Runs a sink task, see [`sink_flow::run`].
@@ -51,7 +52,7 @@ pub async fn try_login(login: ServerLogin) -> Option<NotReached> {
 /// The connection to a MySQL broke on the way.
 pub async fn check(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     match &question.spec.sink.kind {
-        SinkSpec::Mysql(_) => preflight::check_target(question, now_us).await,
+        SinkSpec::Mysql(_) => check_target(question, now_us).await,
         SinkSpec::Kafka(sink) => Ok(CheckReport {
             findings: Box::pin(kafka::check::check(sink, question)).await,
             ..CheckReport::default()

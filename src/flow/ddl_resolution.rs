@@ -14,8 +14,8 @@ use crate::core::table::reshape;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::ddl_item;
 use crate::mysql::error::Error;
-use crate::mysql::source::binlog::lookahead::Lookahead;
 use crate::mysql::source::binlog::reader::ReaderOptions;
+use crate::mysql::source::schema::lookahead::Lookahead;
 use crate::mysql::source::schema::tables;
 
 /// The stream that a schema change ends.

@@ -10,6 +10,7 @@ pub mod expiry;
 pub mod grants;
 pub mod group_primaries;
 pub mod login;
+pub mod meta_schema;
 mod packet_socket;
 pub mod preflight;
 pub mod quote;

@@ -1,6 +1,6 @@
 //! Works out which definition a table had at an earlier place of the binlog, from its definition now and from what happened to it since.
 //!
-//! Fed by `mysql::source::binlog::lookahead` for sinks that have no server to interpret a statement (docs/algorithms/kafka.md#definitions).
+//! Fed by `mysql::source::schema::lookahead` for sinks that have no server to interpret a statement (docs/algorithms/kafka.md#definitions).
 //! It never guesses: of all statements it takes back only those that add columns, and knows those that leave columns and key alone.
 
 use crate::core::ddl::scope::{ReplicatedNames, Touch};

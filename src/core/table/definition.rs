@@ -530,6 +530,17 @@ pub(crate) fn definition_lines(create_sql: &str) -> Vec<&str> {
     split_definition(create_sql).map(|(lines, _)| lines).unwrap_or_default()
 }
 
+/// Cuts ` AUTO_INCREMENT=n` from the table options; they stand behind the last line that begins with `)`.
+pub(crate) fn without_counter(body: &str) -> String {
+    let options_at = body.rfind("\n)").unwrap_or(0);
+    let (columns, options) = body.split_at(options_at);
+    let Some((before, counter)) = options.split_once(" AUTO_INCREMENT=") else {
+        return body.to_owned();
+    };
+    let rest = counter.trim_start_matches(|digit: char| digit.is_ascii_digit());
+    format!("{columns}{before}{rest}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -666,5 +677,16 @@ mod tests {
         let reason =
             rewritten(SQL, &name("o`d"), &name("n"), Some(&columns(&[("id", "id"), ("twice", "t")]))).expect_err("refused");
         assert!(reason.contains("`twice`") && reason.contains("`total`"), "{reason}");
+    }
+
+    #[test]
+    fn only_the_counter_of_the_table_options_is_cut() {
+        let body = " (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `c` text COMMENT ' AUTO_INCREMENT=7'\n) ENGINE=InnoDB AUTO_INCREMENT=42 DEFAULT CHARSET=utf8mb4";
+        let expected = " (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `c` text COMMENT ' AUTO_INCREMENT=7'\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4";
+        assert_eq!(without_counter(body), expected);
+        assert_eq!(
+            without_counter(" (\n  `id` int\n) ENGINE=InnoDB"),
+            " (\n  `id` int\n) ENGINE=InnoDB"
+        );
     }
 }

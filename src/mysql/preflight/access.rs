@@ -20,7 +20,7 @@ use crate::mysql::source::chunks::chunk_reader::binlog_end;
 pub(super) type CheckName = (&'static str, &'static str);
 
 /// Connects; None with a finding when that is not possible.
-pub(super) async fn enter(endpoint: &DatabaseSpec, side: &str, findings: &mut Vec<Finding>) -> Option<Session> {
+pub(in crate::mysql) async fn enter(endpoint: &DatabaseSpec, side: &str, findings: &mut Vec<Finding>) -> Option<Session> {
     let object = format!("{side} {}:{}", endpoint.host, endpoint.port);
     let session = match Session::connect(endpoint).await {
         Ok(session) => session,
@@ -61,7 +61,7 @@ pub fn not_reached(error: &Error) -> NotReached {
 }
 
 /// The connection is encrypted, or goes no further than this machine.
-pub(super) async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, side: &str) -> Result<Finding, Error> {
+pub(in crate::mysql) async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, side: &str) -> Result<Finding, Error> {
     let object = format!("connection to the {side}");
     let status = session
         .first::<(String, String)>("SHOW SESSION STATUS LIKE 'Ssl_version'")
@@ -89,7 +89,7 @@ pub(super) async fn check_tls(session: &mut Session, endpoint: &DatabaseSpec, si
 
 /// The server proves who it is. Without that it is let in as long as it does not ask for the password itself, which it does after each
 /// restart; `None` if no password is in use.
-pub(super) fn check_identity(session: &Session, side: &str) -> Option<Finding> {
+pub(in crate::mysql) fn check_identity(session: &Session, side: &str) -> Option<Finding> {
     let object = format!("identity of the {side}");
     Some(match session.identity()? {
         Identity::Proven => Finding::ok("PEER2088", object, "proven by its certificate"),
@@ -143,7 +143,7 @@ pub fn check_secret(endpoint: &DatabaseSpec, side: &str) -> Finding {
 }
 
 /// The kind of server.
-pub(super) fn check_version(object: &str, version: &str) -> Finding {
+pub(in crate::mysql) fn check_version(object: &str, version: &str) -> Finding {
     let object = format!("version of {object}");
     if !is_supported(version) {
         let fix = "point the endpoint at such a server, or upgrade this one";
@@ -159,7 +159,7 @@ pub(super) fn numbers(version: &str) -> (u32, u32) {
 }
 
 /// The account may read the binlog, and list prepared transactions where there are such: a copy would miss their rows.
-pub(super) fn check_replication(grants: &Grants, endpoint: &DatabaseSpec, is_xa_used: bool) -> Finding {
+pub(in crate::mysql) fn check_replication(grants: &Grants, endpoint: &DatabaseSpec, is_xa_used: bool) -> Finding {
     let object = format!("privileges of `{}` on the source", endpoint.user);
     let of_xa = is_xa_used.then_some("XA_RECOVER_ADMIN");
     let needed: Vec<&str> = BINLOG_PRIVILEGES.into_iter().chain(of_xa).collect();
@@ -193,7 +193,7 @@ pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Fi
 }
 
 /// What the account may do in a schema of the target; `tables` are those of the job there.
-pub(super) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&TableName], spec: &JobSpec) -> Finding {
+pub(in crate::mysql) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&TableName], spec: &JobSpec) -> Finding {
     let endpoint = spec.sink.endpoint();
     let object = format!("privileges of `{}` on schema `{schema}` of the target", endpoint.user);
     let lacks = |privilege: &&str| {
@@ -219,7 +219,7 @@ pub(super) fn check_schema_grants(grants: &Grants, schema: &str, tables: &[&Tabl
 }
 
 /// What the account may do in the schema of empty tables, on which a change of definitions is tried before it is carried out.
-pub(super) fn check_shadow_grants(grants: &Grants, spec: &JobSpec) -> Finding {
+pub(in crate::mysql) fn check_shadow_grants(grants: &Grants, spec: &JobSpec) -> Finding {
     let schema = shadow_schema(spec.sink.meta_schema());
     let object = format!(
         "privileges of `{}` on schema `{schema}` of the target",
@@ -240,18 +240,18 @@ pub(super) fn check_shadow_grants(grants: &Grants, spec: &JobSpec) -> Finding {
 }
 
 /// What a missing privilege hides: that nothing was found does not say that there is nothing.
-pub(super) fn unseen(severity: Severity, id: &str, object: &str, hidden: &str, fix: String) -> Finding {
+pub(in crate::mysql) fn unseen(severity: Severity, id: &str, object: &str, hidden: &str, fix: String) -> Finding {
     let expected = format!("the right to see {hidden}");
     Finding::bad(severity, id, object, "not visible to this account", expected, fix)
 }
 
 /// The statement that gives the session's account what it lacks.
-pub(super) fn grant(privileges: &str, on: &str, grants: &Grants) -> String {
+pub(in crate::mysql) fn grant(privileges: &str, on: &str, grants: &Grants) -> String {
     format!("GRANT {privileges} ON {on} TO {}", grants.account())
 }
 
 /// A statement that the server refused, as a finding.
-pub(super) fn refused(id: &str, object: &str, error: &Error, fix: &str) -> Finding {
+pub(in crate::mysql) fn refused(id: &str, object: &str, error: &Error, fix: &str) -> Finding {
     let (found, expected) = match error {
         Error::Unsuitable { found, expected, .. } => (found.clone(), expected.clone()),
         other => (other.to_string(), "an answer".to_owned()),

@@ -11,9 +11,9 @@ use crate::core::job::spec::JobSpec;
 use crate::core::scope::merge::Rows;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::meta_schema::TARGET_NAME;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::meta::TARGET_NAME;
 
 /// The same for whoever asks for nothing else: logs in and out.
 ///
@@ -27,7 +27,11 @@ pub async fn writers(spec: &JobSpec, own: &[Own]) -> Result<Vec<OverlappingTable
 }
 
 /// Other jobs in these tables of the target.
-pub(super) async fn on_target(session: &mut Session, spec: &JobSpec, own: &[Own]) -> Result<Vec<OverlappingTable>, Error> {
+pub(in crate::mysql) async fn on_target(
+    session: &mut Session,
+    spec: &JobSpec,
+    own: &[Own],
+) -> Result<Vec<OverlappingTable>, Error> {
     let tables: Vec<&TableName> = own.iter().map(|own| &own.target).collect();
     let mut found = Vec::new();
     for schema in &meta_schemas(session).await? {

@@ -41,7 +41,7 @@ pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
 }
 
 /// Every comparison of the two.
-pub(super) async fn check(session: &mut Session, spec: &JobSpec, source: &SourceFacts) -> Result<Vec<Finding>, Error> {
+pub(in crate::mysql) async fn check(session: &mut Session, spec: &JobSpec, source: &SourceFacts) -> Result<Vec<Finding>, Error> {
     let target = facts(session).await?;
     let mut findings = vec![
         check_pair(&source.server.uuid, &target.uuid),
@@ -79,7 +79,7 @@ pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
 }
 
 /// The same address on both sides; other names of one server are found by `check_pair`.
-pub(super) fn check_endpoints(spec: &JobSpec) -> Finding {
+pub(in crate::mysql) fn check_endpoints(spec: &JobSpec) -> Finding {
     let (source, target) = (&spec.source.endpoint, spec.sink.endpoint());
     let object = "endpoints of source and target";
     if (source.host.as_str(), source.port) == (target.host.as_str(), target.port) {

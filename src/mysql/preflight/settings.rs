@@ -116,14 +116,14 @@ fn gtid_steps(found: &str) -> String {
 }
 
 /// A global variable as text; None: the server does not know it.
-pub(super) async fn global(session: &mut Session, name: &str) -> Result<Option<String>, Error> {
+pub(in crate::mysql) async fn global(session: &mut Session, name: &str) -> Result<Option<String>, Error> {
     let sql = format!("SHOW GLOBAL VARIABLES LIKE '{}'", name.replace('_', "\\_"));
     let row = session.first::<(String, String)>(sql).await?;
     Ok(row.map(|(_, value)| value))
 }
 
 /// A global variable that is a number.
-pub(super) async fn global_number(session: &mut Session, name: &str) -> Result<Option<u64>, Error> {
+pub(in crate::mysql) async fn global_number(session: &mut Session, name: &str) -> Result<Option<u64>, Error> {
     Ok(global(session, name).await?.and_then(|value| value.parse().ok()))
 }
 

@@ -14,13 +14,13 @@ use crate::core::nearest_name::nearest;
 use crate::core::row::cascade::beyond_the_server;
 use crate::core::scope::selection::Chosen;
 use crate::core::scope::table_map::map_of;
+use crate::core::table::definition::without_counter;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::{grant, refused, unseen};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::create::without_counter;
 use crate::mysql::source::schema::cascades;
 use crate::mysql::source::schema::inspect;
 use crate::mysql::source::schema::tables;
@@ -410,7 +410,7 @@ fn is_placed(create_sql: &str) -> bool {
 }
 
 /// The first few, and how many more.
-pub(super) fn list(found: &[String]) -> String {
+pub(in crate::mysql) fn list(found: &[String]) -> String {
     const SHOWN_MAX: usize = 8;
     let mut text = found.iter().take(SHOWN_MAX).cloned().collect::<Vec<_>>().join(", ");
     if found.len() > SHOWN_MAX {

@@ -21,7 +21,7 @@ pub(super) async fn check(session: &mut Session, tables: &[TableSchema]) -> Resu
 }
 
 /// The same for a table that is known to need it.
-pub(in crate::mysql) async fn require_engine_cascades(session: &mut Session, table: &TableName) -> Result<(), Error> {
+pub(super) async fn require_engine_cascades(session: &mut Session, table: &TableName) -> Result<(), Error> {
     if are_unlogged(session).await? {
         return Ok(());
     }

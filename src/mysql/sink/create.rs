@@ -10,6 +10,7 @@ use crate::core::job::spec::ExistingTable;
 use crate::core::row::row_counter::{next_number, with_next_number};
 use crate::core::stream::progress::OldRows;
 use crate::core::table::definition;
+use crate::core::table::definition::without_counter;
 use crate::core::table::fit;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::mysql::error::Error;
@@ -261,17 +262,6 @@ pub(super) fn create_statement(table: &TableSchema, name: &TableName) -> Result<
     Ok(format!("CREATE TABLE {}{}", quote::table(name), without_counter(body)))
 }
 
-/// Cuts ` AUTO_INCREMENT=n` from the table options; they stand behind the last line that begins with `)`.
-pub(in crate::mysql) fn without_counter(body: &str) -> String {
-    let options_at = body.rfind("\n)").unwrap_or(0);
-    let (columns, options) = body.split_at(options_at);
-    let Some((before, counter)) = options.split_once(" AUTO_INCREMENT=") else {
-        return body.to_owned();
-    };
-    let rest = counter.trim_start_matches(|digit: char| digit.is_ascii_digit());
-    format!("{columns}{before}{rest}")
-}
-
 async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
     let told = differences(session, table).await?;
     if told.is_empty() {
@@ -326,16 +316,5 @@ mod tests {
         assert!(check_pair("a", "b").is_ok());
         let error = check_pair("a", "a").unwrap_err();
         assert!(error.to_string().contains("one server"), "{error}");
-    }
-
-    #[test]
-    fn only_the_counter_of_the_table_options_is_cut() {
-        let body = " (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `c` text COMMENT ' AUTO_INCREMENT=7'\n) ENGINE=InnoDB AUTO_INCREMENT=42 DEFAULT CHARSET=utf8mb4";
-        let expected = " (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `c` text COMMENT ' AUTO_INCREMENT=7'\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4";
-        assert_eq!(without_counter(body), expected);
-        assert_eq!(
-            without_counter(" (\n  `id` int\n) ENGINE=InnoDB"),
-            " (\n  `id` int\n) ENGINE=InnoDB"
-        );
     }
 }

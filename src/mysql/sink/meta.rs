@@ -6,16 +6,10 @@
 use crate::core::ids::JobId;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::mysql::error::Error;
+use crate::mysql::meta_schema::{FENCE_COMMENT, MARKS};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::{conflict_store, fence};
-
-/// Comment of the table `fence` by which a meta schema is known.
-pub const FENCE_COMMENT: &str = "peer-meta v1";
-/// Marks the schema of empty tables (`shadow`), which may hold one of any other name.
-pub const MARK: &str = "peer_meta_mark";
-/// Tables of `information_schema` by which a schema of peer's is known.
-pub const MARKS: &str = "TABLE_NAME IN ('fence', 'peer_meta_mark') AND TABLE_COMMENT LIKE 'peer-meta v%'";
 
 /// Content of the table `version`.
 const VERSION: u32 = 2;
@@ -29,10 +23,6 @@ const WORD: &str = "VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT N
 /// `is_made`, which is NULL in all others.
 const ROW_OF_NO_JOB: &str = "(job, inc, is_made, seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, commit_us) \
     VALUES ('', 0, 1, 18446744073709551615, 0, '', '', '', 0, '', 0)";
-
-/// `SCHEMA.TABLE` of the target for a row of `shape`.
-pub const TARGET_NAME: &str = "CONCAT_WS('.', COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.schema')), schema_name), \
-    COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.table')), table_name))";
 
 /// What the comparison that runs all the time keeps of itself.
 pub(super) const CONTINUOUS: &str = "continuous";

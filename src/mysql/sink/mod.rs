@@ -5,7 +5,7 @@
 
 mod applier;
 pub mod apply_session;
-pub(super) mod cascade_check;
+mod cascade_check;
 mod chunk_rows;
 pub mod commit_queue;
 mod committed_progress;
@@ -34,6 +34,7 @@ mod owner;
 pub mod ownership;
 mod packet;
 mod pending_indexes;
+pub mod preflight;
 mod progress_commit;
 mod progress_store;
 mod registered_session;

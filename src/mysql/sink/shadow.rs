@@ -10,14 +10,16 @@ use crate::core::ddl::rewrite;
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::schema_change::{Ddl, DdlSession};
+use crate::core::table::definition::without_counter;
 use crate::core::table::difference;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::meta_schema::{FENCE_COMMENT, MARK};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::create::{create_statement, ensure_schema, without_counter};
+use crate::mysql::sink::create::{create_statement, ensure_schema};
 use crate::mysql::sink::ddl_session;
-use crate::mysql::sink::meta::{FENCE_COMMENT, MARK, Meta};
+use crate::mysql::sink::meta::Meta;
 use crate::mysql::source::schema::inspect;
 
 /// How long other jobs may work with theirs; an empty table takes milliseconds.

@@ -9,9 +9,10 @@ use crate::core::scope::merge::{Rows, may_clash};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::meta_schema::TARGET_NAME;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::meta::{Meta, TARGET_NAME};
+use crate::mysql::sink::meta::Meta;
 
 /// Another table of a source that goes into the same table of the target.
 #[derive(Debug)]

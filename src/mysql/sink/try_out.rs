@@ -1,6 +1,6 @@
 //! The tables of a job, made empty on the target before there is a job: what the server refuses now, it would refuse then.
 //!
-//! Asked by `mysql::preflight`. The tables are made by the statements of `create`, in a session as the job's own, in the schema of empty
+//! Asked by `mysql::sink::preflight`. The tables are made by the statements of `create`, in a session as the job's own, in the schema of empty
 //! tables that `shadow` keeps beside peer's own, under names that no other try has. Foreign keys lead to the tables of the try; of a
 //! parent that the job does not make there is an empty stand-in, so that nothing waits for a lock on a table in use. Afterwards the tables are
 //! dropped, and the schema if nothing else is in it. The names tell whose session made them: what a peer that died has left is dropped by the
@@ -18,14 +18,16 @@ use tokio::time::Instant;
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::table::definition;
+use crate::core::table::definition::without_counter;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::meta_schema::MARK;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::apply_session::ApplySession;
 use crate::mysql::sink::create;
 use crate::mysql::sink::ddl_session;
-use crate::mysql::sink::meta::{MARK, Meta};
+use crate::mysql::sink::meta::Meta;
 use crate::mysql::sink::shadow::{hold_schema, release_schema};
 
 /// How long another job may hold the schema, seconds: it does so for milliseconds.
@@ -297,7 +299,7 @@ impl<'a> Places<'a> {
         let mut known: HashMap<String, usize> = HashMap::new();
         let body = |table: &TableSchema| {
             let (_, body) = table.create_sql.split_once(" (\n").unwrap_or_default();
-            create::without_counter(body)
+            without_counter(body)
         };
         Self {
             first: tables

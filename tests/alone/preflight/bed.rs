@@ -5,7 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::check::report::{CheckQuestion, Part, ReplicaIds, SourceFacts};
 use peer::core::job::spec::JobSpec;
-use peer::mysql::preflight::{check_source, check_target};
+use peer::mysql::preflight::check_source;
+use peer::mysql::sink::preflight::check_target;
 
 use super::support::schema::TestSchema;
 use super::support::servers::{Server, servers};

@@ -2,7 +2,8 @@
 
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::check::report::{CheckQuestion, Part};
-use peer::mysql::preflight::{check_source, check_target};
+use peer::mysql::preflight::check_source;
+use peer::mysql::sink::preflight::check_target;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

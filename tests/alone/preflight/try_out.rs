@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::check::report::{CheckQuestion, CheckReport, Part, SourceFacts};
 use peer::core::job::spec::JobSpec;
-use peer::mysql::preflight::{check_source, check_target};
+use peer::mysql::preflight::check_source;
+use peer::mysql::sink::preflight::check_target;
 
 use super::bed::{Bed, WHOLE_SERVERS, now_us};
 use super::support::job_bed::JobBed;

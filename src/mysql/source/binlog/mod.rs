@@ -10,7 +10,6 @@ pub mod extent;
 #[cfg(fuzzing)]
 pub mod fuzz_entry;
 pub mod heartbeat;
-pub mod lookahead;
 pub mod offline;
 pub(crate) mod origin_mark;
 pub(crate) mod partial_image;
@@ -20,7 +19,7 @@ pub mod prepared_search;
 pub(crate) mod query_session;
 pub mod reader;
 pub(crate) mod recording;
-mod row_metadata;
+pub(super) mod row_metadata;
 pub(crate) mod rows_event;
 pub(crate) mod scope;
 pub mod start_position;

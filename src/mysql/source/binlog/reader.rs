@@ -30,7 +30,7 @@ use crate::mysql::source::binlog::system_zone;
 use crate::mysql::source::session;
 
 /// Longest wait for the first event: the server scans a binlog file for the position (0.2 s per 300 MB, measured).
-pub(super) const FIRST_EVENT_LIMIT: Duration = Duration::from_secs(60);
+pub(in crate::mysql::source) const FIRST_EVENT_LIMIT: Duration = Duration::from_secs(60);
 /// Heartbeats that may be missed before the stream counts as dead.
 const HEARTBEATS_MISSED_MAX: u32 = 3;
 /// Shortest silence after which a stream counts as dead, however frequent its heartbeats are: a server under load is late.
@@ -39,7 +39,7 @@ const SILENCE_MIN: Duration = Duration::from_secs(3);
 /// died is evicted by the next one with its id, not by this.
 const NET_WRITE_TIMEOUT_S: u32 = 3600;
 /// The server ended the dump; the text says why.
-pub(super) const SERVER_ENDED_DUMP: u16 = 1236;
+pub(in crate::mysql::source) const SERVER_ENDED_DUMP: u16 = 1236;
 
 /// How the reader presents itself to the server, and where it begins.
 #[derive(Clone, Debug)]
@@ -287,7 +287,7 @@ impl BinlogReader {
 }
 
 /// Returns the scope, knowing how this server spells names and which versioned comments it executes.
-pub(super) async fn scope_on_server(session: &mut Session, scope: Scope) -> Result<Scope, Error> {
+pub(in crate::mysql::source) async fn scope_on_server(session: &mut Session, scope: Scope) -> Result<Scope, Error> {
     let folding: Option<u32> = session.first("SELECT @@GLOBAL.lower_case_table_names").await?;
     let version: Option<String> = session.first("SELECT VERSION()").await?;
     let version = version.as_deref().and_then(versioned_comment::number).unwrap_or(0);
@@ -311,7 +311,7 @@ pub(crate) async fn open_dump(database: &DatabaseSpec, options: &ReaderOptions) 
 }
 
 /// A reader that was evicted by another with its id tries again (docs/algorithms/fenced-commit.md#identity); every other end of a dump needs an operator.
-pub(super) fn explain(error: Error) -> Error {
+pub(in crate::mysql::source) fn explain(error: Error) -> Error {
     match error {
         Error::Server {
             address,

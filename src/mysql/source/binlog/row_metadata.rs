@@ -37,7 +37,7 @@ const GEOMETRIES: [&str; 8] = [
 
 /// The collations of a server by their numbers.
 #[derive(Debug)]
-pub(super) struct ServerCollations(HashMap<usize, ServerCollation>);
+pub(in crate::mysql::source) struct ServerCollations(HashMap<usize, ServerCollation>);
 
 #[derive(Debug)]
 struct ServerCollation {
@@ -66,7 +66,7 @@ impl ServerCollations {
 }
 
 /// Returns the table that a map describes; `None` if the map has no full metadata, or one that cannot be read.
-pub(super) fn logged_table(map: &TableMapEvent<'_>, collations: &ServerCollations) -> Option<LoggedTable> {
+pub(in crate::mysql::source) fn logged_table(map: &TableMapEvent<'_>, collations: &ServerCollations) -> Option<LoggedTable> {
     let mut reader = MetadataReader {
         map,
         collations,

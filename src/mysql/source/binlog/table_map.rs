@@ -122,7 +122,7 @@ pub(crate) fn table_id(body: &[u8]) -> Result<u64, Damaged> {
 }
 
 /// The content of a table map event, not checked yet.
-pub(super) struct TableMapEvent<'a> {
+pub(in crate::mysql::source) struct TableMapEvent<'a> {
     pub schema: &'a [u8],
     pub table: &'a [u8],
     pub types: &'a [u8],

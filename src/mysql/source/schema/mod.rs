@@ -4,5 +4,6 @@ pub mod cascades;
 pub(crate) mod defaults;
 pub mod definitions;
 pub mod inspect;
+pub mod lookahead;
 pub(crate) mod schema_changes;
 pub mod tables;

@@ -12,9 +12,9 @@ use crate::core::scope::selection::{self, Chosen, SYSTEM_SCHEMAS, Selection, cho
 use crate::core::scope::table_map::map_of;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::meta_schema::MARKS;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::meta::MARKS;
 use crate::mysql::source::schema::cascades;
 use crate::mysql::source::schema::inspect;
 
