@@ -13,8 +13,8 @@ use tracing::{debug, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
-use crate::actors::placement::better_placed::can_serve;
 use crate::actors::requests::{check, health, remote_server, table_plan, target_state};
+use crate::actors::tasks::better_placed::can_serve;
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::core::check::circular::guarded_jobs;
 use crate::core::fault::Fault;

@@ -12,6 +12,7 @@ pub mod job_table;
 pub mod peer;
 pub mod peer_context;
 pub mod placement;
+pub mod placement_message;
 pub mod ports;
 pub mod requests;
 pub mod targets;

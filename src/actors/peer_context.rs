@@ -23,7 +23,7 @@ use crate::gossip::membership::Membership;
 use crate::store::relay_log::RelayFolder;
 use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
-use crate::wire::message::{Request, Response};
+use crate::wire::message::{Request, Response, StreamKind};
 
 /// Share of `limits.memory` that one job's link may hold in flight: the sink's window, and as much again in the source's
 /// channels. Trades the throughput of one job on a long link against how many jobs fit.
@@ -86,6 +86,18 @@ impl PeerContext {
             .await
             .ok()?
             .ok()
+    }
+
+    /// Returns whether a peer answers a ping. The caller bounds the tiself.
+    pub async fn ping(&self, peer: &NodeId) -> bool {
+        let pong = async {
+            let mut stream = self.endpoint.open(self.address_of(peer)?, StreamKind::Control).await.ok()?;
+            stream.send(&Request::Ping).await.ok()?;
+            let answer: Response = stream.recv().await.ok()?;
+            // Another process may have taken the address since.
+            (answer == Response::Pong && stream.peer() == peer).then_some(())
+        };
+        pong.await.is_some()
     }
 
     /// What windows may grow by under this `limits.memory`.

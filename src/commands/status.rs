@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::actors::binlog_watch;
 use crate::actors::handle::PeerHandle;
-use crate::actors::placement::placement_actor::PlacementReport;
+use crate::actors::placement_message::PlacementReport;
 use crate::commands::PeerCommand;
 use crate::commands::access::{Access, AccessScope};
 use crate::commands::arguments::job_name;

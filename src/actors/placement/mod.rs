@@ -1,6 +1,5 @@
 //! Who runs what: one nomination per job, fed by gossip and the job table.
 
-pub mod better_placed;
 pub mod job_nomination;
 pub mod owner_search;
 pub mod placement_actor;

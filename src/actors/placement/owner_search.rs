@@ -14,7 +14,6 @@ use crate::core::ids::{JobId, NodeId};
 use crate::core::job::spec::SinkSpec;
 use crate::core::ownership::nomination::{PING_TIMEOUT, PROTECTION};
 use crate::flow::sink::OwnershipStore;
-use crate::wire::message::{Request, Response, StreamKind};
 
 /// Silence on the target after which its owner counts as gone: a heartbeat comes each 2 s and is read each second.
 const QUIET_MAX: Duration = Duration::from_secs(4);
@@ -62,19 +61,7 @@ async fn any_sign(me: &PeerContext, search: &Search) -> Option<Duration> {
 }
 
 async fn ask(me: &PeerContext, peer: Option<&NodeId>) -> Option<Duration> {
-    answers(me, peer?).await.then_some(PROTECTION)
-}
-
-/// That peer answers a ping. The caller bounds the time.
-pub async fn answers(me: &PeerContext, peer: &NodeId) -> bool {
-    let pong = async {
-        let mut stream = me.endpoint.open(me.address_of(peer)?, StreamKind::Control).await.ok()?;
-        stream.send(&Request::Ping).await.ok()?;
-        let answer: Response = stream.recv().await.ok()?;
-        // Another process may have taken the address since.
-        (answer == Response::Pong && stream.peer() == peer).then_some(())
-    };
-    pong.await.is_some()
+    me.ping(peer?).await.then_some(PROTECTION)
 }
 
 /// Another owner of this cluster committed or sent a heartbeat a moment ago. An owner of another cluster protects nobody: who tries the

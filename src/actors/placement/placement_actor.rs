@@ -5,9 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
@@ -19,67 +18,15 @@ use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement::job_nomination::JobNomination;
 use crate::actors::placement::owner_search::{self, Search};
+use crate::actors::placement_message::{PlacementMsg, PlacementReport};
 use crate::actors::ports::Ports;
 use crate::actors::tasks::message::TasksMsg;
 use crate::core::disposition::Disposition;
-use crate::core::ids::{Epoch, Incarnation, JobId, JobName, NodeId};
+use crate::core::ids::{Incarnation, JobId, JobName, NodeId};
 use crate::core::job::status::ErrorReport;
-use crate::core::job::task_report::RetryReport;
 use crate::core::member::Roster;
 use crate::core::ownership::first_sync::FirstSync;
 use crate::core::ownership::nomination::{NominationEffect, NominationEvent, TICK};
-use crate::core::placement::explanation::Explanation;
-
-/// Messages of placement.
-pub enum PlacementMsg {
-    /// From itself: time passes.
-    Tick,
-    /// From its watcher: the roster, the table or the lateness of gossip changed.
-    Review,
-    /// From `tasks`: the fence was won.
-    Acquired {
-        /// The job.
-        job: JobId,
-        /// The epoch now held.
-        epoch: Epoch,
-    },
-    /// From `tasks`: the sink ended; `None` if in good order.
-    Ended {
-        /// The job.
-        job: JobId,
-        /// What it means.
-        disposition: Option<Disposition>,
-        /// For people.
-        report: Option<ErrorReport>,
-    },
-    /// From a search: there is an owner.
-    OwnerAnswered {
-        /// The job.
-        job: JobId,
-        /// How much longer the sign counts.
-        lasts: Duration,
-    },
-    /// From `handle`: why the job does or does not run here. Answered at once.
-    Report {
-        /// The job.
-        job: JobName,
-        /// Receives the report.
-        reply: RpcReplyPort<PlacementReport>,
-    },
-}
-
-/// What the placement of one peer reports about a job.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct PlacementReport {
-    /// Name of the owner that announced a restart and is expected back.
-    pub awaits: Option<String>,
-    /// Why the job does not run here; `None` if there is no reason to report.
-    pub reason: Option<String>,
-    /// How this peer tries the sink again after failures; `None` if nothing failed here or another peer has it.
-    pub retry: Option<RetryReport>,
-    /// The last changes of the verdicts, newest first.
-    pub explanations: Vec<Explanation>,
-}
 
 /// What it is started with.
 pub struct PlacementArgs {

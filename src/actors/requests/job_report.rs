@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::peer_context::PeerContext;
-use crate::actors::placement::placement_actor::{PlacementMsg, PlacementReport};
+use crate::actors::placement_message::{PlacementMsg, PlacementReport};
 use crate::actors::tasks::message::TasksMsg;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};

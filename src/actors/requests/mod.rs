@@ -9,7 +9,6 @@ pub mod job_report;
 pub mod remote_server;
 mod row_settlement;
 pub mod table_plan;
-pub mod target_cleanup;
 pub mod target_commands;
 pub mod target_state;
 pub mod verification;

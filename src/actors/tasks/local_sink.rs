@@ -9,7 +9,7 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::sync::{mpsc, watch};
 
 use crate::actors::peer_context::PeerContext;
-use crate::actors::placement::better_placed::better_placed;
+use crate::actors::tasks::better_placed::better_placed;
 use crate::actors::tasks::message::{StartSink, TasksMsg};
 use crate::actors::tasks::sink_task::{SinkTask, SinkTaskArgs, SinkTaskMsg};
 use crate::actors::tasks::source_choice::{source_chooser, source_leaver};

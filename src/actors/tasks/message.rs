@@ -6,7 +6,7 @@ use ractor::{ActorRef, RpcReplyPort};
 use tokio::sync::watch;
 
 use crate::actors::peer_context::PeerContext;
-use crate::actors::placement::placement_actor::PlacementMsg;
+use crate::actors::placement_message::PlacementMsg;
 use crate::core::check::circular::Rivals;
 use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName, SourceEpoch};
 use crate::core::job::record::{Claim, Dot, LastProgress};

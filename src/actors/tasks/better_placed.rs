@@ -13,7 +13,6 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;
-use crate::actors::placement::owner_search;
 use crate::actors::targets;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::name_of;
@@ -80,7 +79,7 @@ async fn reaches_source(me: &PeerContext, spec: &JobSpec) -> bool {
     let ranked = rank_with(spec, Task::Source, &roster, now).eligible;
     let tries = ranked.iter().take(SOURCES_MAX).map(|(id, _)| async move {
         // On itself it reaches it by no line at all.
-        *id == me.node || owner_search::answers(me, id).await
+        *id == me.node || me.ping(id).await
     });
     let tries: FuturesUnordered<_> = tries.collect();
     // The first yes: a dead one among them answers only by its time-out.

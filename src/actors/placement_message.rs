@@ -1,0 +1,62 @@
+//! Messages of the `placement` actor. They stand outside its folder because `tasks`, which placement commands, sends some of them.
+
+use std::time::Duration;
+
+use ractor::RpcReplyPort;
+
+use crate::core::disposition::Disposition;
+use crate::core::ids::{Epoch, JobId, JobName};
+use crate::core::job::status::ErrorReport;
+use crate::core::job::task_report::RetryReport;
+use crate::core::placement::explanation::Explanation;
+
+/// Messages of placement.
+pub enum PlacementMsg {
+    /// From itself: time passes.
+    Tick,
+    /// From its watcher: the roster, the table or the lateness of gossip changed.
+    Review,
+    /// From `tasks`: the fence was won.
+    Acquired {
+        /// The job.
+        job: JobId,
+        /// The epoch now held.
+        epoch: Epoch,
+    },
+    /// From `tasks`: the sink ended; `None` if in good order.
+    Ended {
+        /// The job.
+        job: JobId,
+        /// What it means.
+        disposition: Option<Disposition>,
+        /// For people.
+        report: Option<ErrorReport>,
+    },
+    /// From a search: there is an owner.
+    OwnerAnswered {
+        /// The job.
+        job: JobId,
+        /// How much longer the sign counts.
+        lasts: Duration,
+    },
+    /// From `handle`: why the job does or does not run here. Answered at once.
+    Report {
+        /// The job.
+        job: JobName,
+        /// Receives the report.
+        reply: RpcReplyPort<PlacementReport>,
+    },
+}
+
+/// What the placement of one peer reports about a job.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PlacementReport {
+    /// Name of the owner that announced a restart and is expected back.
+    pub awaits: Option<String>,
+    /// Why the job does not run here; `None` if there is no reason to report.
+    pub reason: Option<String>,
+    /// How this peer tries the sink again after failures; `None` if nothing failed here or another peer has it.
+    pub retry: Option<RetryReport>,
+    /// The last changes of the verdicts, newest first.
+    pub explanations: Vec<Explanation>,
+}
