@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -321,7 +322,7 @@ fn what_the_documents_cite_exists() {
 
 #[test]
 fn public_types_have_names_of_their_own() {
-    let mut homes = std::collections::BTreeMap::<String, Vec<String>>::new();
+    let mut homes = BTreeMap::<String, Vec<String>>::new();
     for source in sources() {
         for line in &source.code {
             let Some(rest) = line
@@ -342,4 +343,127 @@ fn public_types_have_names_of_their_own() {
     let several = homes.iter().filter(|(_, files)| files.len() > 1);
     let breaches: Vec<String> = several.map(|(name, files)| format!("{name}: {}", files.join(", "))).collect();
     assert_clean("a public type has a name of its own", &breaches);
+}
+
+/// The paths that stand behind `crate::` in some code. `crate::a::{b, c}` gives `a/b` and `a/c`.
+fn crate_paths(code: &str) -> Vec<String> {
+    let path_at = |text: &str| {
+        text.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c))
+            .next()
+            .unwrap()
+            .to_owned()
+    };
+    let mut paths = Vec::new();
+    for rest in code.split("crate::").skip(1) {
+        let path = path_at(rest);
+        match rest[path.len()..].strip_prefix('{') {
+            Some(group) => {
+                let members = group.split(';').next().unwrap().split(',');
+                paths.extend(members.map(|member| format!("{path}{}", path_at(member.trim()))));
+            }
+            None => paths.push(path),
+        }
+    }
+    paths.iter().map(|path| path.replace("::", "/")).collect()
+}
+
+/// For each folder, the sibling folders that it imports, each with one import that shows it.
+type FolderImports = BTreeMap<String, BTreeMap<String, String>>;
+
+fn imports_between_siblings() -> FolderImports {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let mut imports = FolderImports::new();
+    let is_test = |source: &Source| source.path.ends_with("_tests.rs") || source.path.ends_with("_laws.rs");
+    for source in sources().iter().filter(|source| !is_test(source)) {
+        let code: Vec<&str> = source.code.iter().map(|line| without_comment(line)).collect();
+        let own: Vec<&str> = source.path.trim_end_matches(".rs").split('/').collect();
+        for path in crate_paths(&code.join("\n")) {
+            let other: Vec<&str> = path.split('/').collect();
+            let Some(depth) = own.iter().zip(&other).position(|(a, b)| a != b) else {
+                continue;
+            };
+            let (mut from, to) = (own[..=depth].join("/"), other[..=depth].join("/"));
+            // Outside `mysql`, its sink is a layer of its own that stands above the flow.
+            if depth == 0 && source.path.starts_with("mysql/sink/") {
+                from = "mysql/sink".to_owned();
+            }
+            if root.join(&from).is_dir() && root.join(&to).is_dir() {
+                let import = format!("src/{} imports `{}`", source.path, other.join("::"));
+                imports.entry(from).or_default().entry(to).or_insert(import);
+            }
+        }
+    }
+    imports
+}
+
+/// Returns a shortest cycle through `start`, which is its first and its last folder; `None` if there is none.
+fn cycle_through<'a>(start: &'a str, imports: &'a FolderImports) -> Option<Vec<&'a str>> {
+    let mut seen = BTreeSet::new();
+    let mut paths = VecDeque::from([vec![start]]);
+    while let Some(path) = paths.pop_front() {
+        for next in imports.get(*path.last().unwrap()).into_iter().flat_map(BTreeMap::keys) {
+            let longer = [&path[..], &[next.as_str()]].concat();
+            if next == start {
+                return Some(longer);
+            }
+            if seen.insert(next) {
+                paths.push_back(longer);
+            }
+        }
+    }
+    None
+}
+
+#[test]
+fn sibling_folders_form_no_cycle() {
+    let imports = imports_between_siblings();
+    let mut reported = BTreeSet::new();
+    let mut breaches = Vec::new();
+    for cycle in imports.keys().filter_map(|folder| cycle_through(folder, &imports)) {
+        if reported.insert(BTreeSet::from_iter(cycle.clone())) {
+            breaches.push(cycle.join(" -> "));
+            breaches.extend(cycle.windows(2).map(|step| format!("  {}", imports[step[0]][step[1]])));
+        }
+    }
+    assert_clean("no folder imports a sibling that leads back to it", &breaches);
+}
+
+/// Returns the type whose inherent methods this line opens; `None` if it opens none, or those of a trait.
+fn inherent_impl(line: &str) -> Option<&str> {
+    let rest = line.strip_prefix("impl").filter(|rest| rest.starts_with([' ', '<']))?;
+    let mut depth = 0;
+    let behind_generics = rest.trim_start_matches(|c| {
+        depth += i32::from(c == '<') - i32::from(c == '>');
+        depth > 0 || c == '>'
+    });
+    let path = behind_generics.trim_start().split([' ', '<']).next()?;
+    path.rsplit("::").next().filter(|_| !line.contains(" for "))
+}
+
+fn defines_private(line: &str, name: &str) -> bool {
+    let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+    matches!(words.next(), Some("struct" | "enum")) && words.next() == Some(name)
+}
+
+#[test]
+fn the_methods_of_a_type_are_in_two_files_at_most() {
+    let sources = sources();
+    let mut files = BTreeMap::<(&str, &str), BTreeSet<&str>>::new();
+    for source in &sources {
+        for name in source.code.iter().filter_map(|line| inherent_impl(line)) {
+            // Private types of different modules may have one name, so the file that defines one is part of its key.
+            let mut around = sources.iter().filter(|outer| {
+                source
+                    .path
+                    .starts_with(outer.path.trim_end_matches(".rs").trim_end_matches("mod"))
+            });
+            let home = around
+                .find(|outer| outer.code.iter().any(|line| defines_private(line, name)))
+                .map_or("", |outer| &outer.path);
+            files.entry((name, home)).or_default().insert(&source.path);
+        }
+    }
+    let spread = files.iter().filter(|(_, files)| files.len() > 2);
+    let breaches: Vec<String> = spread.map(|((name, _), files)| format!("{name}: {files:?}")).collect();
+    assert_clean("the inherent methods of a type are in two files at most", &breaches);
 }
