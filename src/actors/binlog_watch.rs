@@ -1,6 +1,7 @@
 //! Looks after the binlog that jobs still need, also while they do not run: measures how long the source will keep it, and records relay logs.
 //!
-//! The peer that ran a job's source task last does so. It learns how far the target is from that task, so it needs nobody in the target's site.
+//! The peer that last ran a job's source task is the watcher. It learns the target's position from that task, so it needs no peer
+//! at the target's site.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -79,7 +80,7 @@ pub async fn run(peer: PeerHandle, stop: CancellationToken) {
                 name: record.name.clone(),
                 incarnation: record.incarnation,
             };
-            // A relay log stays until the job is seen to do without it.
+            // The relay log is kept until a sink of the job has caught up without an error.
             let is_needed = || {
                 recorded.contains(&job)
                     && !view
@@ -116,7 +117,7 @@ struct WatchedJob {
     peer: PeerHandle,
     job: JobId,
     source: SourceSpec,
-    /// What the target has at least; `None` if that is not known.
+    /// The transactions that the target is known to have; `None` if nothing is known.
     durable: watch::Sender<Option<GtidSet>>,
     report: watch::Sender<BinlogReport>,
 }
@@ -140,7 +141,7 @@ impl WatchedJob {
         tokio::join!(watched.follow(), watched.record());
     }
 
-    /// Keeps up with the job's position, and measures while it is behind.
+    /// Follows the job's position and, while the job is behind, measures how long the source will keep its binlog.
     async fn follow(&self) {
         let (mut served_at, mut measure_at, mut holds) = (None, Instant::now(), BTreeMap::new());
         while let Some(record) = self.peer.jobs.view().get(&self.job.name).cloned() {
@@ -171,7 +172,7 @@ impl WatchedJob {
             } else if let Some(lag_ms) = lag_ms
                 && (Instant::now() >= measure_at || holds != record.holds)
             {
-                // A job that has just failed may have met a purge.
+                // A changed hold triggers a measurement at once: the job may have failed because the binlog was purged.
                 holds.clone_from(&record.holds);
                 let is_refused = self
                     .measure(ended_at, lag_ms)
@@ -230,7 +231,7 @@ impl WatchedJob {
             };
             self.set_fault(Some(fault));
             sleep(RETRY_PAUSE).await;
-            // A job that gets on makes room, and shows that its login works.
+            // Progress of the job ends the pause: it frees space in the relay log, and shows that the login works.
             drop(timeout(pause, durable.wait_for(|now| now.as_ref() != Some(&from))).await);
         }
     }
@@ -238,7 +239,8 @@ impl WatchedJob {
     async fn record_segment(&self, bytes_max: u64, from: GtidSet) -> Result<bool, FlowError> {
         let (me, mut servers) = (&self.peer.me, ReplicaSet::of(&self.source));
         let (server, log) = (servers.choose().await?, me.relays.of(&self.job));
-        // Two peers may record for a while, and must not evict each other.
+        // Two peers may record at once for a while. Each needs its own replica id, or the source would drop the other's
+        // connection.
         let options = ReaderOptions::of_job(&me.cluster_id, &self.job, hash64(&[me.node.0.as_bytes()]), from, LOOK_EVERY);
         tokio::select! {
             recorded = relay::record(&log, bytes_max, &server, options) => recorded,

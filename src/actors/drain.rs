@@ -1,7 +1,7 @@
-//! Whether this peer gives its tasks away (kept on disk, published by gossip), and whether it is to leave, for good or for a restart.
+//! Whether this peer is draining (kept on disk, published by gossip), and whether it is to leave, for good or for a restart.
 //!
-//! Ordered by `peer drain`, `undrain` and `leave`, here or through another peer. Moves nothing itself: placement ends the sinks of a
-//! peer that is not eligible any more, and the sinks elsewhere leave its sources.
+//! `peer drain`, `undrain` and `leave` set this state, here or through another peer. This module moves no task: placement stops
+//! the sinks of a peer that is no longer eligible, and sinks elsewhere choose another peer for their source tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,24 +20,24 @@ use crate::store::error::StoreError;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
-/// How long the own entry of the roster may take to show what was published; it takes milliseconds.
+/// How long this peer's roster entry may take to show a published fact. It normally takes milliseconds.
 const SHOWN_MAX: Duration = Duration::from_secs(2);
 
 /// How long another peer may take to carry out an order: to keep on its disk that it drains, or to begin to leave.
 const ORDER_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// The standing of this peer. Clones share it.
+/// The drain and leave state of this peer. Clones share it.
 #[derive(Clone)]
 pub struct Drain {
     me: PeerContext,
     store: Arc<Store>,
     leaving: watch::Sender<Option<Leaving>>,
-    /// Disk and gossip change together.
+    /// Held during a change, so that disk and gossip change together.
     change: Arc<Mutex<()>>,
 }
 
 impl Drain {
-    /// The standing as `store` has it; nothing is published yet.
+    /// Creates the state on top of `store`. Nothing is published until `restore`.
     #[must_use]
     pub fn new(me: PeerContext, store: Arc<Store>) -> Self {
         Self {
@@ -48,7 +48,8 @@ impl Drain {
         }
     }
 
-    /// Publishes what an earlier start was ordered, and waits until the own roster shows it: nothing may start before.
+    /// Publishes the drain state that an earlier process stored, and waits until the roster shows it. No task may start before
+    /// that.
     ///
     /// # Errors
     /// The store is not readable.
@@ -66,7 +67,7 @@ impl Drain {
         Ok(())
     }
 
-    /// Stores and publishes it; returns false if it was so already.
+    /// Stores and publishes whether this peer drains. Returns false if that was its state already.
     ///
     /// # Errors
     /// The disk refused; nothing changed.
@@ -78,15 +79,15 @@ impl Drain {
             Ok(stored) => stored.map_err(|error| error.fault())?,
             Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
         };
-        // Who is leaving gives its tasks away whatever happens.
+        // A peer that leaves for good keeps draining, even after an undrain.
         let is_leaving = *self.leaving.borrow() == Some(Leaving::ForGood);
         self.me.publish(&Fact::Draining(is_draining || is_leaving));
         info!(is_draining, is_changed, "ordered to drain or to take tasks again");
         Ok(is_changed)
     }
 
-    /// Ends this process soon. For good: it gives its tasks away first, and the next start takes tasks again. For a restart: the
-    /// tasks wait for the next start. The first wish stands: returns false if there was one.
+    /// Asks this process to end soon. If it leaves for good, it hands its tasks over first, and its next start takes tasks again.
+    /// If it restarts, its tasks wait for it. Only the first request counts: a later one returns false.
     #[must_use]
     pub fn leave(&self, leaving: Leaving) -> bool {
         let is_first = self.leaving.send_if_modified(|asked| {

@@ -1,6 +1,6 @@
-//! A running peer as commands, the streams of other peers and `node` work with it.
+//! The handle through which commands, requests of other peers and `node` use a running peer.
 //!
-//! Made by `peer`. Each of its parts owns what it does; what peers ask each other is in `requests`.
+//! `peer` creates it. It only bundles parts that own their state; what peers ask each other is in `requests`.
 
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ pub struct PeerHandle {
     pub health: watch::Sender<PeerHealth>,
     /// Tokens and audit.
     pub access: SharedAccess,
-    /// For whom it works: the peer itself, unless `for_caller` says otherwise.
+    /// On whose behalf commands run: the peer itself, unless `for_caller` says otherwise.
     pub caller: Caller,
     pub(super) ports: Ports,
     pub(super) tasks: ActorRef<TasksMsg>,
@@ -65,7 +65,7 @@ impl PeerHandle {
         ClusterView::of(&self.me.membership)
     }
 
-    /// The same peer for a command of this caller, whose name stands in the history of what he changes.
+    /// Returns a handle that acts for `caller`, whose name is recorded in the history of what it changes.
     #[must_use]
     pub fn for_caller(&self, caller: &Caller) -> Self {
         Self {
@@ -75,7 +75,7 @@ impl PeerHandle {
         }
     }
 
-    /// Returns a new token: 256 random bits behind a prefix that is recognised.
+    /// Returns a new token: a recognisable prefix and 256 random bits.
     #[must_use]
     pub fn new_token(&self) -> String {
         format!("{TOKEN_PREFIX}{}", self.ports.random_hex(64))
@@ -105,7 +105,7 @@ impl PeerHandle {
         timeout(limit, gone).await.is_ok()
     }
 
-    /// Nothing runs here. So it is, too, when the actor is gone that would run it.
+    /// Returns whether no task runs here. That is also true when the tasks actor is gone.
     async fn is_idle(&self) -> bool {
         match self.tasks.call(TasksMsg::IsIdle, Some(IDLE_TIME_MAX)).await {
             Ok(CallResult::Success(is_idle)) => is_idle,

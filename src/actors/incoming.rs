@@ -1,6 +1,7 @@
-//! Takes streams from other peers and hands each to whom it concerns.
+//! Accepts streams from other peers and dispatches each by its kind.
 //!
-//! Fed by the transport (streams whose hello was accepted), feeds gossip, the job table, `tasks` and the answers in `requests`. A plain task: it owns no state. At most `STREAMS_MAX` streams are served at once; gossip keeps its own bound.
+//! The transport delivers streams whose hello was accepted. They go to gossip, the job table, `tasks` or the handlers in
+//! `requests`. This is a plain task without state. It serves at most `STREAMS_MAX` streams at once; gossip has its own limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,13 +133,13 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
     });
 }
 
-/// The one that all jobs to the sink's datacenter share; the stream's connection is kept as that link is.
+/// Returns the rate limit that all jobs to the sink's datacenter share, and configures the stream's connection for that link.
 fn shared_rate(stream: &mut Stream, sink: &NodeId, me: &PeerContext) -> Option<RateLimit> {
     let roster = me.roster().borrow().clone();
     find(&roster, sink).and_then(|member| me.link_rates.attach(stream, &member.datacenter))
 }
 
-/// The job's own rate, also while it has none: the sink may set one, and it sets the first.
+/// Returns the rate limits of a job. Its own always comes first, even while unlimited, because the sink changes the first one.
 fn rates(own: u64, shared: Option<RateLimit>) -> Vec<RateLimit> {
     [RateLimit::new(own)].into_iter().chain(shared).collect()
 }

@@ -1,4 +1,4 @@
-//! Layer 4: lifecycles: supervision, membership, job table, placement, tasks.
+//! Layer 4: what lives as long as the peer: supervision, the job table, placement, tasks, and requests between peers.
 
 pub mod access;
 pub mod binlog_watch;

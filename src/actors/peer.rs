@@ -27,7 +27,7 @@ use crate::core::access::caller::Caller;
 use crate::gossip::Leaving;
 use crate::store::database::Store;
 
-/// How long all tasks together may take to finish their turn and release their fences.
+/// How long all tasks together may take to finish their current commits and release their fences.
 const STOP_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// Messages of the root.
@@ -36,7 +36,7 @@ pub enum PeerMsg {
     Stop {
         /// For a restart the claims stay.
         leaving: Leaving,
-        /// Is notified then.
+        /// Receives the answer.
         reply: RpcReplyPort<()>,
     },
     /// From itself: everything has stopped.
@@ -156,7 +156,7 @@ impl Actor for Peer {
         Ok(())
     }
 
-    /// Any of the three gone means that this process cannot do its work: end, and start anew from disk.
+    /// Without any one of the three actors this process cannot work. It ends, and the next one starts from what is on disk.
     async fn handle_supervisor_evt(
         &self,
         myself: ActorRef<PeerMsg>,

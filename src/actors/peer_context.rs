@@ -25,10 +25,10 @@ use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
 use crate::wire::message::{Request, Response, StreamKind};
 
-/// Share of `limits.memory` that one job's link may hold in flight: the sink's window, and as much again in the source's
-/// channels. Trades the throughput of one job on a long link against how many jobs fit.
+/// One job's link may hold `limits.memory` divided by this in flight: that is the sink's window, and the source's channels hold
+/// as much again. A larger window speeds up one job on a long link, but fewer jobs fit.
 const WINDOW_SHARE: u64 = 8;
-/// Share that the windows of all jobs may grow by together, on links that hold more (`core::link::window`).
+/// The windows of all jobs together may grow by `limits.memory` divided by this, on links that hold more (`core::link::window`).
 const GROWTH_SHARE: u64 = 4;
 
 /// This peer.
@@ -88,7 +88,7 @@ impl PeerContext {
             .ok()
     }
 
-    /// Returns whether a peer answers a ping. The caller bounds the tiself.
+    /// Returns whether a peer answers a ping. The caller sets the time limit.
     pub async fn ping(&self, peer: &NodeId) -> bool {
         let pong = async {
             let mut stream = self.endpoint.open(self.address_of(peer)?, StreamKind::Control).await.ok()?;

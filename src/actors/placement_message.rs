@@ -29,14 +29,14 @@ pub enum PlacementMsg {
         job: JobId,
         /// What it means.
         disposition: Option<Disposition>,
-        /// For people.
+        /// The error as operators see it.
         report: Option<ErrorReport>,
     },
-    /// From a search: there is an owner.
+    /// From `owner_search`: the job has a live owner.
     OwnerAnswered {
         /// The job.
         job: JobId,
-        /// How much longer the sign counts.
+        /// How much longer that owner counts as alive.
         lasts: Duration,
     },
     /// From `handle`: why the job does or does not run here. Answered at once.

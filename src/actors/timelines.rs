@@ -62,7 +62,7 @@ fn id_of(record: &JobRecord) -> JobId {
     }
 }
 
-/// The lag of a job that stands still grows from where its sink ended.
+/// Returns one sample. The lag of a job that is not running keeps growing from the value at which its sink ended.
 fn sample(record: &JobRecord, brief: Option<&TaskBrief>, wall_ms: u64) -> JobSample {
     if record.holds.values().any(|hold| hold.kind == HoldKind::Done) {
         return JobSample::default();

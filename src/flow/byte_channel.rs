@@ -1,8 +1,8 @@
 //! A channel bounded by the bytes of what is in it, and by a count: the only queue of the data path.
 //!
-//! Between any two stages. An item's bytes stay charged until the consumer drops the `Weighed` it got, so that what a
-//! stage holds in its hands counts too. An item larger than the bound passes alone. Dropping the last sender lets the
-//! consumer drain and then see the end; dropping the consumer wakes and refuses every sender.
+//! One stands between any two stages. An item's bytes stay charged until the consumer drops its `Weighed`, so what a stage is
+//! still working on counts too. An item larger than the bound passes alone. Dropping the last sender lets the consumer drain the
+//! channel and then see its end; dropping the consumer wakes and refuses every sender.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -24,12 +24,12 @@ pub struct Weighed<T> {
 }
 
 impl<T> Weighed<T> {
-    /// The item, its bytes free again for others.
+    /// Returns the item and releases its bytes.
     pub fn into_item(self) -> T {
         self.item
     }
 
-    /// The item, its bytes as the producer counted them, and what keeps them charged as long as it lives.
+    /// Returns the item, its size as the producer counted it, and a guard that keeps those bytes charged.
     pub fn into_parts(self) -> (T, usize, Charge) {
         (self.item, self.bytes, Charge { _permit: self.permit })
     }
@@ -49,7 +49,7 @@ pub struct Charge {
     _permit: OwnedSemaphorePermit,
 }
 
-/// What is in a channel now, hands of the consumer included.
+/// What is in a channel now, including what the consumer still holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Depth {
     /// Bytes charged; an item larger than the bound counts as the bound.

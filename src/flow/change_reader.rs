@@ -1,6 +1,6 @@
 //! Where the changes of a source come from: the border between the data path and the kinds of sources.
 //!
-//! `flow::pump` pulls from a reader. MySQL's binlog reader is the one there is; tests of the data path play a list.
+//! `flow::pump` pulls from a reader. MySQL's binlog reader is the only real one; tests of the data path replay a list.
 
 use std::future::Future;
 

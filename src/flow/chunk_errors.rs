@@ -8,7 +8,7 @@ use crate::core::table::schema::TableSchema;
 use crate::mysql::error::Error;
 use crate::mysql::suggested_sql::add_key;
 
-/// Reads of a table that were of no use, one after the other, after which an operator must act. In the second half of them the writers of a
+/// Consecutive discarded reads of a table after which an operator must act. In the second half of these tries, the writers of a
 /// keyless table are locked out for a moment (docs/algorithms/copy.md#no-key).
 pub(super) const RETRIES_MAX: u32 = 40;
 

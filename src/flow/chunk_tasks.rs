@@ -22,11 +22,11 @@ use crate::mysql::error::Error;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, ReadOutcome, Waited, binlog_end, check_server};
 use crate::mysql::source::session;
 
-/// Bytes of rows one chunk may have when it is read: less than it may hold later, with what the stream folds into it.
+/// Maximum bytes of a chunk when it is read. It may grow beyond this later, as the stream folds changes into it.
 const CHUNK_READ_MAX: u64 = 8 << 20;
-/// How often the server may be late with its own past, 10 s each, before the flow is tried again.
+/// How many waits of 10 s the server gets to make logged transactions visible, before the flow is retried.
 const WAITS_MAX: u32 = 6;
-/// Pause before a table is read again whose chunk was discarded because of what changed in it, times the number of such retries.
+/// Pause before a table is read again after concurrent changes invalidated its chunk. It is multiplied by the number of retries.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
@@ -47,7 +47,8 @@ struct FinishedRead {
 #[derive(Debug)]
 struct FailedRead {
     error: Box<Error>,
-    /// End of the binlog after it: a schema change that explains the failure is before this. `None` if no schema change can.
+    /// The end of the binlog after the failure: a schema change that explains it must lie before this. `None` if no schema change
+    /// can.
     explained_by: Option<BinlogPosition>,
 }
 
@@ -63,7 +64,7 @@ pub struct ChunkTasks {
     bounds: Vec<(SchemaId, Option<Key>)>,
     idle: Vec<ChunkReader>,
     running: JoinSet<Result<FinishedRead, FailedRead>>,
-    /// Failures that a schema change may explain, each believed when the stream has reached its position.
+    /// Failures that a schema change may explain. Each becomes an error if the stream reaches its position without one.
     doubts: Vec<(BinlogPosition, Error)>,
 }
 
@@ -95,8 +96,8 @@ impl ChunkTasks {
         self.running.is_empty()
     }
 
-    /// Goes on wherever the copy can: looks for the end of the next chunks, and opens and reads those whose end was found. Only between two
-    /// transactions.
+    /// Advances the copy: searches for the end of the next chunks, and opens and reads those whose end was found. Call it only
+    /// between two transactions.
     pub fn start(&mut self, merger: &mut Merger) {
         let copy = merger.copy();
         let tables_max = usize::try_from(self.snapshot.parallel).unwrap_or(usize::MAX);
@@ -138,7 +139,7 @@ impl ChunkTasks {
         });
     }
 
-    /// Opens the chunk up to `high` and reads it, once everything is visible that the stream does not bring any more.
+    /// Opens the chunk up to `high`, and reads it once the server shows all transactions that the stream has already passed.
     fn read(&mut self, id: SchemaId, high: Option<Key>, merger: &mut Merger) {
         let range = merger.open(id, high);
         let table = merger.copy().table(id).expect("it was open a moment ago");
@@ -265,7 +266,7 @@ async fn wait_until_visible(reader: &mut ChunkReader, visible: &Position) -> Res
     })
 }
 
-/// Where the binlog ends after a failure that the same read would meet again. `None` if another try may succeed.
+/// Returns the end of the binlog after a failure that the same read would meet again; `None` if another try may succeed.
 async fn binlog_end_after(error: &Error, spec: &DatabaseSpec) -> Option<BinlogPosition> {
     if error.disposition() != Disposition::Fatal {
         return None;

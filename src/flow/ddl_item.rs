@@ -14,11 +14,12 @@ use crate::mysql::source::schema::inspect;
 use crate::mysql::source::schema::tables;
 use crate::mysql::source::session;
 
-/// How often the server may be late with its own past, 10 s each (docs/algorithms/copy.md: a statement is in the stream before it is visible).
+/// How many waits of 10 s the server gets to make logged transactions visible. A statement is in the stream before it is visible
+/// (docs/algorithms/copy.md).
 const WAITS_MAX: u32 = 6;
 
-/// Completes the steps that replace a table, and lists the indexes of a table that gets another definition: a server takes those away by
-/// itself that it made for a foreign key.
+/// Completes the steps that replace a table. It also lists the indexes of an altered table, because a server silently drops those
+/// that it created for a foreign key.
 ///
 /// # Errors
 /// The source cannot be asked, is another server, or has the table in a form that cannot be replicated.

@@ -152,8 +152,8 @@ impl FlowError {
         }
     }
 
-    /// A job that has run goes on by itself once a login, a privilege or a read-only server is mended; one that has not
-    /// (`has_run` is false) fails with this error.
+    /// Returns the error as it applies to this job. A job that has run before retries until a login, a privilege or a read-only
+    /// server is fixed. One that has not (`has_run` is false) fails.
     #[must_use]
     pub fn judged(self, has_run: bool) -> Self {
         if has_run || !self.is_mended_at_the_server() {
@@ -162,7 +162,7 @@ impl FlowError {
         Self::FirstStart(Box::new(self))
     }
 
-    /// Whether all that is wrong may end without a change of the job.
+    /// Returns whether every fault can be fixed at the server, without a change of the job.
     #[must_use]
     pub fn is_mended_at_the_server(&self) -> bool {
         let all = |faults: &[Fault]| faults.iter().all(|fault| is_mended_at_the_server(&fault.code));
@@ -181,7 +181,7 @@ impl FlowError {
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::FirstStart(_) => Disposition::Fatal,
-            // Another peer may have what this one lacks, and whoever tries again reads the secret anew.
+            // Another peer may have the access that this one lacks, and each retry reads the secret again.
             error if error.is_mended_at_the_server() => Disposition::Replace,
             Self::Database(error) => error.disposition(),
             Self::Target { disposition, .. } => *disposition,

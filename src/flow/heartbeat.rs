@@ -16,15 +16,15 @@ pub struct LatestHeartbeat {
 }
 
 impl LatestHeartbeat {
-    /// Heartbeats with the source's `answers`. Transactions that are `prepared` are left out: their rows are not visible on the source, so the
-    /// target lacks nothing.
+    /// Creates heartbeats from the source's `answers`. Transactions that are `prepared` are left out: their rows are not visible
+    /// on the source yet, so the target does not lack them.
     #[must_use]
     pub const fn new(answers: watch::Receiver<SourceHeartbeat>, prepared: watch::Receiver<GtidSet>) -> Self {
         Self { answers, prepared }
     }
 
-    /// The next heartbeat; only the newest counts. Waits for ever when the source is asked no more: why comes through the
-    /// channel of the items. Cancel-safe.
+    /// Returns the next heartbeat; only the newest counts. If the source is no longer polled this waits for ever, and the reason
+    /// arrives through the item channel. Cancel-safe.
     pub async fn next(&mut self) -> SourceToSink {
         if self.answers.changed().await.is_err() {
             std::future::pending::<()>().await;

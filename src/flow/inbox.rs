@@ -56,7 +56,7 @@ impl Inbox {
         }
     }
 
-    /// Takes what is at the front. `None` if nothing was waited for.
+    /// Takes the piece at the front; `None` if `wait` or `front` has not put one there.
     pub fn pop(&mut self) -> Option<Piece> {
         self.pieces.pop_front()
     }

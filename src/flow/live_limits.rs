@@ -1,7 +1,6 @@
-//! When a group is full, what is done with rows that do not fit, and which tables there are, by the job's text of the moment: all of it changes
-//! while the sink runs.
+//! The settings that may change while a sink runs: the limits of a group, the conflict policy and the job's tables.
 //!
-//! Made by `flow::subscription` over the watch the actor above feeds, asked by the sink before each group.
+//! `flow::subscription` creates them from the watch channel of the job's spec, and the sink reads them before each group.
 
 use std::sync::Arc;
 

@@ -67,7 +67,7 @@ pub struct MergeArgs {
     pub prepared: watch::Sender<GtidSet>,
     /// To the sender.
     pub out: ByteSender<Outgoing>,
-    /// True while the sink wants no more chunks, because its changes are late. The stream never waits for a chunk that is not open.
+    /// True while the sink wants no more chunks because the stream lags. The stream never waits for a chunk that is not open.
     pub copy_held: watch::Receiver<bool>,
     /// For the status of the task.
     pub view: watch::Sender<MergeView>,
@@ -75,8 +75,9 @@ pub struct MergeArgs {
     pub spec: JobSpec,
     /// UUID of the server that is read.
     pub source_uuid: String,
-    /// No chunk opens before the stream is here: until then it may end transactions that were prepared before the start, whose rows every later
-    /// view shows (docs/algorithms/xa.md#start). `None` if there were none.
+    /// No chunk opens before the stream reaches this position. Until then the stream may commit XA transactions that were
+    /// prepared before the start, and whose rows every later snapshot shows (docs/algorithms/xa.md#start). `None` if there were
+    /// none.
     pub copy_from: Option<BinlogPosition>,
     /// For reading ahead of a schema change; `None` if the sink executes schema changes itself.
     pub lookahead: Option<ReaderOptions>,
@@ -84,7 +85,7 @@ pub struct MergeArgs {
     pub unfinished: GtidSet,
     /// The tables of the stream.
     pub tables: Vec<TableSchema>,
-    /// What the job replicates by now: the stream ends with other tables. `None` if it never asked for others than those of `spec`.
+    /// The job's new scope, which ends this stream; `None` if the job has not asked for other tables than those of `spec`.
     pub next_scope: watch::Receiver<Option<Box<JobScope>>>,
 }
 
@@ -110,8 +111,8 @@ struct MergeStage {
     is_over: bool,
     /// Looks up other tables that the job asks for; `None` if it asks for those of the stream, or if they were found.
     lookup: Option<BoxFuture<'static, Result<ScopeLookup, Error>>>,
-    /// No transaction begins before that: of a table that is copied again the next change may not fit the target, which may be why. Nor after a
-    /// transaction that took so long that the lookup is made anew.
+    /// No transaction may begin until the lookup is done. This is set when a table is to be copied again, because its next change
+    /// may not fit the target, and when a long transaction made the last lookup too old.
     awaits_lookup: bool,
     /// Other tables that were looked up and wait for the end of a transaction.
     found: Option<ScopeLookup>,
@@ -164,7 +165,8 @@ impl MergeStage {
         }
     }
 
-    /// Completes a schema change, which ends the stream. Open chunks are of no use then: their rows may have the form of before or after.
+    /// Completes a schema change, which ends the stream. Open chunks are useless then: their rows may have the old or the new
+    /// definition.
     async fn complete(&mut self, items: &mut [Item]) -> Result<(), Error> {
         let Some(Item::Ddl(ddl)) = items.last_mut() else {
             return Ok(());
@@ -196,8 +198,8 @@ impl MergeStage {
         Ok(())
     }
 
-    /// Begins to look up the tables that the job asks for by now, if they are others. A stream that begins waits for that if a table leaves: its next
-    /// change may be why the stream before ended.
+    /// Starts a lookup if the job now asks for other tables. A new stream waits for the lookup if a table leaves the job, because
+    /// that table's next change may be what ended the previous stream.
     fn follow_scope(&mut self, is_beginning: bool) {
         let MergeArgs {
             spec,
@@ -223,7 +225,8 @@ impl MergeStage {
             return Ok(());
         }
         let Some(found) = self.found.take() else { return Ok(()) };
-        // The end of a transaction neither waits for the answers of the source, nor comes again because one fails.
+        // The finished transaction is sent first, so that it neither waits for the source's answers nor is read again if one
+        // fails.
         self.emit(items).await?;
         if found.is_old() {
             self.follow_scope(false);

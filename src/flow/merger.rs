@@ -67,8 +67,8 @@ impl OpenTxn {
     }
 }
 
-/// Bytes of changes after which a transaction goes on as a new part: a quarter of what the sender cuts at, so that a large
-/// transaction is never in memory as a whole.
+/// Bytes of changes after which a transaction continues in a new part, so that a large one is never in memory as a whole. This is
+/// a quarter of the size at which the sender splits.
 const PART_BYTES: u64 = 1 << 20;
 
 /// The state between two events. Methods that open or close chunks must be called between two transactions.
@@ -118,15 +118,15 @@ impl Merger {
         }
     }
 
-    /// The same merger, which leaves out the changes of transactions that have been on this server: two jobs in opposite directions would send
-    /// them round for ever (docs/algorithms/two-way.md). Those that a chunk needs still become part of it.
+    /// Adds a loop guard: changes of transactions that have already been on this server are left out, or two jobs in opposite
+    /// directions would pass them back and forth for ever (docs/algorithms/two-way.md). They are still folded into open chunks.
     #[must_use]
     pub fn guarding(mut self, server_uuid: Option<String>) -> Self {
         self.guarded_target = server_uuid;
         self
     }
 
-    /// The same merger for a job with a `reverse_job`, which had applied these transactions where the stream begins.
+    /// Sets the transactions that the job's `reverse_job` had applied at the point where the stream begins.
     #[must_use]
     pub fn acknowledging(mut self, acknowledged: Option<GtidSet>) -> Self {
         self.acknowledged = acknowledged.map(Arc::new);
@@ -404,7 +404,7 @@ impl Merger {
         }
     }
 
-    /// Ends every chunk whose time has come: appends those that are complete, and discards those of no use, which are read again then.
+    /// Closes the chunks that are due: complete ones are appended to `out`, and invalid ones are discarded and read again later.
     ///
     /// # Errors
     /// A row does not fit its table, or another read of a table would be of no use either.
@@ -424,7 +424,7 @@ fn open_txn(txn: &mut Option<OpenTxn>) -> Result<&mut OpenTxn, FlowError> {
     txn.as_mut().ok_or_else(|| out_of_order("changes outside of a transaction"))
 }
 
-/// The pending changes as a part. The position of a part that is not the last is that of the transaction before: a hint only.
+/// Returns the pending changes as a part. Any part but the last carries the position of the previous transaction, as a hint only.
 fn part(txn: &mut OpenTxn, position: &BinlogPosition, is_last: bool) -> Item {
     let is_first = !std::mem::replace(&mut txn.is_begun, true);
     txn.pending_bytes = 0;
@@ -447,7 +447,7 @@ fn part(txn: &mut OpenTxn, position: &BinlogPosition, is_last: bool) -> Item {
     })
 }
 
-/// The first parts are on their way to the target, which has them already.
+/// Returns the error for a transaction that turns out to come from the target only after its first parts were sent there.
 fn unmarked_large_transaction(gtid: &Gtid) -> Error {
     Error::NotReplicable {
         gtid: gtid.to_string(),

@@ -1,8 +1,9 @@
-//! Prepared XA transactions at the start of a job: their GTIDs are in the executed set while their rows are nowhere (docs/algorithms/copy.md).
+//! Prepared XA transactions at the start of a job: their GTIDs are in the executed set, but their rows are not visible yet
+//! (docs/algorithms/copy.md).
 //!
-//! Used by `source_start`. Most end within moments, and the start waits for that. One that stays is left out of the set that the job begins
-//! with: the server then sends it again, as it does after a restart, and its rows arrive with its XA COMMIT. Only when the binlog no longer
-//! shows which one it is, the job waits for its end. One that is prepared after the start is in the stream and needs nothing of this.
+//! `source_start` uses this. Most such transactions end within moments, and the start waits for that. One that stays is left out
+//! of the job's initial GTID set, so the server sends it again and its rows arrive with its XA COMMIT. The job waits for its end
+//! only if the binlog no longer shows its GTID. A transaction that is prepared after the start is in the stream anyway.
 
 use std::time::Duration;
 
@@ -18,13 +19,13 @@ use crate::mysql::source::chunks::chunk_reader::binlog_end;
 
 /// How long prepared transactions are given to end by themselves: those of applications last milliseconds (guess).
 pub const PATIENCE: Duration = Duration::from_secs(5);
-/// Time between two checks of them. Also longer than the server takes from the moment an XA PREPARE is in the executed set to the one
-/// where XA RECOVER shows it: the prepare of the engine, one write to disk.
+/// Time between two checks. It must be longer than the delay between an XA PREPARE entering the executed set and XA RECOVER
+/// showing it, which is one write to disk.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// Waits until the transactions that were prepared when the executed set was read, before this call, have ended, or are known by their
-/// GTIDs, which are returned: the job must not begin with these. What is then the end of the binlog is where the copy may begin;
-/// `None` if no transaction was or is prepared.
+/// Waits for the transactions that were prepared when the caller read the executed set. Returns the binlog position at which the
+/// copy may begin (`None` if no transaction was or is prepared), and the GTIDs of those that did not end, which must be left out
+/// of the job's initial set.
 ///
 /// # Errors
 /// `Waiting` for one that does not end and is not found; or they cannot be listed.
@@ -64,8 +65,8 @@ pub async fn await_none(session: &mut Session) -> Result<GtidSet, Error> {
     Ok(GtidSet::default())
 }
 
-/// Transactions that are prepared now; among them are those that were when the executed set was read, before this call, and
-/// have not ended.
+/// Returns the transactions that are prepared now. They include all that were prepared when the caller read the executed set and
+/// have not ended since.
 ///
 /// # Errors
 /// They cannot be listed.
@@ -76,8 +77,9 @@ pub async fn open(session: &mut Session) -> Result<Vec<Xid>, Error> {
     list(session).await
 }
 
-/// Without the right to list them there are none where XA was not used since the server started. One that is older than that shows by its
-/// XA COMMIT in the stream, which ends the job with a text instead of leaving its rows out.
+/// Lists the prepared transactions. Without the privilege for that, the list counts as empty if XA was not used since the server
+/// started. An older transaction then shows by its XA COMMIT in the stream, which ends the job with an error instead of losing
+/// its rows.
 async fn list(session: &mut Session) -> Result<Vec<Xid>, Error> {
     let rows = match session.rows::<(i64, i64, i64, Vec<u8>)>("XA RECOVER").await {
         Err(error) if error.server_code() == Some(XA_RECOVER_REFUSED) => {

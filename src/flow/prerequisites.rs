@@ -1,8 +1,8 @@
 //! Refuses a job that its databases cannot carry, with every fault that can be seen at once and before anything is written.
 //!
-//! `sink_flow` asks it before it takes the target over; the peer that would run the source answers for its side
-//! (`actors::incoming`), and looks again when it begins. What is checked stands in `mysql::preflight`; here is only what
-//! follows from it.
+//! `sink_flow` calls this before it takes the target over. The peer that would run the source task checks its own side
+//! (`actors::incoming`), and checks again when it begins. The checks are in `mysql::preflight`; this module only acts on their
+//! results.
 
 use std::time::Duration;
 
@@ -32,8 +32,8 @@ use crate::wire::message::{Request, Response};
 /// How long the source's peer may take to look at its side. Guess: some hundred tables, one query after the other.
 const EXAMINE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Refuses a job on either side. The source of a job that the target does not know is looked at first of all: what is
-/// refused leaves nothing on the target, not even peer's own schema.
+/// Checks both sides of a job. If the target does not know the job yet, the source is checked first, so that a refused job leaves
+/// nothing on the target, not even peer's own schema.
 ///
 /// # Errors
 /// `Refused` with all faults of the target, or what the source's peer reported.
@@ -63,7 +63,8 @@ pub async fn of_new_job<S: Sink>(args: &SinkArgs) -> Result<(), FlowError> {
     }
 }
 
-/// Refuses a job whose rows another one brings back. Worked out on a thread of its own: patterns of all such jobs are compiled.
+/// Refuses a job whose rows another job would replicate back. This runs on its own thread, because it compiles the patterns of
+/// all such jobs.
 async fn refuse_circular(args: &SinkArgs) -> Result<(), FlowError> {
     let (rivals, spec) = (args.rivals.clone(), args.spec.clone());
     let judged = tokio::task::spawn_blocking(move || rivals.refusal(&spec)).await;
@@ -78,7 +79,7 @@ async fn ask(args: &SinkArgs, peer: &SourcePeer) -> Result<Option<ErrorReport>, 
     let question = Request::ExamineSource { spec };
     Ok(match args.endpoint.ask(peer.addr, &question).await? {
         Response::Examined { report } => report.into_inner(),
-        // A build that does not know the question.
+        // The other peer's version does not know this request.
         _ => None,
     })
 }
@@ -140,8 +141,8 @@ pub async fn source(session: &mut Session, spec: &JobSpec) -> Result<(), FlowErr
     refuse(&preflight::examine_source(session, spec).await?, Severity::Fail)
 }
 
-/// An error of the target for want of a privilege becomes the list of all that is missing, also of what is only a risk: a
-/// statement did fail.
+/// Turns a privilege error of the target into a list of all missing privileges. Since a statement did fail, the list includes
+/// those that are otherwise only a warning.
 pub async fn with_missing_rights<S: Sink>(error: FlowError, spec: &JobSpec) -> FlowError {
     let (error, has_run) = match error {
         FlowError::FirstStart(error) => (*error, false),

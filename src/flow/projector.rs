@@ -1,8 +1,8 @@
 //! Puts what the merger emits into the form the target gets: other columns, fewer rows, fewer kinds of change.
 //!
-//! Stands between `flow::merge_stage` and the sender, behind the merger: the order, the copy and its folds work on whole rows of
-//! the source. What happens to a row is `core::scope::projection`; rows that only the source server can judge are asked of it first
-//! (`mysql::source::chunks::filter_oracle`), an item's at once.
+//! It runs after the merger and before the sender, because ordering and the copy need whole source rows.
+//! `core::scope::projection` decides what happens to a row. Filters that only the source server can evaluate are sent to it
+//! first, for all rows of an item at once (`mysql::source::chunks::filter_oracle`).
 
 use std::collections::HashMap;
 
@@ -96,7 +96,8 @@ impl Projector {
         Ok(part)
     }
 
-    /// Rows that came by the SELECT passed there; those that the stream folded in did not yet.
+    /// Projects a chunk. The SELECT has filtered the rows that it read, but rows that the stream folded in must still be
+    /// filtered.
     fn chunk(&self, mut chunk: Chunk) -> Result<Chunk, Error> {
         let Some(table) = self.tables.get(&chunk.table) else {
             return Ok(chunk);

@@ -48,7 +48,7 @@ impl Pump {
         }
     }
 
-    /// Hands events over until a schema change, behind which the reader knows the tables no longer.
+    /// Hands events over until a schema change, after which the reader no longer knows the tables' definitions.
     ///
     /// # Errors
     /// The reader failed: what it read before was handed over. Or the merge stage is gone.
@@ -85,7 +85,7 @@ impl Pump {
     async fn take(&mut self, event: ReaderEvent) -> Result<(), FlowError> {
         match event {
             ReaderEvent::Held { gtid, changes } => {
-                // They count as if they were handed over: what was read before must not wait for the end of a large transaction.
+                // Held rows count towards the batch, so that earlier events do not wait for the end of a large transaction.
                 self.ready_bytes += memory_bytes(&changes);
                 return self.spill.put(&gtid, changes).await;
             }

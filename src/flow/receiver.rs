@@ -37,10 +37,11 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Shortest time between two acknowledgements (docs/ARCHITECTURE.md).
 const ACK_EVERY: Duration = Duration::from_millis(50);
 
-/// How often the lag is looked at for the copy's sake. A quarter of the heartbeat's second, by which the lag is known.
+/// How often the lag is checked to decide whether the copy must wait. The lag is measured once a second, and this is a quarter of
+/// that.
 const LOOK_AT_COPY_EVERY: Duration = Duration::from_millis(250);
 
-/// How often the queue in front of the sink is sampled: twenty times in the span of a wait's share.
+/// How often the queue in front of the sink is sampled. That gives twenty samples in the period over which waits are reported.
 const SAMPLE_QUEUE_EVERY: Duration = Duration::from_millis(250);
 
 /// Credit that is given back at once (docs/ARCHITECTURE.md); less when the window is small, or the source would wait for it.
@@ -68,7 +69,7 @@ pub struct ReceiverArgs {
     pub items: ByteSender<Arrived>,
     /// What arrives is noted here.
     pub meter: Arc<SinkMeter>,
-    /// Bytes of batches the source may have under way to begin with.
+    /// The initial window: bytes of batches that the source may have in flight.
     pub window_bytes: u64,
     /// What that may grow by when the link holds more.
     pub growth: WindowShare,
@@ -76,7 +77,7 @@ pub struct ReceiverArgs {
     pub consumed: watch::Receiver<u64>,
     /// Tables of which minimal images are wanted, from the applier.
     pub minimal: watch::Receiver<Vec<SchemaId>>,
-    /// The job. The source has its first value already; rate and tables are sent again when they change.
+    /// The job's spec. The source has its initial value; the rate and the tables are sent again when they change.
     pub live: watch::Receiver<Arc<JobSpec>>,
     /// The tables that this first value asks for.
     pub scope: JobScope,
@@ -104,7 +105,7 @@ pub async fn run(args: ReceiverArgs) -> Result<Infallible, FlowError> {
         never = sample_queue(&items, &meter) => match never {},
         failed = acknowledge(&mut acks, &meter, window, consumed, minimal, live, scope) => match failed {
             Err(FlowError::StageEnded(closed)) => Err(closed.into()),
-            // The source takes no more acknowledgements: it ended, and why may still be on its way.
+            // The source has ended and takes no more acknowledgements, but its error report may still arrive.
             _ => receiving.await,
         },
     }

@@ -27,8 +27,8 @@ const INDEX_BYTES: u64 = 16 << 10;
 /// Events that wait for the reader. One may be as large as a row.
 const EVENTS_AHEAD: usize = 4;
 
-/// Returns `applied` with all that the log has behind it without a gap. Positions in a binlog mean something on their own server only, so segments of
-/// other servers do not count.
+/// Returns `applied` plus all transactions that follow it in the relay log without a gap. Segments of other servers do not count,
+/// because a binlog position is valid only on its own server.
 #[must_use]
 pub fn reach(log: &RelayLog, server_uuid: &str, applied: &GtidSet) -> GtidSet {
     let mut reached = applied.clone();
@@ -62,7 +62,7 @@ pub async fn record(
         from,
         ..RelaySegment::default()
     };
-    // The new index first: after a restart, the oldest one tells where the job stands.
+    // The new index is written before old ones are deleted: after a restart, the oldest index gives the job's position.
     let mut file = block_in_place(|| log.create(&segment))?;
     block_in_place(|| {
         old.iter()
@@ -98,7 +98,8 @@ pub async fn record(
     }
 }
 
-/// Returns the events behind `options.from` for as long as the source lacks them, and then its dump. The task ends with the receiver.
+/// Returns the events after `options.from`: from the relay log as long as the source has purged them, then from the source. The
+/// task ends when the receiver is dropped.
 pub(crate) fn replay(log: RelayLog, database: DatabaseSpec, options: ReaderOptions) -> ReplayedEvents {
     let (out, events) = mpsc::channel(EVENTS_AHEAD);
     tokio::spawn(async move {

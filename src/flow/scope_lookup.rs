@@ -1,7 +1,8 @@
 //! Looks up what a change of a job's tables means on its source (docs/algorithms/copy.md#scope).
 //!
-//! Used by `merge_stage` in two steps. The long one is made beside the stream, which goes on with the tables that the target knows. The short one is
-//! made between two transactions, while nothing is merged: it tells the definitions as they are behind everything that was merged.
+//! `merge_stage` uses it in two steps. The long step runs beside the stream, which continues with the tables that the target
+//! knows. The short step runs between two transactions, while nothing is merged, and returns the definitions that are valid at
+//! that point of the stream.
 
 use std::time::Duration;
 
@@ -62,14 +63,14 @@ impl ScopeLookup {
         Ok(lookup)
     }
 
-    /// It was made so long ago that `end` would take its time.
+    /// Returns whether the lookup is so old that `end` would be slow.
     #[must_use]
     pub fn is_old(&self) -> bool {
         self.made_at.elapsed() > AGE_MAX
     }
 
-    /// The change as it is behind `merged`. Nothing may be merged meanwhile: a statement that changed one of the tables would be lost. Tables that
-    /// were made since `begin` are in it: to the stream so far they were none of the job's.
+    /// Returns the scope change as of `merged`. Nothing may be merged meanwhile, or a statement that alters one of the tables
+    /// would be lost. Tables created since `begin` are included, because the stream so far did not treat them as the job's.
     ///
     /// # Errors
     /// As `begin`.

@@ -33,10 +33,11 @@ use crate::wire::json::Json;
 use crate::wire::message::{Message, SinkToSource, SourceToSink};
 use crate::wire::pieces::frames;
 
-/// Time without a frame after which an empty one goes. A fifth of what the sink takes for a dead path.
+/// Time without a frame after which an empty batch is sent. It is a fifth of the silence after which the sink calls the link
+/// dead.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
 
-/// Share of a second's rate that one batch takes at most, so that a heartbeat is not late behind it.
+/// One batch takes at most a second's rate divided by this, so that it does not delay a heartbeat.
 const BATCHES_PER_SECOND: u64 = 20;
 
 /// No batch is cut smaller than this for the sake of the rate: smaller ones do not compress.
@@ -265,13 +266,14 @@ impl Sender {
         Ok(self.meter.timed(SendObstacle::Link, self.frames.send_frame(frame)).await?)
     }
 
-    /// Credit beyond what was sent is what the window has grown to: it shows when the link is idle.
+    /// Learns the size of the window. Unused credit never exceeds it, and equals it when the link is idle.
     fn learn_window(&mut self) {
         let free = self.granted.borrow().saturating_sub(self.sent);
         self.window_bytes = self.window_bytes.max(free);
     }
 
-    /// Sent and not granted back; by as much too small as the window has grown since the link was idle.
+    /// Returns the bytes that were sent and not credited back. The result is too small by as much as the window has grown since
+    /// the link was last idle.
     fn in_flight(&self) -> u64 {
         (self.sent + self.window_bytes).saturating_sub(*self.granted.borrow())
     }

@@ -40,7 +40,7 @@ pub trait Sink: Sized + Send {
     /// Looks for what the target lacks for this job. Changes nothing.
     fn examine(spec: &JobSpec) -> impl Future<Output = Result<Vec<Finding>, FlowError>> + Send;
 
-    /// Ends when the target cannot be reached from this peer, whatever else waits for it.
+    /// Completes when the target cannot be reached from this peer, whatever the sink is waiting for at that time.
     fn unreachable(spec: &SinkSpec) -> impl Future<Output = FlowError> + Send;
 
     /// Finds out, as long as the flow runs, whose locks in the target keep the job waiting, and reports that to `meter`. Only for people who
@@ -67,7 +67,7 @@ pub trait Sink: Sized + Send {
         0
     }
 
-    /// How many owners before this one ended right after they took the job, one after the other, and committed nothing.
+    /// How many consecutive earlier owners ended right after they took the job, without a commit.
     fn deaths_before(&self) -> u32 {
         0
     }
@@ -109,11 +109,12 @@ pub trait OwnershipStore: Send + Sync {
     /// owner that does not know of the purge may still write.
     fn earlier(&self, request: &AcquireRequest) -> impl Future<Output = Result<Vec<(JobId, JobInstanceId)>, Self::Error>> + Send;
 
-    /// Ends the owner, and from then on lets no peer take the fence that does not know of that. `None` if nobody ever wrote.
+    /// Ends the owner. From then on only a peer that has seen the new epoch can take the fence. `None` if the job never had an
+    /// owner.
     fn fence_out(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EndedOwner>, Self::Error>> + Send;
 
-    /// Gives the progress of another cluster or job instance to the one that asks, and ends whoever wrote it. `None` if there is none, or it
-    /// has it already.
+    /// Transfers the progress of another cluster or job instance to the requester, and ends its owner. `None` if there is no such
+    /// progress, or if the requester has it already.
     fn adopt(&self, request: &AcquireRequest) -> impl Future<Output = Result<Option<EndedOwner>, Self::Error>> + Send;
 
     /// Ends the owner and forgets fence and progress. False if there was nothing.
@@ -127,7 +128,7 @@ pub struct ApplyJob {
     pub spec: Arc<JobSpec>,
     /// Limits and the conflict policy, which change while the sink runs.
     pub limits: LiveLimits,
-    /// How often an operator asked for a restart: the consent to a schema change that waits.
+    /// How often an operator asked for a restart. A further restart approves a schema change at which the job paused.
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
@@ -138,7 +139,7 @@ pub struct ApplyJob {
 }
 
 impl ApplyJob {
-    /// Whether the copy is all that the job is to do. It is not while other tables are about to come.
+    /// Returns whether the job ends when its copy is complete. It does not while a change of its tables is pending.
     #[must_use]
     pub fn ends_with_copy(&self, progress: &Progress) -> bool {
         self.spec.source.start == StartPoint::SnapshotOnly
@@ -186,12 +187,12 @@ impl SinkReporter {
         &self.meter
     }
 
-    /// Lets the source send as many bytes more as this credit stands for.
+    /// Returns credit to the source, which may then send that many more bytes.
     pub fn give_credit(&self, credit: u64) {
         self.applied.send_modify(|total| *total += credit);
     }
 
-    /// Sends the source the tables of which the key and the changed columns are enough; it sends whole rows of all others.
+    /// Tells the source for which tables the key and the changed columns are enough. It sends whole rows of all others.
     pub fn accept_minimal_images(&self, tables: Vec<SchemaId>) {
         self.minimal.send_replace(tables);
     }

@@ -71,7 +71,8 @@ pub type ChooseSource = Arc<dyn Fn(&[NodeId]) -> Result<SourcePeer, String> + Se
 /// Completes when the source task had better leave this peer, which still serves, for another one that is eligible.
 pub type LeaveSource = Arc<dyn Fn(NodeId) -> BoxFuture<'static, ()> + Send + Sync>;
 
-/// Asks whether another peer may run the sink and reaches both its target and a source: its name. Takes seconds at most.
+/// Asks the other peers, and returns the name of one that may run the sink and reaches both the target and a source. Takes
+/// seconds at most.
 pub type BetterPlaced = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
 /// What the actor that runs the flow must know at once.
@@ -105,7 +106,7 @@ pub enum SinkEvent {
 pub struct SinkArgs {
     /// The job.
     pub job: JobId,
-    /// What it wanted when the flow started.
+    /// The job's spec when the flow started.
     pub spec: JobSpec,
     /// This peer.
     pub owner: NodeId,
@@ -121,11 +122,11 @@ pub struct SinkArgs {
     pub epoch_seen: Epoch,
     /// How far behind the target is as the flow starts, as far as earlier sinks of the job told.
     pub lag_before: Option<Duration>,
-    /// How often an operator asked for a restart: the consent to a schema change that waits.
+    /// How often an operator asked for a restart. A further restart approves a schema change at which the job paused.
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
-    /// Jobs of the cluster beside which it may have to stand back.
+    /// Other jobs of the cluster that may conflict with this one and keep it from running.
     pub rivals: Rivals,
     /// The way to other peers.
     pub endpoint: Endpoint,
@@ -149,7 +150,7 @@ pub struct SinkArgs {
     pub spill: SpillFolder,
     /// Tells the comparison that runs beside the sink which rows change.
     pub verify_feed: VerifyFeed,
-    /// What it wants now; differs from `spec` only in what a running job takes up (`core::job::update_plan`).
+    /// The job's current spec. It differs from `spec` only in settings that apply without a restart (`core::job::update_plan`).
     pub live: watch::Receiver<Arc<JobSpec>>,
 }
 
@@ -171,7 +172,8 @@ pub async fn run<S: Sink>(args: SinkArgs, stop: CancellationToken) -> Result<(),
         let outcome = tokio::select! {
             outcome = prepared::<S>(&args, &meter, &stop) => outcome,
             () = time_out(&stop) => Err(FlowError::StopTimedOut { limit: STOP_LIMIT }),
-            // Whatever it waits for: nothing of it can arrive. What was in flight is unknown, the next owner looks.
+            // No answer can arrive any more. The outcome of commits in flight is unknown; the next owner reads it from the
+            // target.
             error = S::unreachable(&args.spec.sink.kind) => Err(error),
             never = S::watch_locks(&args.spec.sink.kind, &args.job, &meter) => match never {},
         };
@@ -240,7 +242,7 @@ async fn own<S: Sink>(args: &SinkArgs, meter: &Arc<SinkMeter>, stop: &Cancellati
             if stop.is_cancelled() {
                 return sink.release().await;
             }
-            // Taken anew, so that the target knows when the work began.
+            // The fence is acquired again, so that the target records when the work really began.
             sink.close().await;
             continue;
         }
@@ -269,7 +271,7 @@ async fn own<S: Sink>(args: &SinkArgs, meter: &Arc<SinkMeter>, stop: &Cancellati
     }
 }
 
-/// Waits, because the peers that had the job before died of it, or seem to have. An operator who restarts the job ends that.
+/// Waits before the start, because the job seems to have crashed its previous owners. An operator's restart ends the wait.
 async fn hold(args: &SinkArgs, deaths: u32, time: Duration, meter: &SinkMeter, stop: &CancellationToken) {
     warn!(job = %args.job, deaths, hold = ?time, "job held: peers ended right after they took it, one after the other");
     let until = Instant::now() + time;
@@ -282,7 +284,7 @@ async fn hold(args: &SinkArgs, deaths: u32, time: Duration, meter: &SinkMeter, s
     }
 }
 
-/// Why nothing happens, for operators.
+/// Returns the text that explains this wait to operators.
 fn held(task: &str, deaths: u32, left: Duration, args: &SinkArgs) -> String {
     format!(
         "held for {} s more: the last {deaths} peers that took the {task} of this job ended right after that, and the next one may too. Look at their \
@@ -305,7 +307,8 @@ fn request(args: &SinkArgs) -> AcquireRequest {
     }
 }
 
-/// Makes sure that no new owner has killed the connections: that must not look like a fault, or two owners take turns for ever.
+/// Checks whether the connections were killed by a new owner. That must not be retried like a fault, or two owners would take the
+/// job from each other for ever.
 async fn expect_fence<S: Sink>(args: &SinkArgs, held: Epoch) -> Result<(), FlowError> {
     let fence = S::ownership(&args.spec.sink.kind)
         .inspect(&args.job)

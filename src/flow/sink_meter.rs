@@ -30,8 +30,8 @@ use crate::flow::byte_channel::Depth;
 use crate::flow::sink_series::SinkSeries;
 use crate::flow::verify_feed::VerifyFeed;
 
-/// Lag beyond which the copy is not read on: the changes of what is copied go first. As the lag is known by a heartbeat each second, and
-/// the pieces of the copy that are on their way take some, a limit near a second would hold the copy for its own sake.
+/// The lag above which the copy pauses, so that changes go first. A limit near one second would let the copy stall itself: the
+/// lag is measured once a second, and chunks in flight add to it.
 const COPY_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// How often the status is published.
@@ -57,7 +57,7 @@ pub struct SinkMeter {
 struct State {
     status: SinkStatus,
     received: GtidSet,
-    /// Nothing of these is left to be written; filtered ones included.
+    /// Transactions of which nothing is left to write, including filtered ones.
     applied: GtidSet,
     durable: Position,
     durable_seq: Seq,
@@ -92,8 +92,8 @@ impl Default for SinkMeter {
 }
 
 impl SinkMeter {
-    /// The meter of a flow whose target was `lag_before` behind when it started. That is its lag, and grows, until the source is heard. `feed` is
-    /// told which rows change.
+    /// Creates the meter. Until the source is heard, the lag is `lag_before` plus the time since the start. `feed` receives the
+    /// rows that change.
     #[must_use]
     pub fn new(lag_before: Option<Duration>, feed: VerifyFeed) -> Self {
         Self {
@@ -121,7 +121,7 @@ impl SinkMeter {
         state.set_phase();
     }
 
-    /// So many rows did not fit until now.
+    /// Records the number of conflicts so far.
     pub fn conflicts(&self, conflicts: u64) {
         self.lock().status.totals.conflicts = conflicts;
     }
@@ -131,7 +131,7 @@ impl SinkMeter {
         self.lock().status.source = Some(source);
     }
 
-    /// Nothing can flow now, and why. Until the next heartbeat of the source.
+    /// Records why nothing can flow now. The next heartbeat of the source clears it.
     pub fn stuck(&self, source: Option<NodeId>, reason: String) {
         let mut state = self.lock();
         state.status.source = source;
@@ -146,7 +146,7 @@ impl SinkMeter {
         totals.bytes_raw += bytes_raw;
     }
 
-    /// So much is in the channel between the receiver and the sink.
+    /// Records the depth of the channel between the receiver and the sink.
     pub fn queued(&self, queue: Depth) {
         self.lock().queue = queue;
     }
@@ -179,7 +179,7 @@ impl SinkMeter {
         self.lock().prepared = waiting;
     }
 
-    /// So much of a large transaction is applied; `None` if it has ended, or was given up.
+    /// Records how much of a large transaction is applied; `None` if it has ended or was aborted.
     pub fn large(&self, transaction: Option<LargeTransaction>) {
         let now = self.now();
         let state = &mut *self.lock();
@@ -187,7 +187,7 @@ impl SinkMeter {
         state.waits_since = state.waits_since.map(|_| now);
     }
 
-    /// The target begins something that may take long, such as a schema change, or gets on with it; `None` if that has ended.
+    /// Records the start or progress of slow work on the target, such as a schema change; `None` if that work has ended.
     pub fn works_on(&self, what: Option<String>) {
         let now = self.now();
         let state = &mut *self.lock();
@@ -402,7 +402,8 @@ impl State {
         self.copied.per_s()
     }
 
-    /// Nothing of the stream waits for a chunk that is not open, so the lag goes down without it when it can at all.
+    /// Returns why the copy must pause. The stream never waits for a chunk that is not open, so pausing the copy lets the lag
+    /// fall.
     fn copy_held(&self, now: Duration) -> Option<CopyHeld> {
         let lag_ms = self.lag.lag_ms(now)?;
         let lag_max_ms = COPY_LAG_MAX.as_millis() as u64;

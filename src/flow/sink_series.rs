@@ -73,7 +73,7 @@ impl SinkSeries {
         self.one_by_one.increment(one_by_one - self.last_one_by_one);
         self.last_one_by_one = one_by_one;
         if status.epoch == self.epoch {
-            // Those of before it acquired the fence are not its own.
+            // Conflicts from before this task acquired the fence are not counted.
             let new = totals.conflicts.saturating_sub(self.last.conflicts);
             self.conflicts.increment(new);
         }

@@ -66,7 +66,8 @@ impl SourceChoice {
         Ok(peer)
     }
 
-    /// Returns how many peers died of the source task, as it seems, and how much longer nobody is asked to run it; `None` if anybody may be.
+    /// Returns how many peers seem to have crashed on the source task, and how much longer no peer is asked to run it; `None` if
+    /// there is no such wait.
     #[must_use]
     pub fn held(&self) -> Option<(u32, Duration)> {
         let left = self.crashes.held_until?.saturating_duration_since(Instant::now());
@@ -100,7 +101,7 @@ impl SourceChoice {
         });
     }
 
-    /// How long to wait before this one is asked: only one that failed itself is given time, another may serve at once.
+    /// Returns how long to wait before this peer is asked. Only a peer that has failed gets a pause.
     #[must_use]
     pub fn pause(&self, node: &NodeId) -> Duration {
         self.last_failure(node)

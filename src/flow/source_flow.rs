@@ -56,8 +56,8 @@ const REPORT_LIMIT: Duration = Duration::from_secs(5);
 const QUEUE_ITEMS: usize = 4096;
 /// How often an idle source reports where its binlog ends.
 const READER_HEARTBEAT: Duration = Duration::from_secs(1);
-/// How often it does so for a subscription that begins with a copy: a chunk of an idle source waits for it (docs/algorithms/copy.md). Trades a few tiny
-/// events a second against as much delay of the first chunks (guess).
+/// The same interval for a subscription that begins with a copy, where each chunk of an idle source waits for a heartbeat
+/// (docs/algorithms/copy.md). A few tiny events a second buy that much less delay (a guess).
 const COPY_HEARTBEAT: Duration = Duration::from_millis(100);
 /// Gives the reader that looks ahead of a schema change another replica id than the reader of the stream.
 const LOOKAHEAD_SALT: u64 = 1;
@@ -164,7 +164,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
     };
     let running = stages.run(args.progress, &watches);
     tokio::select! {
-        // First: a sender that was stopped too has ended well, not too early.
+        // The stop is checked first, so that a sender that was stopped too does not count as having ended early.
         biased;
         () = stop.cancelled() => Ok(()),
         // The sink leaves a stream that ended with a schema change, and subscribes again.
@@ -338,7 +338,8 @@ impl SourceStages {
         tokio::select! {
             merged = &mut merging => merged,
             StoppedReader { error, queue } = joined(&mut readers) => {
-                // What was read before the error still goes to the target, which then stands right before what it cannot apply.
+                // What was read before the error still goes to the target, which then stops right before the transaction that
+                // failed.
                 drop(queue);
                 drop(timeout(REPORT_LIMIT, merging).await);
                 Err(error)
@@ -377,8 +378,8 @@ impl SourceStages {
     }
 }
 
-/// Why a stage in front of the merge stage ended, with its end of the queue: while that is kept, the merge stage does not take the end of the
-/// queue for a failure of its own.
+/// The error of a stage before the merge stage, with its end of the queue. Keeping the queue open prevents the merge stage from
+/// reporting a closed queue instead of this error.
 struct StoppedReader {
     error: FlowError,
     queue: KeptQueue,

@@ -1,8 +1,8 @@
 //! Whether a sink that reaches no source should move to a peer that does.
 //!
-//! Used by `flow::sink_flow`, which reports how each try of a source ended. Only a dead path counts: a source peer that answers, with
-//! whatever fault, is reached from here, and another sink would get the same answer. It asks seldom, because while the sources
-//! themselves are gone every answer is no.
+//! `flow::sink_flow` reports how each try of a source ended. Only network failures count: a source peer that answers with an
+//! error would give any other sink the same answer. Other peers are asked rarely, because every answer is no while the source
+//! peers themselves are down.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ impl SourceReachability {
         }
     }
 
-    /// By this peer's view nobody may run the source.
+    /// Records that, as far as this peer sees, no peer is eligible to run the source.
     pub fn nobody(&mut self) {
         self.failures = self.failures.saturating_add(1);
     }

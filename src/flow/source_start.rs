@@ -33,7 +33,7 @@ use crate::store::relay_log::RelayLog;
 
 /// How long a server may take to catch up with what the target has (docs/algorithms/fenced-commit.md#identity).
 const OWN_PATIENCE: Duration = Duration::from_secs(10);
-/// How long another server is given that is behind.
+/// How long it may take if it lacks only transactions of other servers.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How long a job in the other direction may take to end: a stop takes 5 s.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
@@ -98,7 +98,8 @@ pub async fn prepare(
     start.acknowledged = match (reverse_job, acknowledged) {
         (None, _) => None,
         (Some(_), Some(known)) => Some(known),
-        // This may be more than the first transactions knew of. A conflict that it hides shows as a row that does not fit.
+        // This may be more than the first transactions had seen. A conflict that is missed because of that still shows as a row
+        // that does not fit.
         (Some(job), None) => origin_mark::read_progress(session, spec.sink.meta_schema(), job).await?,
     };
     Ok(start)
@@ -137,7 +138,7 @@ async fn go_on(session: &mut Session, spec: &JobSpec, progress: Progress, source
     tables::check_cascades(session, spec, &progress.tables).await?;
     let mut items = table_items(&progress.tables);
     items.extend(resets(&progress.tables, &progress.copy));
-    // What was prepared at the start had ended before the target had anything of the job: a mark of now is as good as the first one.
+    // The target has no chunk yet, so the current binlog position is as safe a start for the copy as the original one.
     let copy_from = if is_untouched(&progress.copy) && is_xa_used(session).await? {
         Some(binlog_end(session).await?)
     } else {
@@ -163,8 +164,8 @@ fn is_untouched(copy: &[CopyRow]) -> bool {
     !copy.is_empty() && copy.iter().all(is_untouched)
 }
 
-/// Tables without a key of which a part was copied: they are emptied, and their copy begins anew. One of which nothing was copied has no rows of the
-/// job, but may have some of others.
+/// Returns a reset for each keyless table that was partly copied: it is emptied and copied again. A table whose copy has not
+/// begun is left alone, because it holds no rows of this job but may hold those of others.
 fn resets(tables: &[TableSchema], copy: &[CopyRow]) -> Vec<Item> {
     let begun = copy.iter().filter(|row| !row.is_done && row.rows > 0);
     let keyless = begun.filter_map(|row| keyless(tables, row));
@@ -226,8 +227,8 @@ async fn begin(session: &mut Session, spec: &JobSpec, told: &watch::Sender<Optio
     })
 }
 
-/// `G0` and the definitions at `G0`: a change before it is in them, one after it is in the stream. Without a copy, at a moment
-/// when no transaction is prepared, or less those that stay so.
+/// Returns the initial GTID set `G0` and the definitions at `G0`: earlier schema changes are in the definitions, later ones in
+/// the stream. A job without a copy waits until no XA transaction is prepared, and leaves those that stay prepared out of `G0`.
 async fn definitions_now(
     session: &mut Session,
     spec: &JobSpec,
@@ -256,7 +257,8 @@ async fn definitions_now(
     }
 }
 
-/// A set that is on the target according to the job: the server must have executed it, and must have the binlog of all the rest.
+/// Checks a GTID set that the job says the target has: the server must have executed it, and must still have the binlog of all
+/// the rest.
 async fn given(session: &mut Session, set: GtidSet) -> Result<GtidSet, Error> {
     let missing = set.subtract(&executed(session).await?);
     if !missing.is_empty() {
@@ -334,8 +336,8 @@ async fn check_history(session: &mut Session, progress: &Progress, may_fail_over
                 fix: "the job goes on when that server has caught up; if the transactions are lost, see docs/failover.md".into(),
             });
         }
-        // Its own transactions a server cannot catch up with: its binlog was reset, or an old state was restored. Only those of the last moment
-        // may be in the stream, and on the target, before the server counts them.
+        // A server cannot catch up with its own transactions: if it lacks some, its binlog was reset or a backup was restored.
+        // Only the very latest may reach the target before the server counts them as executed.
         let is_own = missing
             .sources()
             .any(|(source, _)| source.to_string().starts_with(session.server_uuid()));

@@ -25,7 +25,7 @@ use crate::transport::stream::Stream;
 use crate::wire::json::Json;
 use crate::wire::message::{StreamKind, Subscribe};
 
-/// Items in the channel at most; the bytes bound it long before, except for transactions of nothing.
+/// Maximum number of items in the channel. The limit on bytes is reached long before, except with empty transactions.
 const ITEMS_MAX: usize = 16 * 1024;
 
 /// How a subscription ended without a fault of the target.
@@ -110,8 +110,8 @@ pub async fn run<S: Sink>(
     }
 }
 
-/// What the target's tables and copy were made with, or will be. Progress that an earlier version made does not tell; the job's text does, if its tables were
-/// changed since.
+/// Returns the scope that the target's tables and copy were, or will be, made with. Progress from an earlier version does not
+/// record it; the job's spec does, if its tables were changed since.
 fn present_scope(asked: &JobSpec, progress: &Progress) -> JobScope {
     let known = progress.scope.as_deref().or(asked.first_scope.as_deref());
     match known.filter(|_| !progress.is_fresh()) {

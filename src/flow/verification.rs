@@ -1,8 +1,8 @@
 //! Compares the rows of a job's source and target while both are written.
 //!
-//! Run by `actors::requests::verification` on the peer of the job's sink. Both servers digest the same ranges of keys, so rows do not travel. Where the digests differ, the
-//! range is looked at again in smaller ones after the target has applied what the source showed, and at last row by row (`core::verify::suspects`). It
-//! gives way to users of both databases, and writes only through `SettleRows`.
+//! `actors::requests::verification` runs this on the peer of the job's sink. Both servers digest the same ranges of keys, so rows
+//! do not travel. A range whose digests differ is compared again in smaller parts once the target has caught up, and at last row
+//! by row (`core::verify::suspects`). The comparison yields to users of both databases, and writes only through `SettleRows`.
 
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
@@ -35,7 +35,7 @@ use crate::mysql::source::chunks::key_literal;
 
 /// Rows of a range that is digested at once: some tens of milliseconds of one server's thread.
 const RANGE_ROWS: u64 = 10_000;
-/// Fewer of them cost more for the question than for the rows.
+/// The smallest range. With fewer rows the request costs more than reading them.
 const RANGE_ROWS_MIN: u64 = 250;
 /// Ranges in one question: what the other site works at while an answer is on its way.
 const RANGES_AT_ONCE: u64 = 16;
@@ -43,23 +43,26 @@ const RANGES_AT_ONCE: u64 = 16;
 const ASKED_AT_ONCE: usize = 4;
 /// Rows of the smaller ranges within one that differs.
 const PART_ROWS: u64 = 250;
-/// Rows of those that it is divided into before. Few are read on one side and at once on the other, so that most changes fall before or behind both.
+/// Rows of the intermediate parts, into which a range is divided first. Only a few are read on one side and then at once on the
+/// other, so that most changes happen before or after both reads.
 const LARGE_PART_ROWS: u64 = 4 * PART_ROWS;
-/// A part with so many times the rows on the target is not compared row by row.
+/// A part with this many times more rows on the target than on the source is not compared row by row.
 const GROWTH_MAX: u64 = 4;
-/// Looks at rows that do not stand still, before they are given up.
+/// How often rows that keep changing are compared before the comparison gives up on them.
 const LOOKS_MAX: u32 = 15;
-/// Pause between two of them: long enough for a row that changes all the time to be another one.
+/// Pause between two such tries. It is long enough for a busy row to have changed again.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 /// How often it is asked how far the target is.
 const APPLIED_EVERY: Duration = Duration::from_millis(10);
-/// A target that takes longer to come to where the source was is asked about all ranges at once, and not about a few of them after each such wait (guess).
+/// If the target takes longer than this to catch up, all ranges are compared after one wait instead of a few after each (a
+/// guess).
 const SHORT_WAIT: Duration = Duration::from_millis(100);
 /// How long the target may need to come to where the source was.
 const APPLIED_PATIENCE: Duration = Duration::from_secs(600);
-/// How long a transaction stays away that is prepared and not committed, while all others are applied: the source's side reports each second.
+/// A transaction that is still missing this long after all others were applied counts as prepared but not committed. The source
+/// task reports each second.
 const PREPARED_AFTER: Duration = Duration::from_secs(3);
-/// Looks at a part that has far more rows on the target: rows may be added to the table all the time.
+/// How often a part with far more rows on the target is compared again, since rows may be inserted all the time.
 const GROWTH_LOOKS: u32 = 5;
 /// The server knows no such column, or no such table.
 const DEFINITION_GONE: [u16; 2] = [1054, 1146];
@@ -132,7 +135,7 @@ pub type SettleRows =
 
 /// What a verification needs.
 pub struct VerifyArgs {
-    /// The tables, in the order of the report's; those that are done or left out there are passed.
+    /// The tables, in the order of the report. Those that it shows as done or left out are skipped.
     pub tables: Vec<Arc<TableSchema>>,
     /// Where the target is.
     pub target: DatabaseSpec,
@@ -253,7 +256,7 @@ impl<'a> TableComparison<'a> {
     async fn run(&mut self, cursor: Option<Key>) -> Result<(), FlowError> {
         let order = self.args.report.borrow().order.clone();
         let one_of = order.one_of.max(1);
-        // With a limit the work of a question is that of a second, in some small parts: users notice a burst.
+        // With a rate limit, one request covers a second's worth of rows in a few small ranges, because users notice a burst.
         let (range_rows, ranges) = match order.rows_per_s {
             0 => (RANGE_ROWS, RANGES_AT_ONCE),
             rate => (
@@ -326,7 +329,8 @@ impl<'a> TableComparison<'a> {
         }
     }
 
-    /// Compares ranges that differ, in small parts and then row by row. The rows all together: most of the time goes into looking again.
+    /// Compares ranges that differ, first in small parts and then row by row. All rows are compared together, because most of the
+    /// time goes into the repeated checks.
     async fn compare_ranges(&mut self, mut open: Vec<OpenRange>) -> Result<(), FlowError> {
         if self.table.key.is_none() && !open.is_empty() {
             return self.compare_rows(vec![ALL_ROWS]).await;
@@ -421,7 +425,7 @@ impl<'a> TableComparison<'a> {
         }
         self.note(|result| result.unsettled += suspects.open());
         let mut differences = suspects.into_differences();
-        // A row that is too many may hold the unique value of one that is missing.
+        // Extra rows go first, because one may hold the unique value of a missing row.
         differences.sort_by_key(|found| found.kind != DifferenceKind::Extra);
         let mut rest = &differences[..];
         while !rest.is_empty() {
@@ -431,7 +435,8 @@ impl<'a> TableComparison<'a> {
         Ok(())
     }
 
-    /// Names and counts rows that differ, and does with them what was asked for. Returns how many of them: large rows come in smaller lots.
+    /// Reports and counts rows that differ, and repairs them if asked to. Returns how many it handled, which may be fewer than
+    /// all if the rows are large.
     async fn settle(&mut self, differences: &[RowDifference]) -> Result<usize, FlowError> {
         let (repair, room) = {
             let report = self.args.report.borrow();
@@ -460,7 +465,7 @@ impl<'a> TableComparison<'a> {
         Ok(settled)
     }
 
-    /// Ends the comparison if the job copies the table again: rows that differ are none then.
+    /// Ends the comparison if the job copies the table again, because differences mean nothing then.
     async fn refuse_copied_again(&mut self) -> Result<(), FlowError> {
         self.is_copied_again = (self.args.is_copied_again)(self.table.name.clone()).await?;
         match self.is_copied_again {
@@ -471,7 +476,8 @@ impl<'a> TableComparison<'a> {
         }
     }
 
-    /// Returns what came of each difference, of the first of them at least. `None` if it is the other half of one: `a` on the source and `A` on the target are one row to the server.
+    /// Returns the outcome of each difference, or at least of the first. An entry is `None` if another difference covers the same
+    /// row: `a` on the source and `A` on the target are one key to the server.
     async fn outcomes(&mut self, differences: &[RowDifference], repair: Repair) -> Result<Vec<Option<RowOutcome>>, FlowError> {
         let (rows, executed) = if self.table.key.is_some() {
             self.wrong_rows(differences).await?
@@ -503,7 +509,7 @@ impl<'a> TableComparison<'a> {
     /// The rows themselves, or why they cannot be had, and what the source had executed when it was asked.
     async fn wrong_rows(&mut self, differences: &[RowDifference]) -> Result<WrongRows, FlowError> {
         let keys: Vec<Key> = differences.iter().filter_map(|found| found.key.clone()).collect();
-        // The target first: what the job writes to it later must not be taken for its state of before.
+        // The target is read first, so that a later write of the job is not mistaken for the row's old state.
         let (target, _) = self.contents(Side::Target, &keys).await?;
         let (source, executed) = self.contents(Side::Source, &keys[..target.len()]).await?;
         let on_target = self.table.on_target().into_owned();
@@ -558,7 +564,7 @@ impl<'a> TableComparison<'a> {
     async fn contents(&mut self, side: Side, keys: &[Key]) -> Result<(Vec<FoundRow>, GtidSet), FlowError> {
         let mut found: Vec<FoundRow> = vec![Ok(None); keys.len()];
         let mut executed = GtidSet::default();
-        // The next one stands last.
+        // This is a stack: the next range is the last element.
         let mut open: Vec<Range<usize>> = (0..keys.len())
             .step_by(KEYS_MAX)
             .map(|from| from..keys.len().min(from + KEYS_MAX))
@@ -628,8 +634,9 @@ impl<'a> TableComparison<'a> {
         Ok(rows)
     }
 
-    /// Waits until the target has everything that the source's side saw. A prepared XA transaction is executed there, and applied only when it is
-    /// committed: what stays away while everything around it is applied shows no rows.
+    /// Waits until the target has everything that the source had executed. A prepared XA transaction counts as executed but is
+    /// applied only at its commit. So a transaction that stays missing while all around it are applied has no visible rows, and
+    /// is not waited for.
     async fn await_applied(&mut self, executed: &GtidSet) -> Result<(), FlowError> {
         let began = Instant::now();
         let (mut missing, mut since) = (GtidSet::default(), Instant::now());

@@ -1,7 +1,7 @@
-//! What a job's sink and the comparison that runs beside it all the time tell each other.
+//! The state that a job's sink shares with its continuous verification.
 //!
-//! `SinkMeter` notes the rows that each group changed and what is applied, and publishes what the comparison found; `actors::requests` takes the one and
-//! gives the other. Behind a lock that is held for moments only, so that the sink never waits for a comparison.
+//! `SinkMeter` records the changed rows and the applied position, and publishes what the verification found. `actors::requests`
+//! reads the former and writes the latter. The lock is held for moments only, so the sink never waits for a comparison.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -74,7 +74,7 @@ impl VerifyFeed {
         self.lock().applied.is_caught_up = is_caught_up;
     }
 
-    /// How far the sink is now. A comparison waits for it often, and `SinkStatus` is older.
+    /// Returns the sink's current position. A comparison polls this often, and `SinkStatus` would be out of date.
     #[must_use]
     pub fn applied(&self) -> Applied {
         self.lock().applied.clone()

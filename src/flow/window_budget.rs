@@ -36,7 +36,7 @@ impl WindowBudget {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut u64) -> T) -> T {
-        // A number is whole whatever panicked.
+        // A panic cannot leave a plain number half written, so a poisoned lock is safe to use.
         work(&mut self.left.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

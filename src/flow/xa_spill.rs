@@ -23,8 +23,8 @@ use crate::wire::batch::{BatchEncoder, decode_batch, encode_batch};
 const MEMORY_BYTES: u64 = 4 << 20;
 /// Bytes of rows that go to disk at once; the transaction being read may exceed the memory by as much.
 const BLOCK_BYTES: u64 = 1 << 20;
-/// Bytes on disk for all transactions of a job together. What it trades: an XA transaction that is forgotten may not fill the disk
-/// of every job on the peer (guess).
+/// Maximum bytes on disk for all transactions of a job, so that one forgotten XA transaction cannot fill the disk that all jobs
+/// of the peer share (a guess).
 const DISK_BYTES_MAX: u64 = 64 << 30;
 
 /// What waits.

@@ -13,7 +13,7 @@ use crate::core::job::spec::Task;
 use crate::core::member::TaskCounts;
 use crate::gossip::error::GossipError;
 
-/// Most bytes of one value. A value of 64 KiB blocks gossip for ever, measured; an eighth leaves room for the digest.
+/// Maximum bytes of one value. A value of 64 KiB blocks gossip for ever (measured); an eighth of that leaves room for the digest.
 pub const VALUE_BYTES_MAX: usize = 8 * 1024;
 /// Most bytes of all keys and values of one peer: they fit one packet of 64 KiB after compression.
 pub const TOTAL_BYTES_MAX: usize = 64 * 1024;
@@ -48,13 +48,13 @@ pub type ForgottenPeers = BTreeMap<NodeId, ForgetOrder>;
 /// An operator's order to take a peer off the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ForgetOrder(
-    /// Its last start that is meant: a later one counts as another peer.
+    /// The last generation that the order covers. A later one counts as a new peer.
     pub Generation,
-    /// When it was given, in milliseconds since 1970: a peer that lived after all needs another order.
+    /// When the order was given, in milliseconds since 1970. If the peer turns out to be alive after that, it takes a new order.
     pub u64,
 );
 
-/// Most of them that one peer publishes: some 60 bytes each, below the limit of a value.
+/// Maximum number of forgotten peers that one peer publishes. At about 60 bytes each they stay below the limit of a value.
 pub const FORGOTTEN_MAX: usize = 64;
 
 /// Facts that stay as they are while a peer runs.
@@ -64,7 +64,7 @@ pub struct Profile {
     pub name: String,
     /// Site.
     pub datacenter: String,
-    /// Free word.
+    /// A class that the operator chooses freely.
     pub class: String,
     /// Free tags.
     pub meta: BTreeMap<String, String>,

@@ -21,16 +21,16 @@ use crate::gossip::socket::Carrier;
 use crate::gossip::view::{GossipEntry, PeerFacts, Tracker, library_generation};
 use crate::transport::endpoint::Endpoint;
 
-/// Silence over its usual length from which the library calls a peer dead. `view` adds a floor in time.
+/// The threshold of the library's phi accrual failure detector, above which it calls a peer dead. `view` adds a minimum time.
 const PHI_MAX: f64 = 8.0;
 /// Intervals the failure detector remembers: minutes, so that it follows a link that becomes slower.
 const SAMPLES_MAX: usize = 1_000;
-/// A longer silence is an outage and no sample.
+/// A longer silence is an outage, and the failure detector does not use it as a sample.
 const SAMPLE_MAX: Duration = Duration::from_secs(10);
 /// How long the library keeps a dead entry. Every packet names all entries in about 60 bytes each, and the library counts wrong
 /// (debug builds: panics) above 64 KiB: a peer that restarts every 5 s makes 240 entries in this time. `view` remembers for a day.
 const DEAD_KEPT: Duration = Duration::from_secs(20 * 60);
-/// How long the library keeps the key of a fact that was taken back; a peer away for longer is refilled whole.
+/// How long the library keeps the tombstone of a withdrawn fact. A peer that was away for longer receives the whole state again.
 const DELETED_KEPT: Duration = Duration::from_secs(60 * 60);
 /// Time between two calls to a resolved seed and to a silent peer beside the library's own choice.
 const CALL_PERIOD: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ const RESTART_MAX: Duration = Duration::from_secs(10);
 /// Longest wait for the library to end.
 const STOP_WITHIN: Duration = Duration::from_secs(1);
 
-/// Where looks are published.
+/// The channels on which the state of the library is published.
 pub(super) struct Published {
     pub(super) roster: watch::Sender<Arc<Vec<Member>>>,
     pub(super) facts: watch::Sender<Arc<Vec<PeerFacts>>>,
@@ -149,7 +149,7 @@ impl Library {
                 () = own.changed.notified() => {
                     let pairs = own.pairs();
                     handle.with_chitchat(|chitchat| publish(chitchat, &pairs)).await;
-                    // The own entry of the roster decides what runs here: it does not wait for the next look.
+                    // This peer's roster entry decides what runs here, so it is updated at once instead of at the next tick.
                     self.look(&handle).await;
                 }
                 _ = looks.tick() => self.look(&handle).await,
@@ -186,7 +186,7 @@ impl Library {
         let tracker = &mut self.tracker;
         handle.with_chitchat(|chitchat| look_at(tracker, chitchat, now)).await;
         let view = tracker.view(now);
-        // The roster last: whoever it wakes finds facts that are at least as new.
+        // The roster is published last, so that a task woken by it finds facts that are at least as new.
         replace(&self.published.heartbeats, tracker.heartbeats());
         replace(&self.published.facts, view.facts);
         replace(&self.published.roster, view.roster);

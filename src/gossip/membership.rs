@@ -1,8 +1,8 @@
 //! Who is in the cluster: runs the gossip library, publishes the facts of this peer, shows those of the others.
 //!
-//! Started by `node` over the endpoint; read by actors (roster, facts, heartbeats, late), fed by `node` with gossip streams. One task
-//! owns the library and starts it again when it panics or ends. Seeds are called for ever, host names resolved again each
-//! time, silent peers now and then, so that partitions heal. Does not decide anything: nominations are `core::ownership::nomination`.
+//! `node` starts it over the endpoint, `actors::incoming` feeds it gossip streams, and actors read the roster, facts, heartbeats
+//! and lateness. One task owns the library and restarts it when it panics or ends. Seeds are called for ever, and silent peers
+//! now and then, so that partitions heal. Who runs a job is decided in `core::ownership::nomination`, not here.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -164,8 +164,8 @@ impl Membership {
         })
     }
 
-    /// Takes peers that are gone off the list, here and on all peers that hear of it: each with its last start. `now_ms` is the wall clock in
-    /// milliseconds since 1970. Refuses what gossip could not carry.
+    /// Removes peers that are gone, each up to the given generation, from the member list here and on all peers that hear of it.
+    /// `now_ms` is the wall clock in milliseconds since 1970. Fails if gossip could not carry the list.
     pub fn forget(&self, gone: impl Iterator<Item = (NodeId, Generation)>, now_ms: u64) -> Result<(), GossipError> {
         let gone: ForgottenPeers = gone.map(|(id, start)| (id, ForgetOrder(start, now_ms))).collect();
         let own = self.shared.own.pairs();

@@ -1,9 +1,9 @@
 //! Carries the messages of the gossip library over streams of our endpoint.
 //!
-//! Out: one bounded queue and one task per address; a full queue drops, so a peer that does not answer never holds up gossip
-//! with the others. In: `node` feeds each stream of kind Gossip, a task per stream reads it into one bounded queue. What is
-//! guarded: both ends hold a certificate of this cluster, and the endpoint publishes only for the id in its own (gossip takes
-//! its id from there). What is not: a message relays facts about third peers, so a member can claim anything about anybody.
+//! Outbound, each address has a bounded queue and a task. A full queue drops packets, so a peer that does not answer never holds
+//! up gossip with the others. Inbound, `actors::incoming` hands over each gossip stream, and a task per stream reads it into one
+//! bounded queue. Both ends hold a certificate of this cluster, and a peer publishes only under the id in its certificate. But
+//! messages relay facts about third peers, so a member can claim anything about any other.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -28,11 +28,11 @@ use crate::wire::message::{GossipPacket, StreamKind};
 const LANE_PACKETS_MAX: usize = 6;
 /// Packets received and not yet processed, of all peers.
 const INBOUND_PACKETS_MAX: usize = 256;
-/// Addresses with a task of their own; more are dropped until an idle one ends.
+/// Maximum number of addresses with a task of their own. Packets to further ones are dropped until an idle task ends.
 const LANES_MAX: usize = 1_024;
 /// Streams read per peer. One is usual; a peer that reaches this one by two addresses has two.
 const READERS_PER_PEER_MAX: usize = 4;
-/// A lane without a packet for this long ends with its stream.
+/// An outbound queue and its stream are closed after this long without a packet.
 const LANE_IDLE: Duration = Duration::from_secs(60);
 /// Longest wait for the link to take one packet.
 const SEND_WITHIN: Duration = Duration::from_secs(2);
@@ -61,10 +61,10 @@ struct Shared {
     tasks: TaskTracker,
 }
 
-/// The way to one address.
+/// The outbound queue for one address.
 struct Lane {
     queue: mpsc::Sender<Packet>,
-    /// Milliseconds since the carrier started at which something came from there.
+    /// When the last packet came from that address, in milliseconds since the carrier started.
     received_ms: Arc<AtomicU64>,
 }
 
@@ -124,7 +124,7 @@ impl Shared {
         self.lanes.lock().expect("no code panics while it holds the lanes")
     }
 
-    /// Keeps the token of a new reader; the oldest of too many ends.
+    /// Registers the cancellation token of a new reader. If the peer has too many readers, the oldest is cancelled.
     fn admit(&self, peer: NodeId, token: CancellationToken) {
         let mut readers = self.readers.lock().expect("no code panics while it holds the readers");
         readers.retain(|_, tokens| {
@@ -155,7 +155,7 @@ impl Shared {
             if let Some(lane) = self.lanes().get(&from) {
                 lane.received_ms.store(self.now_ms(), Ordering::Relaxed);
             }
-            // Waits while gossip is behind: QUIC then slows the sender down, whose lane drops.
+            // This waits while gossip is behind. QUIC then slows the sender down, and the sender's queue drops packets.
             if self.inbound.send((from, message)).await.is_err() {
                 return;
             }
@@ -203,7 +203,7 @@ impl Shared {
     }
 }
 
-/// The task of one lane.
+/// The task that sends the packets of one outbound queue.
 struct LaneRun {
     shared: Arc<Shared>,
     to: SocketAddr,
@@ -269,7 +269,7 @@ impl LaneRun {
         }
     }
 
-    /// Returns the next packet; None when the lane was idle and is closed.
+    /// Returns the next packet; `None` if the queue was idle and is now closed.
     async fn next(&mut self) -> Option<Packet> {
         loop {
             if let Ok(packet) = timeout(LANE_IDLE, self.packets.recv()).await {

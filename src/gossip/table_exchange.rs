@@ -26,19 +26,20 @@ use crate::transport::endpoint::Endpoint;
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 /// Mean time between two comparisons with peers already compared with.
 const ROUND_PERIOD_MS: u64 = 5_000;
-/// The same before the first comparison: a job may wait for it.
+/// Replaces `LOOK_PERIOD` until the first comparison, because a job may be waiting for that.
 const FIRST_LOOK_PERIOD: Duration = Duration::from_millis(50);
-/// How long a peer that has just started waits for the others before it looks for owners on the targets instead: as long as a vanished
-/// owner is protected, and twice what joining takes.
+/// How long a peer that has just started waits for the others before it looks for owners on the targets instead. This is as long
+/// as a vanished owner is protected, and twice as long as joining takes.
 const FIRST_SYNC_MAX: Duration = PROTECTION;
-/// The longest first one of those comparisons with a peer, the next may take twice as long: most tables take milliseconds, and there may be
-/// others to ask.
+/// Time limit of the first comparison with a peer at startup; the second may take twice as long. It is short because most tables
+/// take milliseconds, and there may be other peers to ask.
 const FIRST_TRY_MAX: Duration = Duration::from_secs(1);
 /// Rounds are up to this much shorter or longer, so that peers do not fall into step.
 const JITTER_MS: u64 = 1_000;
 
-/// Compares with each live peer as soon as it is seen, whatever its hash is, until all were or the time is over: a hash travels by gossip
-/// and may be older than the last change. One equal table is enough to begin with, since the others are compared soon after. `expects_others`: this peer knows of others; without them there is nothing to wait for.
+/// Runs the first synchronisation: compares tables with each live peer as soon as it is seen, until all are done or the time is
+/// up. Gossiped hashes are ignored, because they may be older than the last change. When the time is up one comparison is enough,
+/// since the others follow soon. Without `expects_others` this peer knows of no other, and waits for nothing.
 async fn begin(
     membership: &Membership,
     endpoint: &Endpoint,
@@ -147,12 +148,12 @@ pub async fn run(
     }
 }
 
-/// Comparisons that failed one after the other, by peer. One that fails is nothing: the link broke or the peer just ended.
+/// Consecutive failed comparisons, by peer. A single failure is normal: the link broke or the peer has just ended.
 #[derive(Debug, Default)]
 struct Failures(BTreeMap<NodeId, u32>);
 
 impl Failures {
-    /// Counts one more. True for the third, and for every hundredth (about ten minutes) as long as it goes on.
+    /// Counts a failure. Returns true for the third in a row, and then for every hundredth (about every ten minutes).
     fn is_to_be_reported(&mut self, peer: &NodeId) -> bool {
         let count = self.0.entry(peer.clone()).or_default();
         *count += 1;
@@ -197,7 +198,8 @@ impl Rounds {
         Duration::from_millis(ROUND_PERIOD_MS - JITTER_MS + self.draw() % (2 * JITTER_MS))
     }
 
-    /// Returns a live peer with another table: one not met since it (re)appeared, else any in a round.
+    /// Returns a live peer whose table differs. One that was not compared since it (re)appeared comes first; any other is chosen
+    /// only if `is_round`.
     fn choose(&mut self, peers: &[PeerFacts], root: &str, is_round: bool) -> Option<(NodeId, SocketAddr)> {
         self.met
             .retain(|id| peers.iter().any(|peer| peer.id == *id && peer.is_live()));

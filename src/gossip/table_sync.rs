@@ -1,8 +1,8 @@
 //! One exchange of job records with one peer: a push of what changed, or a comparison that repairs both tables.
 //!
-//! Called by `table_exchange` (comparison) and the job table (push); the other side is `serve`, called by `node` for each
-//! stream of kind TableSync. Records are bytes here: what they mean, and how two become one, is the business of the `SharedJobTable`.
-//! A merge is a join, so repeated, lost and reordered exchanges do no harm.
+//! `table_exchange` calls the comparison and the job table calls the push. The other side is `serve`, which `actors::incoming`
+//! calls for each stream of this kind. Records are bytes here; the `SharedJobTable` interprets and merges them. A merge is a
+//! join, so repeated, lost and reordered exchanges do no harm.
 //!
 //! Comparison, A calls B: A `Root`; B `Done` when equal, else `Hashes`; A `Want`, `Records`…, `Done`; B `Records`…, `Done`.
 //! Push: A `Records`…, `Done`; B `Done`. Only one side sends at a time, so full windows cannot block each other.
@@ -147,7 +147,7 @@ async fn serve_difference(stream: &mut Stream, table: &dyn SharedJobTable) -> Re
     send_list(stream, records, part, last).await?;
     let names = receive_wanted(stream).await?;
     let mut synced = receive_records(stream, table, None).await?;
-    // Also what was just merged: the caller asked for names that differ, and both join to the same.
+    // This includes records that were just merged. That is harmless, because both sides join to the same result.
     synced.sent = send_named(stream, table, &names).await?;
     Ok(synced)
 }

@@ -49,7 +49,7 @@ pub struct PeerFacts {
     pub id: NodeId,
     /// Where its endpoint is.
     pub address: SocketAddr,
-    /// Life, as in the roster.
+    /// Whether the peer is alive, as in the roster.
     pub state: MemberState,
     /// It announced that it leaves.
     pub leaving: Option<Leaving>,
@@ -80,8 +80,8 @@ pub struct View {
     pub facts: Vec<PeerFacts>,
 }
 
-/// Returns the generation of one run of the library: the start of the store, and how often the library was started within.
-/// The library takes a larger one for a newer run of the same peer; it must grow even when only the library starts again.
+/// Returns the generation of one run of the library, made of the store's generation and the number of library restarts since. The
+/// library takes a larger value for a newer run of the same peer, so it must grow even when only the library restarts.
 #[must_use]
 pub fn library_generation(generation: Generation, restarts: u16) -> u64 {
     generation.0 << 16 | u64::from(restarts)
@@ -152,8 +152,8 @@ impl Tracker {
         self.drop_old(now);
     }
 
-    /// Takes over whom other peers forgot, for as long as this one remembers them. Whoever lives after all is not forgotten: when it falls silent
-    /// again, that is news.
+    /// Adopts the forget orders of other peers, for as long as this peer remembers their subjects. An order does not apply to a
+    /// peer that turns out to be alive: if it falls silent again, it is shown again.
     fn forget(&mut self) {
         for entry in self.entries.values() {
             let published = entry.published.iter().flat_map(|published| &published.forgotten);
@@ -318,7 +318,7 @@ impl Entry {
         }
         if seen.version != self.version || self.published.is_none() {
             self.version = seen.version;
-            // A peer that is being refilled from nothing keeps what it published before.
+            // While gossip resends a peer's whole state, the facts that it published before stay in force.
             self.published = keys::decode(&pairs(seen)).or_else(|| self.published.take());
         }
     }

@@ -31,7 +31,7 @@ pub(super) fn of(config: &Config, key: &ClusterKey) -> Result<Arc<HttpsCertifica
     HttpsCertificate::of_cluster(key, names.into_iter().collect())
 }
 
-/// Shows a certificate that was renewed and reports when it expires, until stopped.
+/// Serves a renewed certificate as soon as it is found, and reports when it expires. Runs until stopped.
 pub(super) async fn renew(certificate: Arc<HttpsCertificate>, health: watch::Sender<PeerHealth>, stop: CancellationToken) {
     let report_end = || health.send_modify(|health| health.certificate_end_ms = certificate.end_ms());
     report_end();

@@ -1,4 +1,4 @@
-//! What may be typed about the peer to start. It goes over the environment, cluster.toml and the defaults (`config`).
+//! The command-line flags for starting a peer. They override the environment, cluster.toml and the defaults (`config`).
 
 use std::path::PathBuf;
 

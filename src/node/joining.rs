@@ -52,7 +52,7 @@ async fn ask(endpoint: &Endpoint, seed: &str, deadline: Instant) -> Result<bool,
     addresses.retain(|address| *address != endpoint.advertise_addr());
     let mut outcome = Ok(false);
     for address in addresses {
-        // The bound of the whole wait also cuts a seed that swallows packets.
+        // The overall deadline also ends the wait for a seed that silently drops packets.
         let asked = tokio::time::timeout_at(deadline, endpoint.ask(address, &Request::Ping)).await;
         outcome = asked.map_or(Ok(false), |answer| Ok(answer? == Response::Pong));
         if !matches!(outcome, Ok(false)) {

@@ -69,7 +69,7 @@ fn publish(key: &ClusterKey, me: &PeerContext) {
     me.publish(&Fact::HasPeerKey(key.peer_name().is_some()));
 }
 
-/// The key of a changed file, in force from now on; `None` if it is the one that was.
+/// Puts the key of a changed file into force and returns it; `None` if it is the same key as before.
 fn take_up(
     text: &[u8],
     path: &Path,

@@ -21,7 +21,8 @@ pub(super) async fn remember(store: Arc<Store>, mut facts: watch::Receiver<Arc<V
     let mut written: Option<Vec<String>> = None;
     loop {
         let members = addresses(&facts.borrow_and_update());
-        // Whoever knows nobody has only begun, or the others were stopped: they may be started first. A wrong address costs a start some seconds.
+        // An empty list is not stored: this peer has only just started, or the others were stopped and may come back first. A
+        // stale address delays a start by only a few seconds.
         let is_changed = !members.is_empty() && written.as_ref() != Some(&members);
         if is_changed {
             let (store, known) = (store.clone(), members.clone());
@@ -38,7 +39,8 @@ pub(super) async fn remember(store: Arc<Store>, mut facts: watch::Receiver<Arc<V
     }
 }
 
-/// The other members, in a stable order. One that left for good is none; one that is silent may come back.
+/// Returns the addresses of the other members in a stable order. Silent ones may come back and are included; those that left for
+/// good are not.
 fn addresses(peers: &[PeerFacts]) -> Vec<String> {
     let members = peers
         .iter()

@@ -1,7 +1,7 @@
 //! The address at which others reach a peer that listens on all addresses of its machine and has no `advertise.peer`.
 //!
-//! Asked once by `parts`. The system's routes know: a datagram socket that is connected sends nothing, but has the address that it would
-//! send from. Behind NAT that is not what others see; `advertise.peer` sets it then.
+//! `parts` asks once. The routing table has the answer: connecting a datagram socket sends nothing, but gives it the address that
+//! it would send from. Behind NAT others see another address, and `advertise.peer` must be set.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 

@@ -224,7 +224,8 @@ async fn bind(what: &str, address: SocketAddr) -> Result<TcpListener, CommandErr
     })
 }
 
-/// Makes the folder for its owner alone: job records hold passwords. Those above it get the usual mode, since others may have to pass.
+/// Creates `data_dir` for its owner alone, because job records hold passwords. Parent folders get the usual mode, since other
+/// users may need to traverse them.
 fn make_data_dir(path: &Path) -> std::io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -242,12 +243,12 @@ pub(super) struct Parts {
     broadcast: JoinHandle<()>,
     stop: CancellationToken,
     tasks: TaskTracker,
-    /// What the listeners off loopback show.
+    /// The TLS certificate of listeners that are not on loopback.
     certificate: Arc<HttpsCertificate>,
 }
 
 impl Parts {
-    /// The way in for a listener: in clear on loopback, where the kernel knows who calls, with TLS elsewhere.
+    /// Wraps a TCP listener: plain on loopback, where the kernel knows who calls, and with TLS elsewhere.
     fn door(&self, listener: TcpListener) -> Result<Door, CommandError> {
         let is_loopback = listener
             .local_addr()
@@ -438,7 +439,8 @@ impl Parts {
         self.handle.drain.leave_asked().await
     }
 
-    /// Returns what this peer announces if it ends without `peer leave`. Only a drained peer is not missed.
+    /// Returns what this peer announces if it ends without `peer leave`. That end counts as unplanned unless the peer was
+    /// drained.
     pub(super) fn leaving_unasked(&self) -> Leaving {
         let is_drained = self
             .handle

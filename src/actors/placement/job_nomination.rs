@@ -50,7 +50,7 @@ pub struct JobNomination {
     reason: String,
     /// Why the sink ended last, until it has the fence again.
     failure: Option<ErrorReport>,
-    /// Where both tasks would run, when that was worked out anew and not explained yet.
+    /// A new placement of both tasks that `explain` has not recorded yet.
     placed: Option<Placed>,
     explanations: Explanations,
 }
@@ -110,7 +110,7 @@ impl JobNomination {
         self.is_changed |= self.run.take().is_some();
     }
 
-    /// Something may still happen to it without the table changing.
+    /// Returns whether the job's state can still change without a change of the job table.
     #[must_use]
     pub fn is_at_work(&self) -> bool {
         self.run.is_some() || self.state.is_active()
@@ -119,7 +119,7 @@ impl JobNomination {
     /// Events for what changed since the last call.
     pub fn events(&mut self, id: &JobId, view: &ClusterView, first_sync: FirstSync) -> Vec<NominationEvent> {
         let mut events = self.record_events(id, view);
-        // It goes last: what it lets nomination do is decided with the record and the roster of the moment.
+        // This event goes last, so that nomination acts on it with the current record and roster.
         if self.is_at_work() && self.seen_sync != first_sync {
             self.seen_sync = first_sync;
             events.push(NominationEvent::FirstSync(first_sync));
@@ -164,7 +164,7 @@ impl JobNomination {
             events.push(NominationEvent::OwnerRestarts);
         }
         let (rank, is_only) = self.rank(&view.roster);
-        // The rank goes first: a claim or a job change is decided with the roster of the moment.
+        // The rank goes first, so that nomination judges a claim or a changed job with the current roster.
         events.insert(
             0,
             NominationEvent::RosterChanged {
@@ -177,12 +177,12 @@ impl JobNomination {
         events
     }
 
-    /// This peer's place, and whether there is no other.
+    /// Returns this peer's rank for the sink, and whether only one peer is eligible.
     fn rank(&mut self, roster: &Roster) -> (Option<u32>, bool) {
         let Some(spec) = self.spec.as_ref() else {
             return (None, false);
         };
-        // Operators see who runs the tasks by the claim, nomination acts on what runs here.
+        // The explanation for operators follows the claim, whereas nomination needs the rank by what really runs here.
         let claim = self.record.as_ref().and_then(|record| record.claim.as_ref());
         let claim = claim.filter(|claim| !claim.is_released);
         let owner = claim.map(|claim| &claim.owner);
@@ -202,7 +202,7 @@ impl JobNomination {
         rank
     }
 
-    /// Keeps what changed in the table of verdicts since the last call; `at` is the time for people.
+    /// Records how the verdicts on the peers changed since the last call. `at` returns the time that is shown with it.
     pub fn explain(&mut self, at: impl FnOnce() -> String) {
         if let Some(placed) = self.placed.take() {
             self.explanations.look(&placed, at);
@@ -232,7 +232,7 @@ impl JobNomination {
         hash64(&parts.each_ref().map(|part| part.as_bytes()))
     }
 
-    /// Returns a spec that the running sink is to take up; `None` if it has the newest, or ends and starts with that.
+    /// Returns a spec for the running sink to apply; `None` if the sink has the newest one, or must restart to get it.
     pub fn live_change(&mut self) -> Option<(JobSpec, Dot)> {
         if !matches!(self.state.phase(), NominationPhase::Running { .. }) {
             return None;
@@ -255,13 +255,14 @@ impl JobNomination {
         self.state.advance(event, now, random)
     }
 
-    /// What this peer's failures are about: what the record asks for now; `None` if nothing shall run.
+    /// Returns the run that the record asks for now, against which failures are counted; `None` if nothing is to run.
     fn run_id(&self) -> Option<RunId> {
         self.run.as_ref()?;
         RunId::of(self.record.as_ref()?)
     }
 
-    /// The policy in force and the moves that count at `now_ms` of the wall clock; this event goes before the end of a task.
+    /// Returns an event with the job's policy and the moves that count at `now_ms` (wall clock). Nomination must get it before it
+    /// learns that a task ended.
     #[must_use]
     pub fn policy_event(&self, now_ms: u64) -> Option<NominationEvent> {
         let policy = self.spec.as_ref()?.policy();
@@ -338,7 +339,7 @@ impl JobNomination {
         self.spec.as_ref().map(|spec| spec.sink.kind.clone())
     }
 
-    /// The spec whose target this peer must clean after a purge: it owned the job last.
+    /// Returns the spec of a purged job if this peer owned it last, and must therefore clean its target.
     #[must_use]
     pub fn spec_to_clean(self, node: &NodeId) -> Option<JobSpec> {
         let owner = self.record.as_ref()?.claim.as_ref().map(|claim| &claim.owner);

@@ -1,7 +1,7 @@
 //! Finds out whether somebody runs a job's sink before this peer takes it: asks the last owner, looks at the target.
 //!
-//! Gossip may be wrong about a peer that a stream still reaches, and peers that reach each other by no way at all may both
-//! reach the target: its commits and heartbeats are then the only sign. Used by `placement`.
+//! `placement` needs both checks. Gossip may call a peer dead that a stream still reaches. And two peers that cannot reach each
+//! other may both reach the target, where commits and heartbeats are then the only sign of an owner.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ pub struct Search {
     pub sink: Option<SinkSpec>,
 }
 
-/// Calls `found` with how long the sign counts when there is one in time. Ends by itself after the time-out, earlier with `stop`.
+/// Starts the search. If it finds a live owner in time, it calls `found` with how long that owner counts as alive. The search
+/// ends at its time-out or with `stop`.
 pub fn spawn(me: PeerContext, search: Search, stop: &CancellationToken, found: impl FnOnce(Duration) + Send + 'static) {
     let stop = stop.clone();
     // Bounded by PING_TIMEOUT; owns nothing.
@@ -64,8 +65,8 @@ async fn ask(me: &PeerContext, peer: Option<&NodeId>) -> Option<Duration> {
     me.ping(peer?).await.then_some(PROTECTION)
 }
 
-/// Another owner of this cluster committed or sent a heartbeat a moment ago. An owner of another cluster protects nobody: who tries the
-/// fence then gets an error that names it.
+/// Checks whether another owner of this cluster has just committed or sent a heartbeat. An owner from another cluster does not
+/// count: taking the fence then fails with an error that names it.
 async fn read_target(me: &PeerContext, search: &Search) -> Option<Duration> {
     let row = TargetOwnership(search.sink.as_ref()?).inspect(&search.job).await.ok()??;
     let is_other = row.cluster_id == me.cluster_id && row.owner.is_some_and(|owner| owner != me.node);

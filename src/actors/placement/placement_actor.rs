@@ -73,13 +73,13 @@ impl PlacementState {
         }
     }
 
-    /// Brings nominations up to date with the table, the roster and the lateness of gossip. Costs what changed: a record costs its
-    /// own job, another roster costs the jobs at work.
+    /// Brings nominations up to date with the table, the roster and the lateness of gossip. A changed record touches only its own
+    /// job, and a changed roster only the active jobs.
     fn review(&mut self, myself: &ActorRef<PlacementMsg>) {
         let late = *self.me().membership.late().borrow();
         let is_late = late.times != self.late_times;
         self.late_times = late.times;
-        // Before the table: this is how new the table is.
+        // This is read before the table, so that the table is at least as new as it says.
         let first_sync = *self.me().first_sync.borrow();
         let is_synced = first_sync != self.first_sync;
         self.first_sync = first_sync;

@@ -1,7 +1,7 @@
 //! Tries the databases that jobs ask about as `attr.reach.<host:port>`, and publishes by gossip which of them answer.
 //!
-//! Started by `node`; reads the job table, opens sessions as the jobs would. What is tried when, and what is published, is
-//! `core::placement::reach`'s. A try is a connection, a login and one short query.
+//! `node` starts it. It reads the job table and opens sessions as the jobs would: a try is a connection, a login and one short
+//! query. `core::placement::reach` decides what is tried when, and what is published.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,10 +22,11 @@ use crate::core::job::record::JobRecord;
 use crate::core::placement::reach::{self, ReachTable, ServerLogin, TRY_MAX};
 use crate::gossip::keys::Fact;
 
-/// How often it looks at the job table and for what is due. Trades the start of a new job against looking at every record.
+/// How often the job table and the due tries are checked. A shorter period starts new jobs sooner, but reads the records more
+/// often.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// How long the own entry of the roster may take to show what was published; it takes milliseconds.
+/// How long this peer's roster entry may take to show a published fact. It normally takes milliseconds.
 const SHOWN_MAX: Duration = Duration::from_secs(2);
 
 /// The databases that one job asks about, worked out once per change of its record.
@@ -41,8 +42,8 @@ pub struct Reaching {
 }
 
 impl Reaching {
-    /// Looks at the table as it was loaded. A database of a job that this peer owned when it ended counts as reached, and the own
-    /// roster shows that on return: otherwise the job would be given away before the first try has ended.
+    /// Starts from the job table as loaded from disk. The databases of jobs that this peer owned when it ended count as reached,
+    /// and the roster shows that on return. Otherwise those jobs would move away before the first try has ended.
     pub async fn begin(me: PeerContext, table: watch::Receiver<Arc<TableView>>) -> Self {
         let mut reaching = Self {
             me,
@@ -131,7 +132,7 @@ impl Reaching {
     }
 }
 
-/// What a job that runs asks about; one that is held asks nothing.
+/// Returns the databases that a job's constraints ask about; none if the job is held.
 fn asked_by(record: &JobRecord) -> Vec<(String, ServerLogin)> {
     match effective(record) {
         Effective::Run(run) => run.job_spec().map(|spec| reach::databases(&spec)).unwrap_or_default(),

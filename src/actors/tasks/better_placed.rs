@@ -1,7 +1,8 @@
 //! Finds a peer that would reach what this one does not: a job's target and a peer for its source.
 //!
-//! The sink's owner asks (`better_placed`, given to the sink flow), the others answer (`can_serve`, called by `incoming`) by
-//! trying both. It is asked only when no source is reached from here. Nothing is decided here: who gives way is `flow::source_reachability`'s, who takes over is placement's and the fence's.
+//! The sink's owner asks (`better_placed`), but only when it reaches no source peer. The others answer (`can_serve`) by trying
+//! both connections. Nothing is decided here: `flow::source_reachability` decides whether the sink relocates, and placement and
+//! the fence decide who takes over.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,21 +25,21 @@ use crate::wire::message::{Request, Response};
 
 /// Peers that are asked, best rank first.
 const ASKED_MAX: usize = 3;
-/// Source peers that an asked one tries.
+/// How many source peers an asked peer tries.
 const SOURCES_MAX: usize = 3;
-/// How long an asked peer tries; a line that takes longer is none to move to.
+/// How long an asked peer tries. A link that is slower than this is not worth moving to.
 const TRY_MAX: Duration = Duration::from_secs(2);
 /// How long the owner waits for all answers.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
-/// Returns the question for one job as its text is at that moment: the best ranked peer of those that answer yes.
+/// Returns a function that asks other peers about the job's current spec, and yields the best ranked one that answers yes.
 #[must_use]
 pub fn better_placed(spec: watch::Receiver<Arc<JobSpec>>, me: &PeerContext) -> BetterPlaced {
     let me = me.clone();
     Arc::new(move || {
         let (me, spec) = (me.clone(), spec.borrow().clone());
         Box::pin(async move {
-            // A source that died is no reason: another one is reached from here.
+            // One dead source peer is no reason to move while another one can be reached from here.
             if timeout(TRY_MAX, reaches_source(&me, &spec)).await == Ok(true) {
                 return None;
             }
@@ -78,10 +79,10 @@ async fn reaches_source(me: &PeerContext, spec: &JobSpec) -> bool {
     };
     let ranked = rank_with(spec, Task::Source, &roster, now).eligible;
     let tries = ranked.iter().take(SOURCES_MAX).map(|(id, _)| async move {
-        // On itself it reaches it by no line at all.
+        // A source task on this same peer needs no network.
         *id == me.node || me.ping(id).await
     });
     let tries: FuturesUnordered<_> = tries.collect();
-    // The first yes: a dead one among them answers only by its time-out.
+    // The first yes is enough: waiting for a dead peer would take its whole time-out.
     tries.any(|is_reached| async move { is_reached }).await
 }

@@ -1,6 +1,6 @@
-//! What all jobs of this peer that send to one other datacenter share: the rate of that link, and how its connections keep it.
+//! The rate limit and congestion control that all jobs of this peer share when they send to the same datacenter.
 //!
-//! Asked by `incoming` for each subscription, whose sink names the datacenter that the rows go to. Cluster.toml has the figures
+//! `incoming` asks for each subscription, with the datacenter of its sink. The figures come from cluster.toml
 //! (`config::link_limits`).
 
 use std::collections::BTreeMap;

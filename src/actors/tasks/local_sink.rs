@@ -22,7 +22,7 @@ use crate::core::member::name_of;
 use crate::flow::sink_flow::SinkArgs;
 use crate::telemetry::metrics::TASK_RESTARTS;
 
-/// Events of a sink flow that were not handled yet: it makes a handful per start.
+/// Capacity of the queue of a sink flow's events. A flow sends only a handful per start.
 const SINK_EVENTS_MAX: usize = 16;
 
 /// A sink of this peer.
@@ -41,7 +41,7 @@ pub struct LocalSink {
     last: Option<Box<LastProgress>>,
     /// How often it was started here.
     starts: u64,
-    /// The brief that gossip has.
+    /// The brief that was last published by gossip.
     published: String,
 }
 
@@ -149,8 +149,8 @@ impl LocalSink {
         self.is_running()
     }
 
-    /// The task ended at `now_ms` of the wall clock. Returns the claim with how far the job is, which the job table should have while nothing
-    /// runs; `None` if this run never had the target, or if there is nothing new to tell.
+    /// Records that the task ended at `now_ms` (wall clock). Returns the claim with the job's last progress, for the job table to
+    /// keep while nothing runs; `None` if this run never owned the target or has nothing new to report.
     pub fn ended(&mut self, now_ms: u64) -> Option<Claim> {
         self.actor = None;
         let claim = self.claim.as_mut()?;
@@ -186,8 +186,8 @@ impl LocalSink {
         Some(claim.clone())
     }
 
-    /// Takes up another spec while it runs; returns the claim to publish. `None` if it does not run, has that spec already, or has no claim
-    /// yet: the first one will name it.
+    /// Passes a new spec to the running task, and returns the claim to publish. `None` if the task does not run, has that spec
+    /// already, or has no claim yet; its first claim will then name the new spec.
     pub fn change(&mut self, spec: JobSpec, dot: Dot) -> Option<Claim> {
         if self.actor.is_none() || self.start.dot == dot {
             return None;
@@ -205,7 +205,7 @@ impl LocalSink {
         self.claim.take()
     }
 
-    /// Returns the brief if gossip has another one; empty if nothing runs any more.
+    /// Returns the brief if it changed since it was last published. It is empty if the task has ended.
     pub fn changed_brief(&mut self) -> Option<String> {
         let text = if self.is_running() {
             let brief = TaskBrief::of(self.start.job.incarnation, &self.status.borrow(), self.errors.last());

@@ -45,7 +45,7 @@ pub struct StartSink {
     pub instance: JobInstanceId,
     /// The largest epoch any claim named.
     pub epoch_seen: Epoch,
-    /// How often the sink has moved between peers when this one has it.
+    /// How often the sink has moved between peers, including a move to this one.
     pub moves: u64,
     /// How far the job was when its last sink ended, as the job table has it.
     pub last: Option<Box<LastProgress>>,
@@ -53,7 +53,7 @@ pub struct StartSink {
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
-    /// Jobs of the job table beside which it may have to stand back.
+    /// Other jobs in the job table that may conflict with this one and keep it from running.
     pub rivals: Rivals,
 }
 
@@ -82,11 +82,11 @@ pub enum TasksMsg {
     Placement(ActorRef<PlacementMsg>),
     /// From `placement`: own this job.
     StartSink(Box<StartSink>),
-    /// From `placement`: the job it owns has another text, of which a running task takes up every difference.
+    /// From `placement`: the spec of a job that runs here has changed, and the task can apply all changes without a restart.
     ChangeSink {
         /// The job.
         job: JobId,
-        /// The new text.
+        /// The new spec.
         spec: Box<JobSpec>,
         /// Which version of it that is.
         dot: Dot,
@@ -105,7 +105,7 @@ pub enum TasksMsg {
         /// This peer's claim as the table holds it.
         claim: Option<Box<Claim>>,
     },
-    /// From `placement`: a purged job that ran here last; its progress in the target goes.
+    /// From `placement`: a job that last ran here was purged, so its progress is to be deleted from the target.
     CleanTarget {
         /// The job.
         job: JobId,

@@ -1,6 +1,6 @@
-//! How a sink finds the peer that shall run its source task: the ranking of placement over the roster of the moment.
+//! How a sink chooses the peer for its source task: by placement's ranking of the current roster.
 //!
-//! Given to the sink flow as functions; the sink's owner decides alone, nobody is asked.
+//! The sink flow gets these as functions. The sink's owner decides alone and asks no other peer.
 
 use std::sync::Arc;
 
@@ -12,12 +12,12 @@ use crate::core::member::{Roster, find};
 use crate::core::placement::ranking::{Circumstances, Outcome, rank_with};
 use crate::flow::sink_flow::{ChooseSource, LeaveSource, SourcePeer};
 
-/// Returns the choice for one job as its text is at that moment: best eligible peer, the avoided ones last.
+/// Returns a function that chooses the best eligible peer by the job's current spec. Peers to avoid come last.
 #[must_use]
 pub fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch::Receiver<Arc<Roster>>) -> ChooseSource {
     Arc::new(move |avoid: &[NodeId]| {
         let (spec, roster) = (spec.borrow().clone(), roster.borrow().clone());
-        // The sink is here: only its owner chooses.
+        // Only the sink's owner chooses a source, so the sink runs on this peer.
         let now = Circumstances {
             avoid,
             other: roster.iter().find(|member| member.is_self),
@@ -38,9 +38,8 @@ pub fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch::Receiv
     })
 }
 
-/// Returns the watch over a chosen source: it completes when that peer drains, or by its attributes may no longer run it,
-/// and `choose` knows another one. Such a peer is never chosen, so whoever is chosen then is another one; without one the
-/// source stays where it is.
+/// Returns a function that watches the chosen source peer. Its future completes when that peer drains or no longer meets the
+/// constraints, and `choose` has another one. Without an alternative the source task stays where it is.
 #[must_use]
 pub fn source_leaver(
     choose: ChooseSource,

@@ -1,7 +1,7 @@
-//! The lag of jobs that stand, for `/metrics`: how old the target's state is while nothing writes it.
+//! The lag of jobs that are not running, for `/metrics`: how old the target's data is while nothing writes to it.
 //!
-//! Kept by `tasks` and looked at each second. A running sink sets its lag itself (`flow::sink_series`); for a job that stands, the peer that
-//! ran its sink last goes on with what the job table has of it, so that an alert on the lag fires then too.
+//! `tasks` updates it each second. A running sink reports its own lag (`flow::sink_series`). For any other job, the peer that
+//! last ran its sink computes the lag from the job table, so that an alert on the lag still fires.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ use crate::core::job::record::{HoldKind, JobRecord};
 use crate::flow::sink_series::task_label;
 use crate::telemetry::metrics::{APPLIER_LAG, GaugeGuard};
 
-/// One gauge for each job that stands and ran here last.
+/// One gauge for each job that is not running and last ran here.
 #[derive(Default)]
 pub struct StandingLags(BTreeMap<JobName, GaugeGuard>);
 
 impl StandingLags {
-    /// Sets the lag of each job that stands at `now_ms`, and gives up those that run, are purged or belong to another peer. `runs` tells of a
-    /// job whether its sink runs here.
+    /// Sets the lag at `now_ms` of each job that is not running, and drops the gauges of jobs that run, are purged or belong to
+    /// another peer. `runs` returns whether a job's sink runs here.
     pub fn follow<'a>(
         &mut self,
         records: impl Iterator<Item = &'a JobRecord>,

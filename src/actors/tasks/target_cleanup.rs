@@ -1,4 +1,5 @@
-//! Forgets a purged job's progress in its target. A target out of reach keeps rows that no later incarnation sees.
+//! Deletes a purged job's progress from its target. If the target cannot be reached the rows stay, but no later incarnation reads
+//! them.
 
 use std::time::Duration;
 

@@ -90,7 +90,7 @@ impl TasksState {
         Ok(())
     }
 
-    /// A running sink takes up what changed of its job: its claim names the new text from now on.
+    /// Passes a changed spec to the running sink, whose claim names that version from now on.
     fn change_sink(&mut self, job: &JobId, spec: JobSpec, dot: Dot) {
         let sink = self.sinks.get_mut(&job.name).filter(|sink| sink.job() == job);
         if let Some(claim) = sink.and_then(|sink| sink.change(spec, dot)) {
@@ -181,11 +181,12 @@ impl TasksState {
         if let Some(report) = report.clone().filter(|_| disposition != Some(Disposition::Superseded)) {
             sink.remember(report);
         }
-        // A peer that lost the fence has nothing more to say about the job; a claim that is released takes its progress along.
+        // A peer that lost the fence must not update the claim. After a clean stop, the released claim carries the progress.
         if let Some(claim) = stands_at.filter(|_| !matches!(disposition, None | Some(Disposition::Superseded))) {
             self.claim(&job.name, claim);
         }
-        // After an error the claim stays: this peer tries again first, until nomination gives it up. So it does for a restart.
+        // The claim stays during a restart of the peer. It also stays after an error: this peer retries first, until nomination
+        // gives up.
         let is_restart = self
             .stopping
             .as_ref()
@@ -201,8 +202,8 @@ impl TasksState {
         self.answer_when_stopped();
     }
 
-    /// Nothing of this peer writes for the job any more: others need not wait. `known` is the claim of a start that is
-    /// forgotten here, of this process or an earlier one.
+    /// Releases this peer's claim, so that others need not wait for it. `known` is the claim in the job table, which is used if
+    /// it comes from a start that this actor does not remember.
     fn release_claim(&mut self, job: &JobId, known: Option<Claim>) {
         let sink = self.sinks.get_mut(&job.name).filter(|sink| sink.job() == job);
         if let Some(mut claim) = sink.and_then(LocalSink::take_claim).or(known) {
@@ -235,7 +236,7 @@ impl TasksState {
     }
 
     fn notify_placement(&self, msg: PlacementMsg) {
-        // Before the introduction nothing runs; after placement died the whole peer ends.
+        // No task runs before placement has introduced itself, and the whole peer ends if placement dies.
         if let Some(placement) = &self.placement {
             let _ = placement.cast(msg);
         }
@@ -309,7 +310,7 @@ impl TasksState {
         }
     }
 
-    /// A child that ended without a report (its handler failed): the same as a flow that failed.
+    /// Treats a child that died without a report (its handler failed) like a flow that failed.
     fn child_died(&mut self, cell: &ractor::ActorCell, why: &str) {
         let sink = self.sinks.values().find(|sink| sink.is_run_by(cell));
         if let Some(job) = sink.map(|sink| sink.job().clone()) {

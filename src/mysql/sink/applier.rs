@@ -1,9 +1,10 @@
 //! Applies the items of one stream to the target, in their order.
 //!
-//! Made by `target` for each stream (`flow::sink`). When it keeps up with the source, each transaction is committed the moment it is there: nothing waits
-//! for a timer. When it is behind, transactions that wait are merged into groups of whole ones, which execute beside each other and commit in
-//! order, and so do the chunks of a copy. A large transaction is applied in parts inside one target transaction. Before everything else all that
-//! came earlier is committed. What was not committed when the stream ends is dropped and comes again.
+//! `target` creates one for each stream (`flow::sink`). While it keeps up with the source, each transaction is committed as soon
+//! as it arrives, without a timer. When it is behind, waiting transactions are merged into groups, which execute in parallel and
+//! commit in order, as the chunks of a copy do. A large transaction is applied in parts inside one target transaction. Any other
+//! item waits until all earlier work is committed. What is not committed when the stream ends is dropped, and the next stream
+//! sends it again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,7 +39,7 @@ use crate::mysql::sink::empty_transactions::EmptyTransactions;
 use crate::mysql::sink::maintenance::Maintenance;
 use crate::mysql::sink::target::{Target, TargetEvent};
 
-/// How often it is told how many tables of a new job are made.
+/// How often the number of tables created so far for a new job is reported.
 const TABLES_TOLD_EVERY: Duration = Duration::from_millis(500);
 
 /// Applies one stream.
@@ -124,7 +125,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Does what an earlier stream, or an owner that died, left to do with the tables of the target.
+    /// Finishes work on the target's tables that an earlier stream or a dead owner left undone.
     async fn settle_tables(&mut self, stop: &CancellationToken) -> Result<(), FlowError> {
         let progress = self.target.progress();
         if progress.scope.is_none() && !progress.is_fresh() {
@@ -134,8 +135,8 @@ impl<'a> Applier<'a> {
         Ok(self.target.clear_tables(stop).await?)
     }
 
-    /// Nothing more is taken when the group is full or enough chunks are in flight, when a table must not be written to, and behind a copy
-    /// that is all there is to do.
+    /// Returns whether to take another item. None is taken while the group is full, enough chunks are in flight or a table must
+    /// not be written to, nor after the copy of a copy-only job.
     fn takes_items(&self) -> bool {
         let is_over = self.job.ends_with_copy(self.target.progress()) && self.target.progress().has_all_rows();
         let is_full = self.grouper.is_full() || (self.target.has_chunks_in_flight() && !self.target.has_room_for_chunk());
@@ -279,7 +280,7 @@ impl<'a> Applier<'a> {
         let is_whole = first.is_first && first.is_last;
         if self.target.has_chunks_in_flight() {
             if is_whole && first.changes.is_empty() {
-                // It is committed with the chunk that follows it, like one that came before them all.
+                // This empty transaction is committed with the next chunk, as if it had come before all chunks in flight.
                 self.credit += credit;
                 self.push(first)?;
                 let group = self.grouper.take();
@@ -290,7 +291,7 @@ impl<'a> Applier<'a> {
         }
         self.separate(&first).await?;
         if !is_whole {
-            // It may turn out to be large, and while it comes nobody looks at what is in flight.
+            // The transaction may turn out to be large, and work in flight is not attended to while its parts arrive.
             self.commit_all().await?;
         }
         self.credit += credit;
@@ -320,7 +321,7 @@ impl<'a> Applier<'a> {
             return Err(FlowError::out_of_order(found, "parts of one transaction behind each other"));
         }
         if self.target.is_skipped(&part.gtid) {
-            // It joins progress all the same, and is recorded there.
+            // The skipped transaction still becomes part of progress, and its skip is recorded.
             part.changes.clear();
         }
         Ok(self.grouper.push(part)?)
@@ -328,8 +329,8 @@ impl<'a> Applier<'a> {
 
     /// Returns the next part of the transaction that was begun; `None` if it will not come on this stream, or not before the stop.
     async fn next_part(&mut self, items: &mut ItemReceiver, stop: &CancellationToken) -> Result<Option<TxnPart>, FlowError> {
-        // What waits in the group is bounded by the group's own limit. Kept, its credit could be all there is: rows that do not compress
-        // fill the window before they fill a group, and the part that would fill it never comes.
+        // Credit is returned early, which is safe because the group has its own limit. Otherwise rows that do not compress could
+        // fill the window before they fill a group, and the next part would never come.
         self.give_credit();
         loop {
             let arrived = tokio::select! {
@@ -473,7 +474,7 @@ impl<'a> Applier<'a> {
         self.give_credit();
     }
 
-    /// Commits that there were transactions with nothing to write; nothing is in flight.
+    /// Commits the progress of empty transactions. Nothing may be in flight.
     async fn commit_empty(&mut self) -> Result<(), FlowError> {
         if let Some(group) = self.empty.take() {
             let seq = self.target.apply_group(&group).await?;
@@ -524,7 +525,7 @@ impl<'a> Applier<'a> {
             return Ok(self.target.submit(work, std::mem::take(&mut self.credit)).await?);
         }
         self.complete_all().await?;
-        // Before the chunk, not after, for the reason that `commit_queue` tells.
+        // Empty transactions are committed before the chunk; `CommitQueue::apply_one_by_one` explains why.
         self.commit_empty().await?;
         let seq = self.target.apply_chunk(&chunk).await?;
         self.report_chunk(seq, &chunk);
@@ -563,7 +564,8 @@ impl<'a> Applier<'a> {
     /// Commits that the job replicates other tables from here on. The stream ends behind it.
     async fn change_scope(&mut self, change: &ScopeChange) -> Result<(), FlowError> {
         self.commit_empty().await?;
-        // Nobody would build those of tables that leave. One that is copied again gets its indexes behind its copy, unless they are being built.
+        // Tables that leave the job get their indexes now, because nobody would build them later. A table that is copied again
+        // gets them after its new copy, unless their build is already due.
         let is_needed = |row: &CopyRow| change.leaving.contains(&row.table) || row.is_done && change.concerns(&row.table);
         self.build_indexes(&is_needed).await?;
         let seq = self.target.change_scope(change).await?;
@@ -595,7 +597,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// An operator skipped it. When the rows behind it could not be applied then, it waits for an operator instead.
+    /// Skips a schema change as an operator ordered. If later rows could not be applied without it, the job pauses instead.
     async fn skip_schema_change(&mut self, ddl: &Ddl) -> Result<Seq, FlowError> {
         let reason = match ddl_without_effect(ddl, &self.target.progress().tables) {
             Ok(left) => {
@@ -667,7 +669,7 @@ impl<'a> Applier<'a> {
         self.report_commit(seq, &GtidSet::default(), 0, chunk.rows.len() as u64, None);
     }
 
-    /// More of this table's copy is committed, or less.
+    /// Reports the committed state of this table's copy.
     fn report_copy(&self, id: SchemaId) {
         let progress = self.target.progress();
         let table = progress.tables.get(id.0 as usize);

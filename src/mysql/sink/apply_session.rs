@@ -18,17 +18,17 @@ use crate::mysql::sink::statement::{ANY_COUNT, CheckedStatement, STATEMENT_ROWS_
 
 /// Bytes of one packet: beyond it a round trip costs nothing compared to the work (measured: 0.3–1.5 MB is the plateau).
 const PACKET_BYTES: usize = 1 << 20;
-/// Statements of one packet: each of a table without a key reads the whole table, and the packet's answers are waited for
-/// together (guess: up to 2 s each with the COMMIT, 7 s each before it).
+/// Maximum statements in one packet. Each statement on a keyless table scans the whole table, and all answers share one time
+/// limit (a guess: it allows 2 s each in a packet with the COMMIT, 7 s each in one before it).
 const PACKET_STATEMENTS_MAX: usize = 16;
 /// Longest wait for the answers to a packet of row statements (guess; locks end after 2 s each).
 pub(super) const ROWS_LIMIT: Duration = Duration::from_secs(120);
 /// Rows of one step when a table is emptied (guess: a second or two; the call is bounded at 60 s).
 const EMPTY_ROWS: u64 = 50_000;
-/// Without autocommit every statement is inside a transaction: nothing has to begin one, and nothing is committed but with progress.
-/// F24: strict, but zero dates and `2020-02-31` are values a source may hold, and 0 is no wish for a new number.
-/// CLIENT_FOUND_ROWS is off: an update that changes nothing must count 0. With the range settings a DELETE of 1,000 keys
-/// stays on its index. A transaction whose owner is gone ends after 20 s.
+/// The settings of a session that writes rows. Autocommit is off, so nothing is committed without progress. The `sql_mode` is
+/// strict, but accepts zero dates and `2020-02-31`, which a source may hold, and stores 0 in an `AUTO_INCREMENT` column as 0.
+/// `CLIENT_FOUND_ROWS` is off, because an update that changes nothing must count 0. The range settings keep a DELETE of 1,000
+/// keys on its index. A transaction whose owner is gone ends after 20 s.
 const APPLY_SETTINGS: &str = "SET NAMES utf8mb4; \
     SET SESSION transaction_isolation = 'READ-COMMITTED', innodb_lock_wait_timeout = 2, lock_wait_timeout = 10, autocommit = 0, \
     foreign_key_checks = 0, unique_checks = 1, \
@@ -40,7 +40,8 @@ const APPLY_SETTINGS: &str = "SET NAMES utf8mb4; \
 pub(super) const STRICT: &str =
     "SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,NO_ENGINE_SUBSTITUTION'";
 
-/// The description of events leaves the session without a GTID for its next transaction. A row that is there already is an error.
+/// A format description event leaves the session without a GTID for its next transaction, so this resets `gtid_next`. It also
+/// makes a duplicate row in an event an error.
 const GTID_AND_STRICT: &str = "SET SESSION gtid_next = 'AUTOMATIC', SESSION rbr_exec_mode = 'STRICT'";
 
 /// Errors that the server's own appliers skip; older servers have the second name.
@@ -102,7 +103,8 @@ impl GroupFailure {
     }
 }
 
-/// It is sent by itself: row events are, and what changes as many rows as it finds, which may take as long as everything else together.
+/// Returns whether a statement needs a packet of its own. Row events do, and so does a statement with an unknown number of rows,
+/// which may take as long as all others together.
 fn is_alone(statement: &CheckedStatement) -> bool {
     is_row_event(statement) || (statement.expected == ANY_COUNT && statement.key.is_none())
 }
@@ -141,21 +143,21 @@ impl ApplySession {
         self.session.close().await;
     }
 
-    /// Whether the server takes row events from here; between two transactions. It needs REPLICATION_APPLIER, and a server that passes
-    /// over no errors of its appliers.
+    /// Returns whether the server accepts row events on this session. That needs `REPLICATION_APPLIER`, and a server that skips
+    /// no errors of its appliers. Call it between two transactions.
     pub async fn takes_row_events(&mut self) -> Result<bool, Error> {
         if let Some(known) = self.takes_row_events {
             return Ok(known);
         }
-        // These errors end an event and are none: the rows behind the first would be missing, and nobody would know.
+        // A skipped error ends its event silently: the remaining rows of the event would be lost unnoticed.
         let skipped: Vec<(String, String)> = self.session.rows(SKIPPED_ERRORS).await?;
         if skipped.iter().any(|(_, errors)| !matches!(errors.as_str(), "OFF" | "")) {
             self.takes_row_events = Some(false);
             return Ok(false);
         }
-        // What a session sets here cannot be set inside a transaction, and the question began one.
+        // The following settings cannot be changed inside a transaction, and the query above began one.
         self.rollback().await?;
-        // Before the events: who may not set it could not leave the state they put the session in.
+        // The settings are tried before any event: an account that may not change them could not reset the session afterwards.
         let mut is_taken = true;
         for sql in [GTID_AND_STRICT, &format_description()] {
             is_taken = is_taken
@@ -323,7 +325,7 @@ impl ApplySession {
         progress: &str,
     ) -> Result<(), GroupFailure> {
         let (mut packet, mut roles) = (Packet::default(), Vec::new());
-        // Every statement costs the server and the answer's way 0.1 ms, so progress itself checks the count of the one before it.
+        // Each statement costs 0.1 ms, so the progress statement checks the count of the last one, which saves a guard.
         let folded = statements
             .last()
             .filter(|last| inside.is_empty() && last.expected != ANY_COUNT);

@@ -1,4 +1,4 @@
-//! Whether the target can be trusted with what the source's engine did and did not log.
+//! Checks that the target repeats the foreign key cascades that the source's engine performs without logging them.
 //!
 //! Asked by `writer` before it writes to tables with such foreign keys, and by `peer check`. Changes nothing.
 
@@ -8,8 +8,8 @@ use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::schema::cascades::are_unlogged;
 
-/// A server that looks after foreign keys above its engine (9.6 and later) does not reach all rows when a cascade takes more than two steps.
-/// Engines do.
+/// Refuses a server that handles foreign keys above its storage engine (9.6 and later) if a cascade takes more than two steps.
+/// Unlike an engine, such a server does not reach all rows then.
 ///
 /// # Errors
 /// `Unsuitable` names the first table that it would not reach; or the query failed.

@@ -14,7 +14,7 @@ use crate::mysql::sink::target_tables::TargetTable;
 pub(super) enum LoadOutcome {
     /// It was not tried, or all rows were written as they are.
     Fine,
-    /// Some row was not: the table had better go without it.
+    /// Some row was not stored exactly, so the table should use INSERT from now on.
     Refused,
 }
 
@@ -46,7 +46,8 @@ pub(super) async fn write(
     Ok(load_outcome)
 }
 
-/// Tells whether every row was written as it is. LOCAL makes the server go on behind a row that was not.
+/// Runs LOAD DATA and returns whether every row was stored exactly. With LOCAL the server continues after a bad row instead of
+/// failing.
 async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, statement: &str) -> Result<bool, Error> {
     let (mut values, mut at) = (Vec::new(), 0);
     while at < chunk.rows.len() {

@@ -1,13 +1,13 @@
 //! Transactions of the target that execute beside each other and commit in order (docs/algorithms/fenced-commit.md#parallel).
 //!
-//! Kept by `target`, fed by `applier` with groups when it is behind, and with the chunks of a copy. Each runs on a connection of its own. Groups
-//! may execute beside unfinished ones only when the source's own numbers call them independent of all of those. Any other group begins when
-//! all before it have executed and only their commits are missing: what it touches of theirs it then waits for, and they never wait for it.
-//! Two chunks with nothing between them are parts of one state of the source (docs/algorithms/copy.md): they share no key. Groups and chunks
-//! are never in flight together.
+//! `target` keeps the queue, and `applier` feeds it the chunks of a copy and, when it is behind, groups. Each transaction has its
+//! own connection. A group executes in parallel with unfinished ones only if the source's dependency numbers show it to be
+//! independent of them all. Any other group begins when all earlier ones have executed and only need to commit, so it may wait
+//! for their locks but they never wait for its. Consecutive chunks belong to one state of the source and share no key
+//! (docs/algorithms/copy.md). Groups and chunks are never in flight together.
 //!
-//! When one fails, everything behind it is rolled back, and all of them are applied again one by one (`writer`). What fails only
-//! beside others proves nothing.
+//! When a transaction fails, all later ones are rolled back and `writer` applies them again one by one, because the failure may
+//! be due to the parallel execution alone.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -109,8 +109,8 @@ enum TransactionOutcome {
     Lost(Error),
 }
 
-/// After failures, transactions of one kind are applied one by one for a while: what refuses one often refuses the next, and each is then
-/// executed twice.
+/// After failures, transactions of one kind are applied one by one for a while. The next one would often fail for the same
+/// reason, and each failure means executing it twice.
 #[derive(Debug, Default)]
 struct Caution {
     /// Failures since one was committed from the queue.
@@ -304,8 +304,8 @@ impl CommitQueue {
             let seq = match &work {
                 Work::Group(group) => writer.apply_group(group).await?,
                 Work::Chunk(chunk, before) => {
-                    // Before the chunk, not after: an empty transaction may have changed rows of its range when that was not copied yet. Were
-                    // it to come again with the range copied, its changes would be applied a second time.
+                    // Empty transactions are committed before the chunk. One may be empty only because its rows were not copied
+                    // yet; if it were sent again after the chunk, its changes would be applied a second time.
                     if let Some(before) = before {
                         writer.apply_group(before).await?;
                     }

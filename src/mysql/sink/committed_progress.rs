@@ -28,9 +28,9 @@ pub(super) struct NextProgress {
     /// Where the rows were before they came to the source.
     origin: Origin,
     acknowledged: Option<GtidSet>,
-    /// The copy row that changes, behind its place; `None` if none does.
+    /// The copy row that changes, with its index; `None` if none does.
     pub copied: Option<(usize, CopyRow)>,
-    /// All of it, when a job starts or a schema changes; `None` if tables and copy rows stay.
+    /// The whole new progress, when a job starts or a schema changes; `None` if tables and copy rows stay.
     replaced: Option<Box<Progress>>,
 }
 
@@ -206,7 +206,7 @@ impl CommittedProgress {
         !self.skips.is_empty() && self.skips.contains_key(&gtid.to_string())
     }
 
-    /// Some commit that is still to come writes more than progress, so that somebody must look at each.
+    /// Returns whether a later commit must write more than progress, in which case each commit has to be checked for that.
     pub fn has_notes(&self) -> bool {
         self.has_notes
     }
@@ -249,9 +249,9 @@ impl CommittedProgress {
         }
     }
 
-    /// Returns what is written beside the progress row: definitions and copy rows that change, and the records of transactions that paused the job or
-    /// were skipped. The second value is the conflicts that are known when it is committed; `conflicts` are those so far, with the ones that the same commit
-    /// records.
+    /// Returns the statements that accompany the progress row: changed definitions and copy rows, and the records of transactions
+    /// that paused the job or were skipped. The second value is the state of the conflicts after the commit. `conflicts` is their
+    /// state so far, including those that this commit records.
     pub fn statements(
         &self,
         owner: &Owner,

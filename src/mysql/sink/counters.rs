@@ -1,8 +1,8 @@
-//! AUTO_INCREMENT counters of the target's tables, which go on where those of the source do.
+//! Keeps the `AUTO_INCREMENT` counters of the target's tables in step with the source.
 //!
-//! A table is made with the source's counter (`create`), and each row that is written moves it on. What is left to set is what rows do not
-//! tell: numbers that were used up in a table which was there already, or while the table was copied. Rows that came and went in one
-//! group are the business of `core::apply::net_effect`.
+//! A table is created with the source's counter (`create`), and each written row advances it. This module covers numbers that no
+//! row shows: those used up in a table that existed already, or during the copy. `core::apply::net_effect` handles rows that are
+//! inserted and deleted within one group.
 
 use tracing::{info, warn};
 
@@ -12,7 +12,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 
-/// Times the table is asked for, a second each: users of the target wait behind the question (guess).
+/// Tries to lock the table, one second each. They are short because users of the target queue behind the lock request (a guess).
 const TRIES: u32 = 3;
 /// The wait of such a try, and that of the session otherwise.
 const SHORT_WAIT: &str = "SET SESSION lock_wait_timeout = 1";

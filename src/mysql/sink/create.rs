@@ -96,7 +96,8 @@ pub(super) async fn make(session: &mut Session, table: &TableSchema, there: &[Ta
     making.await.map_err(|error| error.about_table(&table.name))
 }
 
-/// A server that no longer has a function looks for a stored one in the schema in use. Without a schema it only says that there is none.
+/// Selects the schema. A server that lacks a built-in function looks for a stored one in the current schema; without a schema its
+/// error only says that none is selected.
 pub(super) async fn use_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
     session.execute(format!("USE {}", quote::identifier(schema))).await.map(drop)
 }
@@ -275,7 +276,7 @@ async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error
     })
 }
 
-/// What a table that is there has otherwise than it should; empty: it will do.
+/// Returns how an existing table differs from what the job needs; empty if it can be used.
 pub(super) async fn differences(session: &mut Session, table: &TableSchema) -> Result<Vec<String>, Error> {
     let name = &table.name;
     inspect::show_hidden_keys(session).await?;
@@ -290,7 +291,7 @@ pub(super) async fn differences(session: &mut Session, table: &TableSchema) -> R
             of_table(&name.schema, &name.table),
             quote::text(&key.index)
         );
-        // A key of the first letters only would take two rows of the source for one.
+        // A key on a column prefix could treat two different rows of the source as one.
         let (wanted, found) = (table.key_names(), session.rows::<String>(sql).await?);
         if found != wanted {
             told.push(format!("no unique key `{}` of {}", key.index, wanted.join(", ")));

@@ -194,7 +194,7 @@ async fn before_and_after(
     possible(trying.await)
 }
 
-/// What the server or the text makes impossible is left; a connection that broke is not.
+/// Turns a refusal by the server, or a text that cannot be read, into `None`. A broken connection stays an error.
 fn possible<T>(found: Result<T, Error>) -> Result<Option<T>, Error> {
     match found {
         Ok(found) => Ok(Some(found)),

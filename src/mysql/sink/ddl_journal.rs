@@ -1,8 +1,8 @@
 //! The journal of schema changes in the target: what was begun, and how to tell later whether it was done (docs/algorithms/ddl.md).
 //!
-//! Used by `ddl_run`. A statement that gives a table another definition is told by the hashes of the definitions before and after
-//! (`core::ddl::takeover`); one that renames tables renames a marker along in the same atomic statement, because names that are exchanged
-//! may look the same afterwards.
+//! `ddl_run` uses it. Whether a table was altered shows in the hashes of its definition before and after (`core::ddl::takeover`).
+//! A RENAME also renames a marker table in the same atomic statement, because tables that swap names may look unchanged
+//! afterwards.
 
 use crate::core::ddl::takeover::Attempt;
 use crate::core::ids::{JobId, Seq};
@@ -15,7 +15,7 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::meta::{Meta, job_values, of_job};
 
-/// Begins `after_hash` of an intent that waits for an operator; the number of restarts that were asked for until then follows.
+/// The prefix of `after_hash` in an intent that waits for an operator. The number of restarts requested until then follows it.
 const ASKED: &str = "asked ";
 /// The `after_hash` of an intent that the target answered with an error.
 const REFUSED: &str = "refused";

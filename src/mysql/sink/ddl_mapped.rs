@@ -232,7 +232,8 @@ pub(super) async fn renamed(
     Ok(after)
 }
 
-/// Returns what is renamed on the target, all at once: by the names there, or by those of the source where no table has another one.
+/// Returns the renames to run atomically on the target. They use the target's names, which are the source's if no table is mapped
+/// to another name.
 pub(super) fn renames(ddl: &Ddl, tables: &[TableSchema], wanted: &Wanted) -> Vec<(TableName, TableName)> {
     let Some(DdlStep::Rename { pairs, moved }) = ddl.steps.first() else {
         return Vec::new();
@@ -313,7 +314,7 @@ fn has_all_columns(table: &TableSchema) -> bool {
     map.columns.is_empty() || map.columns.len() == table.columns.len() && map.columns.iter().enumerate().all(is_as_it_is)
 }
 
-/// Which column of the target each column of the target was before.
+/// Returns, for each column of the target's new definition, which column it was before.
 fn fates(ddl: &Ddl, before: &TableSchema, after: &TableSchema, changes: &ColumnChanges) -> Result<Vec<ColumnOutcome>, Error> {
     let old_columns = carried(before);
     carried(after)

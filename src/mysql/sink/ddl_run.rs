@@ -1,9 +1,10 @@
-//! Carries a schema change of the source out on the target, once, whoever dies on the way (docs/algorithms/ddl.md).
+//! Runs a schema change of the source on the target exactly once, even if the owner dies on the way (docs/algorithms/ddl.md).
 //!
-//! Driven by `applier` when every group before it is committed: begin (a session of its own, what the journal has), predict (what comes of
-//! it), record the intent (fenced), run, commit (fenced: the new definitions and the transaction's GTID). Predicting and running need no more
-//! than the change's own session, so the caller keeps the owner's other sessions alive meanwhile. Whether the first step was executed by an
-//! earlier owner is told by the definitions or by a marker; all other steps may be done again.
+//! `applier` drives the steps once all earlier groups are committed: `begin` opens a session and reads the journal, `predict`
+//! works out the result, `record_intent` commits the intent, `run` executes, and `commit` stores the new definitions and the
+//! GTID. Both commits are fenced. `predict` and `run` use only their own session, so the caller can keep the owner's others
+//! alive. The definitions or a marker show whether an earlier owner executed the statement's first step; all other steps can be
+//! repeated.
 
 use std::collections::BTreeSet;
 
@@ -66,8 +67,9 @@ pub(super) struct DdlRun {
 }
 
 impl DdlRun {
-    /// Opens the session, ends what an earlier owner left, and reads how far it came. `asks`: an operator must have asked for a restart
-    /// since the job stopped before it; that many were asked for until now.
+    /// Opens the session, ends the session of an earlier owner, and reads how far that owner came. `asks` is set if the change
+    /// needs an operator's approval. It holds the number of restarts so far, which must have grown since the job paused at this
+    /// change.
     pub async fn begin(ddl: &Ddl, asks: Option<u64>, wanted: &Wanted, writer: &mut TransactionWriter) -> Result<Self, Error> {
         let (meta, job) = (writer.owner().meta().clone(), writer.owner().job().clone());
         let mut session = writer.owner().connect_for_schema_change().await?;
@@ -327,7 +329,8 @@ impl DdlRun {
         }
     }
 
-    /// Checks of a TIMESTAMP stay as `create` makes them, not enforced: the job writes in another time zone than those who passed them.
+    /// Keeps CHECK constraints on a TIMESTAMP unenforced, as `create` makes them: the job writes in another time zone than the
+    /// sessions whose rows passed them.
     async fn loosen_checks(&mut self, there: &TableName) -> Result<(), Error> {
         let schema = self.inspected(there).await?;
         let checks = definition::speaking_of(&schema.create_sql, &create::zoned_columns(&schema.columns));
@@ -383,7 +386,8 @@ impl DdlRun {
         Ok(tables.pop().expect("one name, one table"))
     }
 
-    /// The target's table is wider than the source's: what the source has must be found out in another way than by a look at the target.
+    /// Returns whether the target's table is wider than the source's. If so, the source's definition cannot be read from the
+    /// target.
     async fn is_wider(&mut self, table: &TableSchema) -> Result<bool, Error> {
         let there = table.on_target();
         let mut found = inspect::known_columns(&mut self.session, std::slice::from_ref(&there.name)).await?;
@@ -456,7 +460,7 @@ impl DdlRun {
         })
     }
 
-    /// A table whose copy is under way by a key that is another now: its rows come again.
+    /// Empties tables whose key changed during their copy, which must then start again.
     async fn empty_what_cannot_go_on(&mut self, steps: &[DdlStep], tables: &[TableSchema]) -> Result<Vec<TableName>, Error> {
         let mut emptied = Vec::new();
         for table in tables {
@@ -562,7 +566,7 @@ async fn write_intent(ddl: &Ddl, attempt: &Attempt, writer: &mut TransactionWrit
     writer.commit(&intent, next, 0).await
 }
 
-/// Nothing is done to a whole table of the target that has rows of others.
+/// Refuses a statement that acts on a whole table of the target if that table also has rows of other writers.
 async fn refuse_shared(
     session: &mut Session,
     meta: &Meta,

@@ -1,7 +1,8 @@
 //! The session on which a schema change runs: registered like every writer, and the only one of its job.
 //!
-//! Used by `owner` and `ddl_run`. A schema change does not end with the fence: the session is ended by a newer owner, and the job's user lock
-//! says that none of an older one still works. It is set up to read the statement as the source's session did.
+//! `owner` and `ddl_run` use it. The fence cannot stop a running DDL statement, so a newer owner kills the session, and the job's
+//! user lock proves that no session of an older owner still works. The session is set up to parse the statement as the source's
+//! did.
 
 use std::time::Duration;
 
@@ -22,8 +23,8 @@ const OWN_SETTINGS: &str = "SET SESSION sql_quote_show_create = ON, autocommit =
     default_collation_for_utf8mb4 = DEFAULT; SET NAMES utf8mb4";
 /// Without strictness, which refuses an ENUM with one label twice and some defaults.
 const LOOSE: &str = "SET SESSION sql_mode = 'NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
-/// Variables by which a server refuses a definition, completes it or hides a part of it, and the values that do none of this: the source
-/// took the definition already. Servers older than a variable do not have it.
+/// Variables that make a server refuse, extend or hide parts of a definition, each with the value that turns this off: the source
+/// has accepted the definition already. Older servers lack some of them.
 const TAKES_ALL: [(&str, &str); 5] = [
     ("sql_require_primary_key", "OFF"),
     ("sql_generate_invisible_primary_key", "OFF"),
@@ -39,7 +40,7 @@ const CLEAR_LIMIT: Duration = Duration::from_secs(30);
 const STATEMENT_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Times a statement is tried that waits for somebody's lock on the table, 10 s each.
 const LOCK_TRIES: u32 = 6;
-/// Between two looks at it.
+/// Pause between two tries to take the job's user lock.
 const CLEAR_PAUSE: Duration = Duration::from_millis(100);
 /// `sql_mode` bits that servers from 8.0 on know; older ones wrote more.
 const MODE_BITS: u64 = 0x1_effc_00ef;
@@ -114,7 +115,7 @@ pub(super) async fn become_source(session: &mut Session, source: &DdlSession) ->
                 quote::text(&source.default_schema)
             ))
             .await?;
-        // A schema that only the source has is not named in a statement about tables of another.
+        // A schema that exists only on the source is not selected: a statement about tables of another schema does not need it.
         if found.is_some() {
             session
                 .execute(format!("USE {}", quote::identifier(&source.default_schema)))

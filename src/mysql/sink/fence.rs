@@ -40,7 +40,7 @@ pub async fn acquire(session: &mut Session, meta: &Meta, request: &AcquireReques
         return Err(not_taken(session, meta, request).await?);
     };
     if let Err(error) = clear_older(session, meta, &request.job, epoch, ClearWait::UntilGone).await {
-        // Else the next owner would think that this one died of the job.
+        // The fence is released, or the next owner would conclude that the job crashed this one.
         drop(release(session, meta, &request.job, epoch, None).await);
         return Err(error);
     }
@@ -83,7 +83,7 @@ pub(super) fn refuse_foreign(
     })
 }
 
-/// Why the row was there a moment ago and did not take this owner.
+/// Returns why the fence row, which existed a moment ago, did not accept this owner.
 async fn not_taken(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Error, Error> {
     Ok(match read(session, meta, &request.job).await? {
         Some(row) if row.is_shut() && row.epoch > request.epoch_seen => Error::FencedOut {
@@ -104,8 +104,9 @@ pub async fn deaths(session: &mut Session, meta: &Meta, job: &JobId) -> Result<u
     Ok(session.first(sql).await?.unwrap_or_default())
 }
 
-/// The new value of `deaths`, worked out from the row that the owner before has left. An owner counts if it neither gave the job up nor committed
-/// anything nor sent a heartbeat in the little time that it had it. This process itself may come again after a lost connection: that changes nothing.
+/// Returns the SQL for the new value of `deaths`, computed from the row that the previous owner left. That owner counts as a
+/// death if it held the job only briefly and neither released it, committed nor sent a heartbeat. The count stays as it is when
+/// this same process reconnects.
 fn deaths_after_this_owner(meta: &Meta, request: &AcquireRequest) -> String {
     format!(
         "CASE WHEN owner = '' OR EXISTS (SELECT 1 FROM {} p WHERE p.job = fence.job AND p.inc = fence.inc AND p.seq > 0 AND p.at > fence.since) \
@@ -216,8 +217,8 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Opt
     ))
 }
 
-/// Gives the job up but keeps the epoch, so that the next owner need not wait, unless it is for the session that is `ending`. Returns
-/// false if it was not ours any more.
+/// Releases the job but keeps the epoch. The next owner need not wait, except for the session `ending`, which stays registered.
+/// Returns false if this owner had lost the job already.
 pub async fn release(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, ending: Option<u32>) -> Result<bool, Error> {
     let sql = format!(
         "UPDATE {} SET owner = '', owner_name = '' WHERE {} AND epoch = {epoch}",

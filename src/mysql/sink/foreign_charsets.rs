@@ -1,4 +1,5 @@
-//! Makes a table whose foreign key joins columns of different character sets, as the source's was made: alike first, changed then.
+//! Creates a table whose foreign key joins columns of different character sets. As on the source, the columns are first created
+//! alike and then altered.
 //!
 //! Used by `writer` when the server refuses the table (`core::table::foreign_charset` says why). An owner that dies in between leaves a column in the
 //! wrong character set, which the next one finds.

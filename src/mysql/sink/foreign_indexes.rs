@@ -1,8 +1,8 @@
-//! Indexes for foreign keys, which the source's server gives up by itself when another one serves, and this one keeps.
+//! Implicit indexes of foreign keys: the source drops one by itself when another index can serve, but the target keeps it.
 //!
-//! Used by `ddl_run` around a statement that gives a table another definition (`core::table::foreign_index` says why they differ). The source tells
-//! which indexes its table has by now. It may be further than the statement: what was given up too early is made again when a later statement
-//! names it, and what stands in the way of a new index of its name makes way for it.
+//! `ddl_run` uses this around a statement that alters a table (`core::table::foreign_index` explains the difference). The source
+//! reports the indexes that its table has now, which may be after later statements. So an index that was dropped too early is
+//! created again when a statement names it, and one whose name a new index needs is renamed.
 
 use tracing::info;
 
@@ -62,7 +62,7 @@ pub(super) async fn follow(session: &mut Session, table: &TableName, there: Opti
     let is_there = |name: &str| there.is_none_or(|there| there.iter().any(|other| other.eq_ignore_ascii_case(name)));
     // One that has a name of its own was made by a user, and a statement that drops it will come.
     let is_gone = |definition: &str, name: &str| !is_there(name) && remade(definition, name).is_some();
-    // Of two that serve for each other only one may go.
+    // Indexes are dropped one at a time: of two that can replace each other, only one may go.
     loop {
         let definition = definition(session, table).await?;
         if let Some((old, new)) = there.and_then(|there| renamed(&definition, there)) {

@@ -48,8 +48,8 @@ pub(super) fn push(sql: &mut String, raw: &[u8]) -> Result<(), ValueError> {
     }
 }
 
-/// Appends a condition that holds for exactly this document. As JSON 1 and 1.0 are equal, as text 1 and UNSIGNED 1 are: it takes
-/// text and types. The types cost more, so they are looked at where the text is the same.
+/// Appends a condition that matches exactly this document. It compares text and types, because 1 and 1.0 are equal as JSON, and 1
+/// and UNSIGNED 1 are equal as text. Types cost more, so they are compared only if the text matches.
 pub(super) fn push_exact_match(sql: &mut String, quoted_name: &str, raw: &[u8]) -> Result<(), ValueError> {
     let _ = write!(sql, "(CAST(CAST({quoted_name} AS CHAR) AS BINARY) <=> CAST(CAST(");
     push(sql, raw)?;
@@ -165,8 +165,9 @@ fn push_opaque(sql: &mut String, tree: &JsonTree, kind: u8, bytes: &[u8]) -> Res
     Ok(())
 }
 
-/// A TIME as it is to stand in JSON. MySQL 8.0 takes its hours there for days of 32 hours, of which it then counts 24 each (tried on 8.0.33): it
-/// is given the time that becomes this one. Where there is none the text that is no JSON makes the statement fail.
+/// Returns the TIME literal that becomes this value inside JSON. MySQL 8.0 splits the hours into days of 32 hours there, and then
+/// counts 24 for each day (tried on 8.0.33), so the literal compensates for that. If no literal can, invalid JSON makes the
+/// statement fail.
 fn time(text: &str) -> String {
     let (sign, rest) = text.strip_prefix('-').map_or(("", text), |rest| ("-", rest));
     let parts = rest

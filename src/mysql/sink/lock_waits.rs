@@ -1,7 +1,7 @@
 //! Finds out whose locks on the target keep a job waiting, for people who look at the job.
 //!
-//! `flow::sink_flow` runs it beside everything it does. It asks only while the target has work and commits nothing, on a connection of its own,
-//! and gives each question little time: a server in trouble must not get more of it. Decides nothing, ends nobody.
+//! `flow::sink_flow` runs this beside the sink. It queries only while the sink has work but commits nothing, on its own
+//! connection and with a short time limit, so as not to burden a server in trouble. It only reports, and kills no session.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -145,8 +145,8 @@ fn row_lock(own: &str) -> String {
     )
 }
 
-/// Who has a lock on a table, a schema or the whole server that one of them waits for. Locks that are weak by themselves are only in the way of a
-/// schema change, which finds no stronger ones.
+/// Returns the query for who holds a lock on a table, a schema or the whole server that one of the sessions `own` waits for. Weak
+/// locks block only a schema change, and are reported only if there is no stronger one.
 fn metadata_lock(own: &str) -> String {
     format!(
         "SELECT /*+ MAX_EXECUTION_TIME({}) */ {HOLDER} FROM performance_schema.metadata_locks wait \
@@ -160,8 +160,8 @@ fn metadata_lock(own: &str) -> String {
     )
 }
 
-/// A server that does not keep account of locks tells only that a session waits for one. The oldest of the other transactions that are open has it,
-/// as a rule.
+/// Returns the query for a server without lock instrumentation, which shows only that a session waits. The oldest other open
+/// transaction usually holds the lock.
 fn oldest_transaction(own: &str) -> String {
     format!(
         "SELECT /*+ MAX_EXECUTION_TIME({}) */ CAST(holder.ID AS UNSIGNED), holder.USER, SUBSTRING_INDEX(holder.HOST, ':', 1), holder.COMMAND, \

@@ -51,7 +51,7 @@ impl Maintenance {
         Instant::now() >= self.due_at
     }
 
-    /// A commit tells others as much as a heartbeat.
+    /// Records a commit, which shows other peers that the owner is alive just as a heartbeat does.
     pub fn committed(&mut self) {
         self.heartbeat_at = Instant::now();
     }

@@ -19,12 +19,12 @@ const JOB: &str = "job VARCHAR(64) CHARACTER SET ascii COLLATE ascii_bin NOT NUL
 const NAME: &str = "VARCHAR(64) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
 const WORD: &str = "VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
 
-/// The row of `progress` that no job has. A commit changes its job's row; where that is missing it would make one, and meets this one in
-/// `is_made`, which is NULL in all others.
+/// A sentinel row in `progress`. A commit updates its job's row; if that is missing, the commit would insert one, and collides
+/// with the sentinel on `is_made`, which is NULL in all other rows.
 const ROW_OF_NO_JOB: &str = "(job, inc, is_made, seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, commit_us) \
     VALUES ('', 0, 1, 18446744073709551615, 0, '', '', '', 0, '', 0)";
 
-/// What the comparison that runs all the time keeps of itself.
+/// The column that holds the report of the continuous verification.
 pub(super) const CONTINUOUS: &str = "continuous";
 const CONTINUOUS_COLUMN: &str = "continuous MEDIUMTEXT CHARACTER SET utf8mb4";
 
@@ -126,7 +126,7 @@ impl Meta {
 
     /// Gives what an earlier version made the columns and the table that it lacks.
     async fn upgrade(&self, session: &mut Session) -> Result<(), Error> {
-        // What was added last.
+        // These were added last: if they exist, the schema is up to date.
         if self.has_column(session, "acknowledged", "gtid_set").await?
             && self.has_column(session, "verification", CONTINUOUS).await?
         {

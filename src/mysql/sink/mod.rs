@@ -1,7 +1,8 @@
 //! The MySQL kind of sink: it owns a job in a target, and writes what arrives there.
 //!
-//! `target` is the way in. Below it stand the owner (fence and sessions), the writer (one transaction at a time), the queue (several beside each
-//! other) and what they write: statements, row events, schema changes, indexes, conflicts.
+//! Start reading at `target`. It holds `owner` (fence and sessions), `writer` (one transaction at a time) and `commit_queue`
+//! (several in parallel). The other modules make what these write: statements, row events, schema changes, indexes and conflict
+//! records.
 
 mod applier;
 pub mod apply_session;

@@ -1,7 +1,7 @@
-//! The rows that the target has where a chunk belongs, when a table is copied again.
+//! The old rows that the target has in the range of a chunk when a table is copied again.
 //!
-//! Used by `writer`. Until the chunk is committed they are what the table had before; nobody else writes there, since the stream changes copied
-//! ranges only. Knows statements and runs none.
+//! `writer` runs the statements that are built here. Nothing else writes to the range until the chunk is committed, since the
+//! stream changes only ranges that are copied.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ impl OldRange {
         })
     }
 
-    /// Counts the rows, as far as one more than this.
+    /// Returns the query that counts the rows in the range, up to `rows` + 1.
     pub fn count(&self, rows: u64) -> String {
         format!(
             "SELECT COUNT(*) FROM (SELECT 1 FROM {} FORCE INDEX ({}) WHERE {} LIMIT {}) AS old",

@@ -118,7 +118,7 @@ impl Owner {
         Ok(session)
     }
 
-    /// The same, and it is the only one of the job that runs a schema change of the source: one that an older owner began is ended.
+    /// Opens the job's only session for a schema change of the source. Such a session of an older owner is killed.
     pub async fn connect_for_schema_change(&mut self) -> Result<Session, Error> {
         let mut session = self.connect_for_ddl().await?;
         ddl_session::lock(&mut session, &mut self.control, &self.job).await?;
@@ -207,7 +207,7 @@ impl Owner {
         self.control.execute(sql).await.map(drop)
     }
 
-    /// Gives the job up, so that the next owner need not wait; unless for the session `ending`, which was killed a moment ago.
+    /// Releases the job. The next owner need not wait, except for the session `ending`, which was killed a moment ago.
     pub async fn release(mut self, ending: Option<u32>) -> Result<(), Error> {
         let outcome = fence::release(&mut self.control, &self.meta, &self.job, self.epoch, ending).await;
         self.control.close().await;

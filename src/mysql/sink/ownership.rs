@@ -201,7 +201,8 @@ impl OwnershipStore for Ownership {
 
     async fn inspect(&self, job: &JobId) -> Result<Option<FenceRow>, Error> {
         let mut session = Session::connect(&self.sink.endpoint).await?;
-        // The table is not looked up first: one that the account may not see for a while would seem to be gone, and the owner to have lost it.
+        // The query does not check first that the table exists: one that is briefly hidden from the account would seem to be
+        // gone, and the owner would seem to have lost the fence.
         let row = match fence::read(&mut session, &self.meta, job).await {
             Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => None,
             read => read?,
@@ -280,7 +281,7 @@ impl OwnershipStore for Ownership {
     }
 }
 
-/// Ends the owner of this instance of a job. Its new epoch is told to no peer, so none can take the fence again.
+/// Ends the owner of this instance of a job. No peer learns the new epoch, so none can take the fence again.
 ///
 /// # Errors
 /// The server refuses, or the connection is lost.
@@ -303,7 +304,7 @@ pub async fn retire(session: &mut Session, meta_schema: &str, job: &JobId, insta
     Ok(())
 }
 
-/// The rows of a job as they were read: somebody else may have adopted them since.
+/// Returns a condition that matches the job's rows only as they were read, because somebody may have adopted them since.
 fn rows_of(found: &FenceRow, job: &JobId) -> String {
     format!(
         "{} AND cluster_id = {} AND life = {}",

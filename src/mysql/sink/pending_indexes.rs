@@ -1,9 +1,9 @@
 //! Tables that are copied without their plain indexes and get them in one go, when all rows are there.
 //!
-//! Kept by `target`. The table is made whole; progress says that it may lack indexes before one is dropped, and says so until an ALTER TABLE has
-//! brought all back. In between only what is missing counts, which the table itself tells: whoever dies, the next owner looks and builds the
-//! rest. The ALTER runs on a session of its own, registered like every writer, beside everything else. When the server cannot do that, it is run
-//! again while nothing is written.
+//! `target` keeps this. A table is created with all its indexes. Before any is dropped, progress records that the table may lack
+//! indexes, and that stays until an ALTER TABLE has restored them all. The table itself shows which are missing, so after a crash
+//! the next owner builds the rest. The ALTER runs online, on a registered session of its own. If the server cannot do it online,
+//! it is run again while nothing is written.
 
 use std::time::Duration;
 
@@ -26,7 +26,8 @@ use crate::mysql::sink::writer::TransactionWriter;
 
 /// Between two rounds of waiting for somebody's lock on the table, a minute each.
 const LOCK_PAUSE: Duration = Duration::from_secs(10);
-/// The changes beside it outgrew `innodb_online_alter_log_max_size`; it cannot be done beside changes, and why not.
+/// The errors of an ALTER that cannot run online: concurrent changes outgrew `innodb_online_alter_log_max_size`, or the operation
+/// is not supported online (without and with a reason).
 const NOT_BESIDE_CHANGES: [u16; 3] = [1799, 1845, 1846];
 
 /// An ALTER TABLE that is running, or has ended.
@@ -105,7 +106,7 @@ impl PendingIndexes {
         }
     }
 
-    /// Indexes are built in a way that stands no writing beside it.
+    /// Returns whether a build is running during which nothing may be written.
     pub fn is_exclusive(&self) -> bool {
         self.build.as_ref().is_some_and(|build| build.is_exclusive)
     }
@@ -134,8 +135,8 @@ impl PendingIndexes {
         Ok(None)
     }
 
-    /// The build that must have ended before a change is looked at, because that needs the indexes of these tables; begun if need be.
-    /// `None` if there is none left.
+    /// Returns the next index build that must end before a change that needs the indexes of these tables, and starts it if
+    /// necessary. `None` if there is none left.
     pub async fn build_before(
         &mut self,
         is_needed: &(dyn Fn(&CopyRow) -> bool + Sync),

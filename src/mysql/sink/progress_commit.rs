@@ -14,13 +14,13 @@ use crate::mysql::sink::meta::{Meta, job_values};
 
 /// Longest wait for the answer to a commit; after it the outcome is unknown (docs/algorithms/fenced-commit.md).
 pub const COMMIT_LIMIT: Duration = Duration::from_secs(30);
-/// A number above the largest was asked for: progress has another epoch or number, or there is none.
+/// The out-of-range error that `NO_NUMBER` raises: progress has another epoch or number, or its row is missing.
 pub const REFUSED: u16 = 1690;
-/// A text that is no document was read: a statement affected another number of rows.
+/// The invalid-JSON error that a guard raises when a statement affected the wrong number of rows.
 pub const WRONG_COUNT: u16 = 3141;
 
-/// Fails whatever the sql_mode, when it is evaluated and not before. A subquery of two rows does too, and takes the server 0.1 ms
-/// to prepare each time, evaluated or not.
+/// An expression that overflows in any `sql_mode`, but only when it is evaluated. A subquery of two rows would fail too, but
+/// costs the server 0.1 ms to prepare even when it is not evaluated.
 const NO_NUMBER: &str = "~0 + 1";
 const NO_DOCUMENT: &str = "JSON_LENGTH('rows')";
 
@@ -43,8 +43,8 @@ pub struct ProgressCommit {
 
 /// The progress statement; `COMMIT` follows it in the same packet.
 ///
-/// It has no subquery, because one takes the server 0.1 to 0.2 ms each time. Who acquires writes his epoch into this row too, and
-/// where it is missing the INSERT meets the row of no job (`meta`), which has no number either.
+/// It does not read the fence, because a subquery costs the server 0.1 to 0.2 ms. Instead each new owner writes its epoch into
+/// the progress row too. If that row is missing, the INSERT collides with the sentinel row (`meta`) and fails the same check.
 #[must_use]
 pub fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &ProgressCommit) -> String {
     let (seq, before) = (commit.seq, commit.seq.0 - 1);

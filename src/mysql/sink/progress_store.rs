@@ -279,8 +279,8 @@ pub fn heartbeat_statement(meta: &Meta, job: &JobId, epoch: Epoch) -> String {
     )
 }
 
-/// What becomes of old rows stands before the key, `replacing:k68`. A version that does not know of it would leave rows behind that the source does not
-/// have any more: it cannot read such a key, and leaves the job to others.
+/// Formats a copy cursor, with the treatment of old rows before the key: `replacing:k68`. An older version cannot parse that and
+/// leaves the job to other peers. This is intended: it would keep rows that the source no longer has.
 fn format_cursor(old_rows: OldRows, key: Option<&Key>) -> String {
     match old_rows {
         OldRows::None => format_key(key),

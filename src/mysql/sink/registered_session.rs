@@ -1,8 +1,8 @@
 //! The sessions that write for a job: registered before their first use, ended by the next owner (docs/algorithms/fenced-commit.md).
 //!
-//! Used by `fence` for takeovers and by whoever opens a session. One is told from a later one with the same number by a user lock it
-//! holds: the lock goes when the session is gone and rolled back, whatever ended it. (MySQL tells nobody a session's connect time, so id, user
-//! and connect time cannot be compared.)
+//! `fence` uses this for takeovers, and so does whoever opens a session. Each session holds a user lock that distinguishes it
+//! from a later one with the same connection id. The lock is freed only when the session is gone and rolled back. (MySQL does not
+//! expose a session's connect time, which could otherwise identify it.)
 
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ pub(super) enum ClearWait {
     UntilGone,
 }
 
-/// Ends the registered sessions of epochs before `epoch` that still are what they were when they registered.
+/// Kills the registered sessions of epochs before `epoch`, unless their connection id belongs to another session by now.
 pub(super) async fn clear_older(
     session: &mut Session,
     meta: &Meta,

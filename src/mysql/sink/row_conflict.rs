@@ -108,7 +108,8 @@ impl RowWriter<'_> {
         let exactly = self.exactly(change)?;
         let obstacles = self.find_obstacles(before, after, &exactly).await?;
         let Some(kind) = self.kind(before.is_some(), &obstacles, code.is_some()) else {
-            // All of it is as it should be: only the server sees no difference between the old row and the new one.
+            // The row is as expected. The count was 0 only because the server sees no difference between the old row and the new
+            // one.
             self.put_change(change, &obstacles).await?;
             return Ok(None);
         };
@@ -127,7 +128,8 @@ impl RowWriter<'_> {
         if self.apply.session().first::<u8>(select).await?.is_some() || !change.is_whole {
             return Ok(());
         }
-        // An insert that meets a row has locked that one. If that has another key, `put_resolved` notices what comes in between.
+        // A failed insert has locked the row that it collided with. If that row has another key, `put_resolved` notices any
+        // concurrent change.
         if self.try_insert(change.row()).await? {
             self.apply
                 .session()
@@ -322,7 +324,8 @@ impl RowWriter<'_> {
     async fn put_change(&mut self, change: &Change, obstacles: &Obstacles) -> Result<(), Error> {
         let (before, after) = change.images();
         let is_whole = !matches!(change.plain(), Change::Partial { after: Some(_), .. });
-        // From a row that is there the engine cascades, which a delete and an insert would do otherwise.
+        // An existing row is changed in place, so that the engine cascades as it did on the source; a delete and an insert would
+        // not.
         let is_cascading = matches!(change, Change::Cascade(_)) && obstacles.own.is_some();
         if is_whole && !is_cascading {
             return self.put(before, after, obstacles).await;

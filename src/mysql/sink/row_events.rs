@@ -44,7 +44,7 @@ const POST_HEADER_BYTES: [u8; 40] = [
 ];
 /// The version whose events these are.
 const VERSION: &[u8] = b"8.0.30";
-/// The first column of a table whose key the server made up; an event says so, this one does not.
+/// The name of a generated invisible primary key. The source's events flag such a key, but the events made here do not.
 const GENERATED_KEY: &str = "my_row_id";
 
 /// The statement that tells a session how the events behind it are made: without checksums.
@@ -62,7 +62,8 @@ pub fn format_description() -> String {
     binlog(&events)
 }
 
-/// The statement runs row events. The answer to it does not say whether another follows: it goes in a packet of its own.
+/// Returns whether the statement runs row events. It needs a packet of its own, because its answer does not say whether more
+/// follow.
 pub fn is_row_event(statement: &CheckedStatement) -> bool {
     statement.sql.starts_with(HEAD)
 }
@@ -114,7 +115,7 @@ impl RowEvents {
         for row in &effect.deletes {
             is_packed &= packing.push(&(Some(all.clone()), None), &[&row.0]);
         }
-        // Its number is used up here too.
+        // A row that was inserted and deleted must use up its auto-increment number on the target too.
         if let Some(row) = &effect.passing {
             is_packed &= packing.push(&(None, Some(all.clone())), &[&row.0]);
             is_packed &= packing.push(&(Some(all.clone()), None), &[&row.0]);
@@ -178,7 +179,7 @@ impl<'a> Packing<'a> {
     fn new(of: &'a RowEvents, limits: StatementLimits) -> Self {
         Self {
             of,
-            // Three bytes are four letters.
+            // Base64 turns three bytes into four characters.
             bytes_max: limits.bytes / 4 * 3,
             statements: Vec::new(),
             events: Vec::new(),
@@ -212,7 +213,7 @@ impl<'a> Packing<'a> {
 
     /// Bytes in front of the rows of an event, its table map included.
     fn head_bytes(&self) -> usize {
-        // GroupTable id, flags, length of the extra data, number of columns, two bitmaps.
+        // Table id, flags, length of the extra data, number of columns, two bitmaps.
         HEADER_BYTES * 2 + self.of.map.len() + 13 + 2 * self.of.columns().div_ceil(8)
     }
 

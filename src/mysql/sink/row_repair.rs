@@ -54,7 +54,7 @@ impl RepairSql {
         let mut statements = Vec::new();
         self.0.in_order(&change, RowCheck::Image, &mut statements)?;
         let texts: Vec<&str> = statements.iter().map(|statement| statement.sql.as_str()).collect();
-        // Whoever runs them must not be left with the first alone.
+        // Several statements form one transaction, so that an operator cannot end up with only the first applied.
         Ok(match texts[..] {
             [_, _, ..] => format!("START TRANSACTION; {}; COMMIT", texts.join("; ")),
             _ => texts.concat(),
@@ -70,7 +70,7 @@ impl RepairSql {
         }
     }
 
-    /// The statements for rows of a table with a key: all that go, before any that comes.
+    /// Returns the statements for rows of a table with a key. All deletes come before any insert.
     fn statements<'a>(
         &self,
         rows: impl Iterator<Item = RowPair<'a>>,
@@ -88,7 +88,7 @@ impl RepairSql {
         self.0.effect(&effect, apply.limits(), RowCheck::Image)
     }
 
-    /// The statements that give a table without a key so many rows like this one instead of so many.
+    /// Returns the statements that change the number of copies of `row` in a keyless table from `before` to `after`.
     ///
     /// # Errors
     /// The row does not fit the table.
@@ -232,7 +232,7 @@ impl RowRepair {
     pub async fn close(mut self) {
         let connection = self.apply.session().connection_id();
         self.apply.close().await;
-        // What stays registered, the next owner clears away.
+        // If this fails, the next owner removes the registration.
         drop(registered_session::unregister(&mut self.control, &self.meta, &self.job, self.epoch, connection).await);
         self.control.close().await;
     }

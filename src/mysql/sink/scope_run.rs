@@ -1,8 +1,9 @@
 //! Carries a change of the job's tables out on the target (docs/algorithms/copy.md#scope).
 //!
-//! Driven by `target` when everything before the change is committed. First the tables that the target lacks are made, which harms nobody if it
-//! ends there. Then one fenced transaction has the new scope, the definitions and what is to be copied. What takes rows away comes only behind it:
-//! progress says that a table is to be emptied or made anew until that is done, so whoever dies on the way leaves it to the next owner.
+//! `target` drives this once everything before the change is committed. First the missing tables are created, which is harmless
+//! if the owner dies there. Then one fenced transaction commits the new scope, the definitions and what is to be copied. Rows are
+//! removed only after that. Progress marks a table as to be emptied or recreated until that is done, so the next owner can finish
+//! the work.
 
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ impl KeptAlive {
     }
 }
 
-/// Says how to go on at once: the whole job stands because of a table that came into it.
+/// Adds advice on how to resume at once, because one added table now stops the whole job.
 fn with_way_back(error: Error) -> Error {
     let Error::Unsuitable {
         object,
@@ -162,7 +163,7 @@ async fn copied_again(
     if writer.owner().has_loop_guard() {
         return Err(shared::no_copy_over_own_site(known));
     }
-    // The job may have said until now, or say only now, that others write there.
+    // The table counts as shared if the old or the new spec says that others write to it.
     let asked = if shared::is_merged(known) { known } else { &by.table };
     if let Some(other) = shared::other_owner(writer.owner().control(), &meta, &job, tables, asked).await? {
         return Err(shared::no_reset(asked, &other));
@@ -185,7 +186,7 @@ async fn copied_again(
         () if key.is_none() || unique.of(&table.name).any(|index| Some(index) != key) => OldRows::Emptied,
         () => OldRows::Replaced,
     };
-    // Those that it lacks it gets when all rows are there, unless it is made anew before.
+    // Missing indexes are built when all rows are there, unless the table is recreated first.
     let copy = &writer.committed().get().copy;
     let lacks_indexes = copy.iter().any(|row| row.table == known.name && row.lacks_indexes);
     Ok(CopyRow {
@@ -195,7 +196,7 @@ async fn copied_again(
     })
 }
 
-/// Empties the tables, or makes them anew, whose copy is to begin with that. After `stop` progress still says what is left to do.
+/// Empties or recreates the tables that need it before their copy. After `stop`, progress still says what is left to do.
 pub(super) async fn clear_tables(writer: &mut TransactionWriter, stop: &CancellationToken) -> Result<(), Error> {
     let is_due = |(_, row): &(usize, &CopyRow)| row.old_rows.is_due();
     let copy = writer.committed().get().copy.iter().enumerate();

@@ -1,7 +1,7 @@
-//! Tables of the target into which several tables of sources go: of one job, or of several jobs of this schema of peer's tables.
+//! Target tables that several source tables write into, whether of one job or of several jobs with the same meta schema.
 //!
-//! Asked by `writer` when a job starts, and before anything that would take all rows of a table away. What stands in `peer_meta.shape`
-//! is believed. A job that keeps its tables in another schema is not seen, and an application neither: of those only the job itself can tell, by
+//! `writer` asks when a job starts, and before anything that would remove all rows of a table. The answer relies on
+//! `peer_meta.shape`. Jobs with another meta schema and applications are not visible there; the job must declare them with
 //! `merge = true`.
 
 use crate::core::ids::JobId;
@@ -77,7 +77,7 @@ pub(super) async fn others(
         quote::text(&target)
     );
     for (job, text) in session.rows::<(String, String)>(sql).await? {
-        // What another version wrote and this one cannot read is not this job's to judge.
+        // A definition that another version wrote and this one cannot read is ignored.
         let Ok(other) = serde_json::from_str::<TableSchema>(&text) else {
             continue;
         };
@@ -136,7 +136,7 @@ pub(super) fn whole_table_of_two_sites(ddl: &Ddl, table: &TableSchema) -> Error 
     }
 }
 
-/// A job with a loop guard copies no table again.
+/// Returns the error for a job with a loop guard, which must never copy a table again.
 pub(super) fn no_copy_over_own_site(table: &TableSchema) -> Error {
     Error::Unsuitable {
         object: format!("table {} of the target", table.on_target().name),

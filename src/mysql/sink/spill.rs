@@ -1,9 +1,10 @@
 //! A statement that is longer than a packet: its long values go to the server before it, in pieces.
 //!
-//! Used by `apply`. As SQL a value takes two bytes for one, so a BLOB that the source took in one packet does not fit one of the
-//! target. The pieces are put together in user variables, which hold as much as a packet; a value beyond that stays where it is.
+//! `apply_session` uses this. A hex literal doubles the size of a value, so a BLOB that fitted a packet of the source may not fit
+//! one of the target. The pieces are joined in user variables, which hold as much as a packet; a larger value stays in the
+//! statement.
 
-/// Hex digits from which a value is taken out: two of them more or less decide nothing.
+/// A literal with at least this many hex digits is taken out of the statement. The exact threshold does not matter.
 const LONG_DIGITS: usize = 1 << 20;
 /// Bytes of a value in one piece, at most: a packet of 8 MiB.
 const PIECE_BYTES: usize = 4 << 20;

@@ -88,7 +88,7 @@ impl TableSql {
             names.collect::<Vec<_>>().join(",")
         };
         let key_columns = schema.key.as_ref().map_or(&[][..], |key| &key.columns);
-        // The key stays, but a moment in it must be said: the server gives a column ON UPDATE CURRENT_TIMESTAMP its present otherwise.
+        // The key does not change, but a time column in it must be assigned, or `ON UPDATE CURRENT_TIMESTAMP` would overwrite it.
         let is_moment = |at: &usize| {
             matches!(
                 schema.columns[*at].kind,
@@ -169,7 +169,7 @@ impl TableSql {
     /// column of it is as it was on the source.
     pub fn effect(&self, effect: &TableEffect, limits: StatementLimits, check: RowCheck) -> Result<Vec<CheckedStatement>, Error> {
         let mut statements = Vec::new();
-        // Rows go before others come: the server may find two keys equal whose bytes are not.
+        // Deletes go before inserts, because the server may treat two keys as equal whose bytes differ.
         let (gone, kept): (Vec<_>, Vec<_>) = effect.partials.iter().partition(|(_, after)| after.is_none());
         for (before, after) in gone {
             self.folded(before, after.as_ref(), check, &mut statements)?;
@@ -203,8 +203,8 @@ impl TableSql {
         Ok(statements)
     }
 
-    /// Lets a row come and go, so that its number is used up here too. Where a unique value was lent from it to a row that stays, the
-    /// server refuses, and the group is applied row by row.
+    /// Inserts and deletes a transient row, so that its auto-increment number is used up on the target too. If a remaining row
+    /// has taken over one of its unique values, the server refuses, and the group is applied row by row.
     fn pass(&self, effect: &TableEffect, limits: StatementLimits, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
         statements.extend(self.rows(effect.passing.iter(), limits, &self.insert)?);
         statements.extend(self.rows(effect.passing.iter(), limits, &self.delete)?);

@@ -1,8 +1,9 @@
 //! The target as its owner writes it: taken over, written in the order of the source, released.
 //!
-//! The MySQL kind of `flow::sink`; `applier` gives it the items of a stream. It holds the parts and keeps them apart: the writer commits one transaction
-//! at a time, and only while nothing is in flight in the queue. After an error with `is_connection_gone`, and when a call was dropped
-//! before it ended, the value is useless and the job is acquired again: progress tells what was committed.
+//! This is the MySQL implementation of `flow::sink`; `applier` gives it the items of a stream. It coordinates the parts: the
+//! writer commits one transaction at a time, and only while the queue has nothing in flight. After an error with
+//! `is_connection_gone`, or a cancelled call, the value must not be used again. The job is then acquired anew, and progress shows
+//! what was committed.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -52,7 +53,7 @@ pub struct Target {
     indexes: PendingIndexes,
 }
 
-/// What the target has to say while nothing is written.
+/// What can happen in the target while the applier waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetEvent {
     /// `completed` has something to return.
@@ -153,8 +154,8 @@ impl Target {
         scope_run::run(change, &mut self.writer).await
     }
 
-    /// Empties the tables, or makes them anew, whose copy is to begin with that. Nothing may be in flight. After `stop` the rest is left to the next
-    /// owner, and nothing may be copied.
+    /// Empties or recreates the tables that need it before their copy. Nothing may be in flight. After `stop` the rest is left to
+    /// the next owner, and nothing may be copied.
     pub(super) async fn clear_tables(&mut self, stop: &CancellationToken) -> Result<(), Error> {
         scope_run::clear_tables(&mut self.writer, stop).await
     }
@@ -164,7 +165,7 @@ impl Target {
         self.writer.name_table(id, table).await
     }
 
-    /// Makes `next` the next number of a table if it is behind. Nothing may be in flight.
+    /// Raises the auto-increment counter of a table to `next`. Nothing may be in flight.
     pub async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
         self.writer.raise_counter(table, next).await
     }
@@ -198,7 +199,7 @@ impl Target {
         self.queue.has_chunks()
     }
 
-    /// Work of this kind may be submitted: nobody must look at each commit, and the last ones did not fail.
+    /// Returns whether groups may run in parallel: no commit needs individual handling, and the last ones did not fail.
     #[must_use]
     pub fn may_submit_groups(&self) -> bool {
         !self.queue.is_cautious() && !self.writer.committed().has_notes() && !self.writer.is_paired()
@@ -214,8 +215,9 @@ impl Target {
         self.writer.reading_local_writes().await
     }
 
-    /// A chunk may be submitted, with the empty transactions before it: the last ones did not fail, and no transaction that was skipped or paused
-    /// the job is among the empty ones. One that takes the place of rows goes alone: two of them would wait for each other's locks.
+    /// Returns whether a chunk may run in parallel, with the empty transactions `before` it. It may not after recent failures, or
+    /// if one of those transactions was skipped or paused the job. Nor may a chunk that replaces old rows, because two such
+    /// chunks would wait for each other's locks.
     #[must_use]
     pub fn may_submit_chunk(&self, chunk: &Chunk, before: Option<&Group>) -> bool {
         !self.queue.is_cautious_with_chunks()
@@ -240,7 +242,7 @@ impl Target {
         self.queue.submit(work, credit, &mut self.writer).await
     }
 
-    /// Waits until the target has something to say; for ever when nothing is in flight and no index is due. Cancel safe.
+    /// Waits for the next event; for ever if nothing is in flight and no index is due. Cancel safe.
     pub async fn event(&mut self) -> TargetEvent {
         let is_index_due = self.writer.committed().is_index_due();
         tokio::select! {
@@ -300,13 +302,13 @@ impl Target {
         self.writer.needs_whole_images()
     }
 
-    /// Indexes are built in a way that stands no writing beside it.
+    /// Returns whether an index build is running during which nothing may be written.
     #[must_use]
     pub fn is_building_exclusively(&self) -> bool {
         self.indexes.is_exclusive()
     }
 
-    /// Commits that a table has its indexes, which is returned, or begins to build those of the next. Nothing may be in flight.
+    /// Commits a finished index build and returns its table's copy row, or starts the next build. Nothing may be in flight.
     pub async fn build_pending_indexes(&mut self) -> Result<Option<CopyRow>, Error> {
         self.indexes.proceed(&mut self.writer).await
     }
@@ -459,7 +461,8 @@ impl Sink for Target {
         }
     }
 
-    /// Without a source nothing is in flight. Indexes that wait are built all the same: whoever lost the source may need the target.
+    /// Without a source nothing is in flight. Pending indexes are still built, because users who lost the source may need the
+    /// target.
     async fn idle(&mut self, meter: &SinkMeter) -> Result<(), FlowError> {
         if let Some(row) = self.build_pending_indexes().await? {
             meter.copied(&row);

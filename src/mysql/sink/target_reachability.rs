@@ -1,8 +1,8 @@
 //! Tells when this peer does not reach the target any more, whatever the sink is waiting for.
 //!
-//! `flow::sink_flow` runs it beside everything it does. A commit, a schema change or a lock may take minutes and must be left alone, so a dead
-//! line cannot be told from their silence. A ping on a connection of its own can: the server answers it without a lock, a disk or the
-//! work of others. A server that refuses the connection counts as reached: it answers.
+//! `flow::sink_flow` runs this beside the sink. A commit, a schema change or a lock wait may take minutes, so silence on their
+//! connections does not prove a dead link. A ping on a separate connection does, because the server answers it without locks or
+//! disk. A server that refuses the connection has answered, and counts as reached.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
 //! The job's tables in the target: how the rows of each are written, and how they are checked.
 //!
-//! Kept by `writer`, named anew when the target is taken over and after each schema change. Rows go as SQL, or as row events where the
-//! table of the target has the columns that the source's has. That is known anew for each stream: whoever changes a table of the target in
-//! between has the columns of the events in another place, as with MySQL's own replica. When the server refuses events whose rows fit as
-//! SQL, no more are sent on this stream.
+//! `writer` keeps this, and rebuilds it after a takeover and after each schema change. Rows go as row events if the target's
+//! table has the source's columns, else as SQL. That is checked once per stream: if somebody alters a target table in between,
+//! events write to the wrong columns, as on MySQL's own replica. If the server refuses events whose rows fit as SQL, the rest of
+//! the stream goes as SQL.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::mysql::sink::statement::{CheckedStatement, StatementLimits, TableSql}
 use crate::mysql::sink::triggers;
 use crate::mysql::source::schema::inspect::{self, TABLES_AT_ONCE, UniqueIndexNames};
 
-/// Fewer rows of a group go as SQL: in one packet with what commits them, which events cannot.
+/// A table with fewer rows in a group goes as SQL, which can share a packet with the COMMIT. Row events cannot.
 pub(super) const GROUP_ROWS_MIN: usize = 16;
 
 /// Questions about [`TABLES_AT_ONCE`] tables between two heartbeats.
@@ -303,8 +303,8 @@ impl TargetTables {
         self.needs_whole_images
     }
 
-    /// The same, when this group did not fit. Its minimal images may also be the source's own, which come no other way: whole ones are asked
-    /// for once.
+    /// Asks for whole images after this group did not fit. This happens only once, because the source itself may log minimal
+    /// images.
     pub fn ask_for_whole_images(&mut self, group: &Group) -> bool {
         let mut changes = group.parts.iter().flat_map(|part| &part.changes);
         let is_asked = self.may_be_minimal && !self.needs_whole_images;

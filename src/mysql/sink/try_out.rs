@@ -1,10 +1,9 @@
-//! The tables of a job, made empty on the target before there is a job: what the server refuses now, it would refuse then.
+//! Creates a job's tables empty on the target before the job exists, to find out early which of them the server refuses.
 //!
-//! Asked by `mysql::sink::preflight`. The tables are made by the statements of `create`, in a session as the job's own, in the schema of empty
-//! tables that `shadow` keeps beside peer's own, under names that no other try has. Foreign keys lead to the tables of the try; of a
-//! parent that the job does not make there is an empty stand-in, so that nothing waits for a lock on a table in use. Afterwards the tables are
-//! dropped, and the schema if nothing else is in it. The names tell whose session made them: what a peer that died has left is dropped by the
-//! next try.
+//! `mysql::sink::preflight` asks for this. The tables are created as `create` would, but under unique names in the scratch schema
+//! of `shadow`. Foreign keys refer to these scratch tables, or to an empty stand-in for a parent outside the job, so that no
+//! table in use is locked. Afterwards the tables are dropped, and the schema too if it is empty. The names contain the session's
+//! id, so the next try can drop what a dead peer left.
 //!
 //! The statements stay out of the target's binlog where the account may say so (SESSION_VARIABLES_ADMIN): its replicas have no use for
 //! them. Else they are logged, and replicas make and drop the same empty tables. The schema itself is always logged, because `shadow` uses it.
@@ -225,7 +224,7 @@ impl<'a> Scratch<'a> {
         definition::relocated(create_sql, name, constraint, parent)
     }
 
-    /// `peer_try_7_t3_`: ends in a character that no other of them goes on with.
+    /// Returns a name like `peer_try_7_t3_`. The last character keeps it from being a prefix of another such name.
     fn scratch_name(&self, kind: &str, number: usize, stands_for: &str) -> String {
         let name = format!("{}{kind}{number}_", self.prefix);
         let mut names = self.names.borrow_mut();

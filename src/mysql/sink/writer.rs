@@ -46,7 +46,8 @@ pub(super) mod replay;
 
 /// Times a transaction is tried when locks are in its way; each wait is 2 s (guess: if it takes longer, an operator must look).
 const LOCK_TRIES: u32 = 5;
-/// Old rows that are deleted in one transaction, a second or two: a chunk takes the place of so many at most, and what is beyond goes before it.
+/// Maximum old rows that one transaction deletes, which takes a second or two. If a chunk replaces more, the excess is deleted in
+/// earlier transactions.
 const CLEARED_ROWS_MAX: u64 = 50_000;
 /// Old rows that one statement deletes. It has two minutes, and a slow disk with many indexes may need some milliseconds for each row.
 const CLEARED_AT_ONCE: u64 = 5_000;
@@ -118,7 +119,7 @@ impl TransactionWriter {
             let meta = owner.meta().clone();
             Ok((progress, session, meta.protected(owner.control()).await?))
         };
-        // An owner that leaves its name in the fence seems to have died.
+        // On failure the fence is released, or the next owner would conclude that this one crashed.
         let (progress, session, protected) = match opening.await {
             Ok(opened) => opened,
             Err(error) => {
@@ -223,7 +224,7 @@ impl TransactionWriter {
         }
     }
 
-    /// Another connection has committed this, with nothing else that the conflicts would tell.
+    /// Records a commit that another connection made and that changed no conflict records.
     pub fn confirm(&mut self, next: NextProgress) -> Seq {
         let conflicts = self.progress.conflicts().clone();
         self.progress.commit(next, conflicts)
@@ -300,7 +301,7 @@ impl TransactionWriter {
         self.commit(&[], next, 0).await
     }
 
-    /// Keeps what the job replicates beside progress that has all but this.
+    /// Stores the job's scope for progress that an earlier version wrote without one.
     pub async fn record_scope(&mut self, scope: JobScope) -> Result<Seq, Error> {
         let progress = self.progress.get().clone();
         let next = NextProgress::replace(Progress {
@@ -572,7 +573,7 @@ impl TransactionWriter {
         self.commit_emptied(next).await
     }
 
-    /// The source gives a row of this table `next` as its next number. Nothing may be in flight.
+    /// Raises the auto-increment counter of a table to `next`, the source's value. Nothing may be in flight.
     pub async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
         let outcome = counters::raise(self.session.session(), &table.on_target().name, next).await;
         // A table that was looked at stays locked until the transaction ends.
