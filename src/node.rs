@@ -62,7 +62,7 @@ pub struct NodeOptions {
 /// How long others may take to have the tasks of a peer that ends. Sinks end by themselves, so this is for a source
 /// whose sink is elsewhere; who stops a peer waits for it.
 const END_HAND_OVER_MAX: Duration = Duration::from_secs(2);
-/// The same for `leave`: the person who asked wants the tasks moved, not the process gone.
+/// The same for `leave`: the operator who asked wants the tasks moved, not the process gone.
 const LEAVE_HAND_OVER_MAX: Duration = Duration::from_secs(30);
 
 /// How long the listeners may take to finish the requests in hand.

@@ -56,7 +56,7 @@ pub fn run(client: &Client, elect: &Elect, is_json: bool) -> Result<u8, CommandE
         began: Instant::now(),
         silence: SilenceWatch::default(),
         expired: Vec::new(),
-        is_cut_off: false,
+        is_disconnected: false,
     };
     let runtime = command_runtime()?;
     let ended = runtime.block_on(async {
@@ -133,7 +133,7 @@ struct Election<'a> {
     /// The candidates that were silent for too long at the last answer.
     expired: Vec<ElectionCandidate>,
     /// The last step failed, and that was said.
-    is_cut_off: bool,
+    is_disconnected: bool,
 }
 
 impl Election<'_> {
@@ -270,11 +270,11 @@ impl Election<'_> {
     async fn try_step(&mut self, step: CandidateStep) -> Result<Option<ElectionQueue>, CommandError> {
         match self.send(step).await {
             Ok(queue) => {
-                (self.expired, self.is_cut_off) = (self.silence.expired(&queue, self.began.elapsed()), false);
+                (self.expired, self.is_disconnected) = (self.silence.expired(&queue, self.began.elapsed()), false);
                 Ok(Some(queue))
             }
             Err(error) if error.kind.may_pass() => {
-                if !std::mem::replace(&mut self.is_cut_off, true) {
+                if !std::mem::replace(&mut self.is_disconnected, true) {
                     terminal::talk_line(&format!("trying again: {error}"));
                 }
                 Ok(None)

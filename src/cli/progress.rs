@@ -158,16 +158,16 @@ fn rows_of(table: &TableProgress) -> String {
 /// Lines in a log: when the state changes, and each 5 s.
 #[derive(Default)]
 pub struct Lines {
-    told: Option<(JobPhase, Instant)>,
+    last_printed: Option<(JobPhase, Instant)>,
 }
 
 impl Lines {
     fn show(&mut self, view: &StatusView) {
         let is_due = self
-            .told
+            .last_printed
             .is_none_or(|(state, at)| state != view.state || at.elapsed() >= LINE_EVERY);
         if is_due {
-            self.told = Some((view.state, Instant::now()));
+            self.last_printed = Some((view.state, Instant::now()));
             terminal::talk_line(&summary(view));
         }
     }

@@ -130,8 +130,8 @@ pub fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandError> {
 
 fn tell(name: &str, endpoints: &[String], certificates: &[String], file: &Path, is_json: bool) {
     if is_json {
-        let told = serde_json::json!({ "name": name, "endpoints": endpoints, "certificates": certificates, "file": file });
-        return terminal::line(&told.to_string());
+        let summary = serde_json::json!({ "name": name, "endpoints": endpoints, "certificates": certificates, "file": file });
+        return terminal::line(&summary.to_string());
     }
     terminal::line(&file.display().to_string());
     terminal::talk_line(&format!(

@@ -133,7 +133,7 @@ impl Peer {
         })
     }
 
-    /// Reads the greeting and shows the token, or else repeats its word, which allows more than looking. Returns what a person should see of it.
+    /// Reads the greeting and shows the token, or else repeats its word, which allows more than looking. Returns what an operator should see of it.
     fn greet(&mut self) -> io::Result<String> {
         let greeting = self.answer()?;
         if let Some(token) = self.token.take() {

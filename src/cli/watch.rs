@@ -49,7 +49,7 @@ pub fn follow(client: &Client, submitted: &SubmitView, limit: Duration, is_json:
         submitted,
         progress: ProgressDisplay::new(),
         last: None,
-        told_placement: false,
+        has_shown_placement: false,
     };
     let outcome = runtime.block_on(watch.run(limit));
     watch.progress.finish();
@@ -80,7 +80,7 @@ struct Watch<'a> {
     submitted: &'a SubmitView,
     progress: ProgressDisplay,
     last: Option<HeardStatus>,
-    told_placement: bool,
+    has_shown_placement: bool,
 }
 
 impl Watch<'_> {
@@ -135,8 +135,8 @@ impl Watch<'_> {
 
     fn show(&mut self, view: &StatusView) {
         self.progress.show(view);
-        if view.state == JobPhase::Unplaced && !view.placement.is_empty() && !self.told_placement {
-            self.told_placement = true;
+        if view.state == JobPhase::Unplaced && !view.placement.is_empty() && !self.has_shown_placement {
+            self.has_shown_placement = true;
             self.progress.say(&format!("{} waits for a peer that may run it:", view.name));
             self.progress
                 .say(placement_text(&view.placement, &view.placement_summary, WIDTH_DEFAULT).trim_end());
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_job_is_told_with_its_newest_error() {
+    fn a_failed_job_is_reported_with_its_newest_error() {
         let mut view = status(JobPhase::Failed);
         let error = |code: &str| ErrorReport {
             at: String::new(),
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hold_is_told_with_its_reason_not_with_an_old_error() {
+    fn a_hold_is_reported_with_its_reason_not_with_an_old_error() {
         let mut view = status(JobPhase::Stopped);
         view.reason = Some("stopped by bj-1".into());
         let Verdict::Stuck(faults) = verdict(&view, &submitted()) else {

@@ -84,8 +84,8 @@ impl<'a> JobSummary<'a> {
     /// How far behind the target is: as its sink says, else by the time that nothing was written.
     #[must_use]
     pub fn lag_ms(&self, now_ms: u64) -> Option<u64> {
-        let told = self.running().and_then(|brief| brief.lag_ms);
-        told.or_else(|| self.last().map(|last| last.lag_ms(now_ms)))
+        let published_lag = self.running().and_then(|brief| brief.lag_ms);
+        published_lag.or_else(|| self.last().map(|last| last.lag_ms(now_ms)))
     }
 
     /// What a sink publishes that runs and is meant to.

@@ -1,6 +1,6 @@
 //! Moments and spans as people say them: `07:22 UTC`, `12 min`.
 //!
-//! Records and reports carry wall time as RFC 3339 text. A peer and the person who asks it may live in different time zones, so a moment names
+//! Records and reports carry wall time as RFC 3339 text. A peer and the operator who asks it may live in different time zones, so a moment names
 //! its zone, and says how long ago it was.
 
 use crate::commands::text::UNKNOWN;

@@ -148,7 +148,7 @@ fn put_sink(line: &mut String, view: &StatusView, width: u16) {
 
 /// What is wrong now, each error once, with what is done about it.
 fn put_troubles(line: &mut String, view: &StatusView, width: u16) {
-    let mut told: Vec<&str> = Vec::new();
+    let mut shown_errors: Vec<&str> = Vec::new();
     if let Some(failure) = &view.failure {
         let of = if failure.moves > 0 {
             format!(" after {} moves", failure.moves)
@@ -157,23 +157,23 @@ fn put_troubles(line: &mut String, view: &StatusView, width: u16) {
         };
         let place = format!("version {} on {} at {}{of}", failure.version, failure.peer, failure.error.at);
         put_error(line, &failure.error, &place, width);
-        told.push(&failure.error.text);
+        shown_errors.push(&failure.error.text);
     }
     for retry in &view.retries {
         put_wrapped(line, "retry", &next_try(retry), width);
     }
     for error in view.retries.iter().map(|retry| &retry.error) {
-        if !told.contains(&error.text.as_str()) {
+        if !shown_errors.contains(&error.text.as_str()) {
             // The list of errors knows how often it came.
             let known = view.errors.iter().find(|known| known.text == error.text).unwrap_or(error);
             put_error(line, known, &times(known), width);
-            told.push(&error.text);
+            shown_errors.push(&error.text);
         }
     }
     for error in &view.errors {
-        if !told.contains(&error.text.as_str()) {
+        if !shown_errors.contains(&error.text.as_str()) {
             put_error(line, error, &times(error), width);
-            told.push(&error.text);
+            shown_errors.push(&error.text);
         }
     }
     if let Some(newest) = view.solved_errors.first() {

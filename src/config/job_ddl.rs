@@ -1,4 +1,4 @@
-//! `[sink] on_ddl`: one word for all changes of definitions, or one per kind.
+//! `[sink] on_ddl`: one word for all schema changes, or one per kind.
 //!
 //! Called by `config::job`. Refuses to skip what would leave nobody knowing which table a row belongs to. `[filter] skip` may say the same.
 

@@ -243,7 +243,7 @@ fn spread(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<Spread> {
 
 fn targets(block: &Section<'_, '_>, faults: &mut FaultList) -> Vec<SpreadTarget> {
     let mut targets: Vec<SpreadTarget> = Vec::new();
-    let mut told = 0;
+    let mut percent_sum = 0;
     for target in block.sections("target", &["value", "percent"], faults) {
         let value = target.required_text("value", "shanghai", faults);
         if target.node("percent").is_none() && target.is_present() {
@@ -258,10 +258,10 @@ fn targets(block: &Section<'_, '_>, faults: &mut FaultList) -> Vec<SpreadTarget>
             let found = format!("`{}` a second time", value.value);
             faults.value(&value, &found, "each value once", "remove this target");
         }
-        told += percent.value;
-        if told > 100 && told - percent.value <= 100 {
-            let fix = format!("percent = {}", percent.value - (told - 100));
-            faults.value(&percent, &format!("{told} in all"), "at most 100 in all", &fix);
+        percent_sum += percent.value;
+        if percent_sum > 100 && percent_sum - percent.value <= 100 {
+            let fix = format!("percent = {}", percent.value - (percent_sum - 100));
+            faults.value(&percent, &format!("{percent_sum} in all"), "at most 100 in all", &fix);
         }
         targets.push(SpreadTarget {
             value: value.value,

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn every_wrong_setting_is_told_at_once() {
+    fn every_wrong_setting_is_reported_at_once() {
         let bad = words(&[
             "sink.host=h",
             "link.rate=fast",

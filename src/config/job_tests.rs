@@ -249,7 +249,7 @@ fn a_start_is_a_word_a_set_or_a_position() {
 }
 
 #[test]
-fn a_value_that_could_never_be_is_told_from_one_that_comes_later() {
+fn a_value_that_could_never_be_is_reported_from_one_that_comes_later() {
     for (tail, code) in [
         ("[restart]\nattempts = -1", "PEER1104"),
         ("[filter]\nskip = [\"dml.truncate\"]", "PEER1104"),

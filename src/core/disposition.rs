@@ -12,7 +12,7 @@ pub enum Disposition {
     Retry,
     /// This peer cannot, another might: the task moves.
     Replace,
-    /// Configuration, missing binlog, unsupported schema: nobody tries again until a person acts.
+    /// Configuration, missing binlog, unsupported schema: nobody tries again until an operator acts.
     Fatal,
     /// The fence was lost to a newer epoch: stop quietly.
     Superseded,

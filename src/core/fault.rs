@@ -1,7 +1,7 @@
 //! A refusal as people read it: which object, what was found, what was expected, what to do.
 //!
 //! Made wherever something is refused (config, preflight, effect errors), collected in `Faults` so that a list comes whole,
-//! printed on a terminal by `Display` and sent as JSON in the shape of every HTTP answer. Holds no secret: whoever makes a fault
+//! printed on a terminal by `Display` and sent as JSON in the format of every HTTP answer. Holds no secret: whoever makes a fault
 //! puts `***` in place of a password.
 
 use std::fmt;

@@ -74,7 +74,7 @@ pub struct Member {
     pub capacity: u32,
     /// Takes no new task, hands over the ones it has.
     pub is_draining: bool,
-    /// Life, as seen from here.
+    /// Whether the peer is alive, as seen from here.
     pub state: MemberState,
     /// What it runs.
     pub tasks: TaskCounts,

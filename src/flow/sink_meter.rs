@@ -705,7 +705,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_job_without_a_source_says_why_until_one_beats() {
+    async fn a_job_without_a_source_says_why_until_one_sends_a_heartbeat() {
         let meter = SinkMeter::default();
         meter.stuck(None, "no peer may run the source task".into());
         assert_eq!(meter.status().reason.as_deref(), Some("no peer may run the source task"));

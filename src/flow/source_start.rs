@@ -74,7 +74,7 @@ pub struct SourceHistory {
     pub relay: Option<RelayLog>,
 }
 
-/// Finds where to begin: at the target's progress, or for a job without progress at the present. `told` learns how many tables are read.
+/// Finds where to begin: at the target's progress, or for a job without progress at the present. `tables_read` learns how many tables are read.
 ///
 /// # Errors
 /// The server lacks transactions, tables or binlogs the job needs, or cannot be reached.
@@ -83,13 +83,13 @@ pub async fn prepare(
     spec: &JobSpec,
     mut progress: Progress,
     source: &SourceHistory,
-    told: &watch::Sender<Option<TablesRead>>,
+    tables_read: &watch::Sender<Option<TablesRead>>,
 ) -> Result<Start, Error> {
     let target_uuid = std::mem::take(&mut progress.target_uuid);
     let takes_origins = std::mem::take(&mut progress.takes_origins);
     let acknowledged = progress.acknowledged.take();
     let mut start = if progress.is_fresh() {
-        begin(session, spec, told).await?
+        begin(session, spec, tables_read).await?
     } else {
         go_on(session, spec, progress, source).await?
     };
@@ -180,11 +180,11 @@ fn keyless(tables: &[TableSchema], row: &CopyRow) -> Option<SchemaId> {
     Some(schema_id(at))
 }
 
-async fn begin(session: &mut Session, spec: &JobSpec, told: &watch::Sender<Option<TablesRead>>) -> Result<Start, Error> {
+async fn begin(session: &mut Session, spec: &JobSpec, tables_read: &watch::Sender<Option<TablesRead>>) -> Result<Start, Error> {
     let is_copied = matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly);
     let (executed, tables) = match &spec.source.start {
         StartPoint::Snapshot | StartPoint::SnapshotOnly | StartPoint::Now => {
-            let found = definitions_now(session, spec, is_copied, told).await?;
+            let found = definitions_now(session, spec, is_copied, tables_read).await?;
             (found.executed, found.tables)
         }
         StartPoint::Gtid(set) => {
@@ -233,11 +233,11 @@ async fn definitions_now(
     session: &mut Session,
     spec: &JobSpec,
     is_copied: bool,
-    told: &watch::Sender<Option<TablesRead>>,
+    tables_read: &watch::Sender<Option<TablesRead>>,
 ) -> Result<Definitions, Error> {
     let deadline = Instant::now() + prepared_start::PATIENCE;
     loop {
-        let found = definitions::of_job(session, spec, told).await?;
+        let found = definitions::of_job(session, spec, tables_read).await?;
         let open = if is_copied {
             Vec::new()
         } else {

@@ -173,11 +173,11 @@ mod tests {
             ..Progress::default()
         };
         assert_eq!(present_scope(&asked, &of_earlier_version), of(&["old"]));
-        let told = Progress {
+        let recorded = Progress {
             scope: Some(Box::new(of(&["old", "added", "gone"]))),
             ..of_earlier_version.clone()
         };
-        assert_eq!(present_scope(&asked, &told), of(&["old", "added", "gone"]));
+        assert_eq!(present_scope(&asked, &recorded), of(&["old", "added", "gone"]));
         assert_eq!(
             present_scope(&asked, &Progress::default()),
             asked.scope(),

@@ -1,6 +1,6 @@
 //! What gossip and the exchange of the job table refuse.
 //!
-//! Made here and in `keys`, `membership`, `table_sync`; the callers log them or hand them to the person who asked. No error
+//! Made here and in `keys`, `membership`, `table_sync`; the callers log them or hand them to the operator who asked. No error
 //! here stops gossip: a fact that is refused leaves the old one in place.
 
 use std::time::Duration;
@@ -66,7 +66,7 @@ pub enum GossipError {
 }
 
 impl GossipError {
-    /// Returns what the error means: an exchange is tried again, a fact that is too long needs a person.
+    /// Returns what the error means: an exchange is tried again, a fact that is too long needs an operator.
     #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {

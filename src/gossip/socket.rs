@@ -25,15 +25,15 @@ use crate::transport::stream::Stream;
 use crate::wire::message::{GossipPacket, StreamKind};
 
 /// Packets waiting for one address. A late digest is worth little: two rounds of three packets.
-const LANE_PACKETS_MAX: usize = 6;
+const OUTBOUND_PACKETS_MAX: usize = 6;
 /// Packets received and not yet processed, of all peers.
 const INBOUND_PACKETS_MAX: usize = 256;
 /// Maximum number of addresses with a task of their own. Packets to further ones are dropped until an idle task ends.
-const LANES_MAX: usize = 1_024;
+const OUTBOUND_QUEUES_MAX: usize = 1_024;
 /// Streams read per peer. One is usual; a peer that reaches this one by two addresses has two.
 const READERS_PER_PEER_MAX: usize = 4;
 /// An outbound queue and its stream are closed after this long without a packet.
-const LANE_IDLE: Duration = Duration::from_secs(60);
+const OUTBOUND_IDLE: Duration = Duration::from_secs(60);
 /// Longest wait for the link to take one packet.
 const SEND_WITHIN: Duration = Duration::from_secs(2);
 /// How long a packet that asks for an answer may stay without one before the stream is opened anew. A peer that was killed
@@ -52,7 +52,7 @@ pub struct Carrier {
 struct Shared {
     endpoint: Endpoint,
     own: SocketAddr,
-    lanes: Mutex<HashMap<SocketAddr, Lane>>,
+    outbound_queues: Mutex<HashMap<SocketAddr, OutboundQueue>>,
     readers: Mutex<HashMap<NodeId, Vec<CancellationToken>>>,
     inbound: mpsc::Sender<(SocketAddr, ChitchatMessage)>,
     received: tokio::sync::Mutex<mpsc::Receiver<(SocketAddr, ChitchatMessage)>>,
@@ -62,7 +62,7 @@ struct Shared {
 }
 
 /// The outbound queue for one address.
-struct Lane {
+struct OutboundQueue {
     queue: mpsc::Sender<Packet>,
     /// When the last packet came from that address, in milliseconds since the carrier started.
     received_ms: Arc<AtomicU64>,
@@ -82,7 +82,7 @@ impl Carrier {
         let shared = Shared {
             endpoint,
             own,
-            lanes: Mutex::default(),
+            outbound_queues: Mutex::default(),
             readers: Mutex::default(),
             inbound,
             received: tokio::sync::Mutex::new(received),
@@ -120,8 +120,8 @@ impl Carrier {
 }
 
 impl Shared {
-    fn lanes(&self) -> MutexGuard<'_, HashMap<SocketAddr, Lane>> {
-        self.lanes.lock().expect("no code panics while it holds the lanes")
+    fn outbound_queues(&self) -> MutexGuard<'_, HashMap<SocketAddr, OutboundQueue>> {
+        self.outbound_queues.lock().expect("no code panics while it holds the lanes")
     }
 
     /// Registers the cancellation token of a new reader. If the peer has too many readers, the oldest is cancelled.
@@ -152,8 +152,8 @@ impl Shared {
                 tracing::warn!(peer = %stream.peer(), address = packet.from, "gossip packet not understood, stream closed");
                 return;
             };
-            if let Some(lane) = self.lanes().get(&from) {
-                lane.received_ms.store(self.now_ms(), Ordering::Relaxed);
+            if let Some(outbound) = self.outbound_queues().get(&from) {
+                outbound.received_ms.store(self.now_ms(), Ordering::Relaxed);
             }
             // This waits while gossip is behind. QUIC then slows the sender down, and the sender's queue drops packets.
             if self.inbound.send((from, message)).await.is_err() {
@@ -171,22 +171,22 @@ impl Shared {
         if to == self.own {
             return;
         }
-        let mut lanes = self.lanes();
-        if !lanes.contains_key(&to) {
-            if lanes.len() >= LANES_MAX || self.cancel.is_cancelled() {
+        let mut outbound_queues = self.outbound_queues();
+        if !outbound_queues.contains_key(&to) {
+            if outbound_queues.len() >= OUTBOUND_QUEUES_MAX || self.cancel.is_cancelled() {
                 return;
             }
-            lanes.insert(to, self.open_lane(to));
+            outbound_queues.insert(to, self.open_outbound(to));
         }
-        if lanes[&to].queue.try_send(packet).is_err() {
+        if outbound_queues[&to].queue.try_send(packet).is_err() {
             tracing::debug!(address = %to, "gossip packet dropped");
         }
     }
 
-    fn open_lane(self: &Arc<Self>, to: SocketAddr) -> Lane {
-        let (queue, packets) = mpsc::channel(LANE_PACKETS_MAX);
+    fn open_outbound(self: &Arc<Self>, to: SocketAddr) -> OutboundQueue {
+        let (queue, packets) = mpsc::channel(OUTBOUND_PACKETS_MAX);
         let received_ms = Arc::new(AtomicU64::new(0));
-        let run = LaneRun {
+        let run = OutboundTask {
             shared: Arc::clone(self),
             to,
             packets,
@@ -199,12 +199,12 @@ impl Shared {
                 () = run.run() => {}
             }
         });
-        Lane { queue, received_ms }
+        OutboundQueue { queue, received_ms }
     }
 }
 
 /// The task that sends the packets of one outbound queue.
-struct LaneRun {
+struct OutboundTask {
     shared: Arc<Shared>,
     to: SocketAddr,
     packets: mpsc::Receiver<Packet>,
@@ -217,7 +217,7 @@ enum StreamEnd {
     Lost,
 }
 
-impl LaneRun {
+impl OutboundTask {
     async fn run(mut self) {
         let mut pause = PAUSE_MIN;
         loop {
@@ -272,12 +272,12 @@ impl LaneRun {
     /// Returns the next packet; `None` if the queue was idle and is now closed.
     async fn next(&mut self) -> Option<Packet> {
         loop {
-            if let Ok(packet) = timeout(LANE_IDLE, self.packets.recv()).await {
+            if let Ok(packet) = timeout(OUTBOUND_IDLE, self.packets.recv()).await {
                 return packet;
             }
-            let mut lanes = self.shared.lanes();
+            let mut outbound_queues = self.shared.outbound_queues();
             if self.packets.is_empty() {
-                lanes.remove(&self.to);
+                outbound_queues.remove(&self.to);
                 return None;
             }
         }

@@ -181,7 +181,7 @@ pub enum Error {
         /// Whose, since when, and what to do.
         text: String,
     },
-    /// The binlog holds something that this version must not apply. Nothing of the transaction was committed; a person acts.
+    /// The binlog holds something that this version must not apply. Nothing of the transaction was committed; an operator acts.
     #[error("transaction {gtid} on the source: found {found}, expected {expected}")]
     NotReplicable {
         /// The transaction, `none` between two.
@@ -193,7 +193,7 @@ pub enum Error {
         /// What to do.
         fix: String,
     },
-    /// Nobody can tell whether a change of definitions was run before its owner died; nothing was done since. A person acts.
+    /// Nobody can tell whether a schema change was run before its owner died; nothing was done since. An operator acts.
     #[error(
         "transaction {gtid} on the source, `{statement}`, was begun: table {table} of the target is neither as before it nor as after it, \
          found {found}, expected {expected}"
@@ -210,7 +210,7 @@ pub enum Error {
         /// The one that the statement makes.
         expected: String,
     },
-    /// The target refused a change of definitions that the source made. Its other steps may be done; a person acts.
+    /// The target refused a schema change that the source made. Its other steps may be done; an operator acts.
     #[error("transaction {gtid} on the source, `{statement}`: the target answered {reason}")]
     DdlFailed {
         /// The transaction.
@@ -220,7 +220,7 @@ pub enum Error {
         /// What the target says.
         reason: String,
     },
-    /// `on_ddl` says that a person decides about this change. Nothing of it is done.
+    /// `on_ddl` says that an operator decides about this change. Nothing of it is done.
     #[error("transaction {gtid} on the source, `{statement}`, waits: `on_ddl` says pause for {kind}")]
     DdlWaits {
         /// The transaction.
@@ -230,7 +230,7 @@ pub enum Error {
         /// What `on_ddl` calls it.
         kind: &'static str,
     },
-    /// A person passed over a change of definitions without which the rows behind it cannot be applied. Nothing of it is done.
+    /// An operator skipped a schema change without which the rows behind it cannot be applied. Nothing of it is done.
     #[error("transaction {gtid} on the source, `{statement}`, cannot be passed over: {reason}")]
     NotSkippable {
         /// The transaction.
@@ -249,7 +249,7 @@ pub enum Error {
         found: String,
         /// When it goes on.
         expected: String,
-        /// What a person can do.
+        /// What an operator can do.
         fix: String,
     },
     /// The job cannot go on with the server of `hosts` that it has read, or would read. It chooses again until it can.
@@ -453,7 +453,7 @@ impl Error {
         }
     }
 
-    /// The error as a person reads it.
+    /// The error as an operator reads it.
     #[must_use]
     pub fn fault(&self) -> Fault {
         let object = match self {

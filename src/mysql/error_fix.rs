@@ -1,4 +1,4 @@
-//! What a person can do about each way a database can fail us.
+//! What an operator can do about each way a database can fail us.
 //!
 //! Read with `mysql::error::Error`: shown behind its text. Decides nothing.
 
@@ -9,7 +9,7 @@ use crate::mysql::error::{Error, REGISTER};
 use crate::mysql::quote;
 
 impl Error {
-    /// What a person can do.
+    /// What an operator can do.
     #[must_use]
     pub fn fix(&self) -> String {
         match self {

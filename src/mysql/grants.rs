@@ -1,7 +1,7 @@
 //! What an account may do, from SHOW GRANTS.
 //!
 //! Used by preflight. Reads grants on everything, on schemas (patterns too) and on tables, those of active roles included, and takes
-//! off what partial revokes take off. Grants on columns and routines are passed over.
+//! off what partial revokes take off. Grants on columns and routines are skipped.
 
 use std::collections::BTreeSet;
 

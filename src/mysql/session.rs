@@ -294,9 +294,9 @@ impl Session {
 
     /// Says good-bye to the server; an error here means nothing.
     pub async fn close(self) {
-        let farewell = self.conn.disconnect();
+        let disconnecting = self.conn.disconnect();
         // Neither a refusal nor a time-out changes anything: the connection is gone for us either way.
-        drop(timeout(Duration::from_secs(1), farewell).await);
+        drop(timeout(Duration::from_secs(1), disconnecting).await);
     }
 
     /// Turns a driver error into ours.

@@ -37,7 +37,7 @@ use crate::commands::CommandRunner;
 use crate::commands::alerting::monitor;
 use crate::commands::alerting::notifier::AlertNotifier;
 use crate::commands::error::CommandError;
-use crate::commands::listeners::connection::Door;
+use crate::commands::listeners::connection::ListenSocket;
 use crate::commands::listeners::local_callers::LocalCallers;
 use crate::commands::listeners::{http, shell};
 use crate::config::cluster::{Config, load_cluster};
@@ -189,18 +189,18 @@ impl Listeners {
                 warn!(door = name, %error, "listener closed");
             }
         };
-        let mut webs = vec![("http", parts.door(self.http)?)];
+        let mut webs = vec![("http", parts.listen_socket(self.http)?)];
         match socket::listen(config) {
-            Ok(listener) => webs.push(("socket", Door::Unix(listener))),
+            Ok(listener) => webs.push(("socket", ListenSocket::Unix(listener))),
             // The other ways still work.
             Err(fault) => warn!(error = %fault, "this peer has no socket"),
         }
-        for (name, door) in webs {
+        for (name, listen_socket) in webs {
             let (callers, runner, metrics, stop) = (callers.clone(), runner.clone(), metrics.clone(), stop.clone());
-            served.spawn(async move { ended(name, http::serve(door, callers, runner, metrics, stop).await) });
+            served.spawn(async move { ended(name, http::serve(listen_socket, callers, runner, metrics, stop).await) });
         }
-        let (door, stop) = (parts.door(self.admin)?, stop.clone());
-        served.spawn(async move { ended("admin", shell::serve(door, callers, runner, stop).await) });
+        let (listen_socket, stop) = (parts.listen_socket(self.admin)?, stop.clone());
+        served.spawn(async move { ended("admin", shell::serve(listen_socket, callers, runner, stop).await) });
         Ok(())
     }
 }
@@ -249,15 +249,15 @@ pub(super) struct Parts {
 
 impl Parts {
     /// Wraps a TCP listener: plain on loopback, where the kernel knows who calls, and with TLS elsewhere.
-    fn door(&self, listener: TcpListener) -> Result<Door, CommandError> {
+    fn listen_socket(&self, listener: TcpListener) -> Result<ListenSocket, CommandError> {
         let is_loopback = listener
             .local_addr()
             .is_ok_and(|address| address.ip().to_canonical().is_loopback());
         if is_loopback {
-            return Ok(Door::Tcp(listener));
+            return Ok(ListenSocket::Tcp(listener));
         }
         let tls = self.certificate.server_config().map_err(|error| refuse(error.fault()))?;
-        Ok(Door::Tls(listener, tls))
+        Ok(ListenSocket::Tls(listener, tls))
     }
 
     pub(super) async fn start(config: &Config, mode: &Mode, listeners: &Listeners, ports: &Ports) -> Result<Self, CommandError> {

@@ -310,12 +310,12 @@ impl Endpoint {
     /// finish them before.
     pub async fn shutdown(&self) {
         self.shared.close();
-        let told = async {
+        let peers_notified = async {
             self.shared.endpoint.wait_idle().await;
             self.shared.tasks.wait().await;
         };
         // A peer that cannot be told notices by itself.
-        let _ = timeout(SHUT_DOWN_WITHIN, told).await;
+        let _ = timeout(SHUT_DOWN_WITHIN, peers_notified).await;
     }
 }
 

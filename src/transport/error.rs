@@ -1,4 +1,4 @@
-//! What can go wrong between peers, with what it means for a task and what a person should do.
+//! What can go wrong between peers, with what it means for a task and what an operator should do.
 //!
 //! Returned by everything in `transport`; `gossip` and `flow` wrap it. Codes PEER1201 to PEER1210 are about another peer,
 //! PEER1211 to PEER1216 (`key`) about the key file.
@@ -172,7 +172,7 @@ impl TransportError {
         }
     }
 
-    /// What a person reads.
+    /// What an operator reads.
     #[must_use]
     pub fn fault(&self) -> Fault {
         let peer = |addr: &SocketAddr| format!("peer {addr}");

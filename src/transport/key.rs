@@ -130,7 +130,7 @@ impl KeyError {
         Disposition::Fatal
     }
 
-    /// What a person reads.
+    /// What an operator reads.
     #[must_use]
     pub fn fault(&self) -> Fault {
         let object = |path: &Path| format!("key_file {}", path.display());
@@ -633,7 +633,7 @@ fn authority_public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, Str
     Ok(parsed.public_key().subject_public_key.data.to_vec())
 }
 
-/// The private keys in the file; what is none is passed over, and missed where it matters.
+/// The private keys in the file; what is none is skipped, and missed where it matters.
 fn private_keys(pem: &[u8]) -> impl Iterator<Item = KeyPair> + '_ {
     PrivateKeyDer::pem_slice_iter(pem)
         .filter_map(Result::ok)

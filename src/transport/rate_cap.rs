@@ -1,7 +1,7 @@
 //! Congestion control for a link whose rate is known: as much in flight as that rate needs, whatever single packets are lost.
 //!
 //! Used by `link_control` where cluster.toml says `congestion = "capped"`. On long links a loss-based controller gives most of the line away: at
-//! 60 ms and 0.1 % loss, Cubic keeps 1 % of 1 Gbit/s. This one keeps rate × round trip in flight and gives way only
+//! 60 ms and 0.1 % loss, Cubic keeps 1 % of 1 Gbit/s. This one keeps rate × round trip in flight and backs off only
 //! when a noticeable part of a round trip's bytes is lost: then the line is narrower than configured, or others want their share.
 
 use std::time::{Duration, Instant};

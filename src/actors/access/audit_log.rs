@@ -17,7 +17,7 @@ use crate::core::ids::NodeId;
 use crate::store::access_store::AccessStore;
 use crate::store::error::StoreError;
 
-/// Entries that wait for the disk; more wait at the door.
+/// Entries that wait for the disk; further senders wait for room.
 const WAITING_MAX: usize = 256;
 /// How long a command waits for its entry to be on disk; the command itself is done by then.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(3);

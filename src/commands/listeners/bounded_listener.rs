@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use crate::commands::listeners::connection::{ClientKey, ConnectionOrigin, Door, Wire};
+use crate::commands::listeners::connection::{ClientKey, ConnectionOrigin, ListenSocket, Wire};
 use crate::commands::listeners::local_callers::LocalCallers;
 use crate::core::access::caller::Caller;
 
@@ -28,7 +28,7 @@ const CALLER_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Accepts connections and gives each a place.
 pub struct BoundedListener {
-    door: Door,
+    listen_socket: ListenSocket,
     places: Arc<Places>,
 }
 
@@ -86,16 +86,16 @@ pub struct BoundedStream {
 }
 
 impl BoundedListener {
-    /// Bounds what comes in at `door`.
+    /// Limits the connections accepted from `listen_socket`.
     #[must_use]
-    pub fn new(door: Door, count_max: usize, wait_max: Duration) -> Self {
+    pub fn new(listen_socket: ListenSocket, count_max: usize, wait_max: Duration) -> Self {
         let places = Places {
             count_max,
             wait_max,
             taken: Mutex::default(),
         };
         Self {
-            door,
+            listen_socket,
             places: Arc::new(places),
         }
     }
@@ -196,7 +196,7 @@ impl Listener for BoundedListener {
 
     async fn accept(&mut self) -> (Self::Io, Self::Addr) {
         loop {
-            let (stream, origin) = self.door.accept().await;
+            let (stream, origin) = self.listen_socket.accept().await;
             let Some((place, evicted)) = self.places.take(origin.client()) else {
                 // Every request in hand is being worked on; the client sees a closed connection and may try again.
                 continue;
@@ -325,7 +325,10 @@ mod tests {
     async fn bounded(count_max: usize, wait_max: Duration) -> (BoundedListener, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let address = listener.local_addr().expect("bound");
-        (BoundedListener::new(Door::Tcp(listener), count_max, wait_max), address)
+        (
+            BoundedListener::new(ListenSocket::Tcp(listener), count_max, wait_max),
+            address,
+        )
     }
 
     #[tokio::test]
@@ -350,8 +353,8 @@ mod tests {
         let certificate = HttpsCertificate::of_cluster(&key, vec!["db7".into()]).expect("a certificate");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let address = listener.local_addr().expect("bound");
-        let door = Door::Tls(listener, certificate.server_config().expect("a configuration"));
-        let mut listener = BoundedListener::new(door, 1, Duration::from_millis(50));
+        let listen_socket = ListenSocket::Tls(listener, certificate.server_config().expect("a configuration"));
+        let mut listener = BoundedListener::new(listen_socket, 1, Duration::from_millis(50));
         let _silent = TcpStream::connect(address).await.expect("connects");
         let (mut held, _) = listener.accept().await;
         let flushed = tokio::time::timeout(Duration::from_secs(5), held.flush()).await;

@@ -1,6 +1,6 @@
 //! The ways to a peer: its Unix socket, TCP on loopback, and TCP with TLS elsewhere, as one kind of stream.
 //!
-//! `bounded_listener` accepts from a `Door` and gives each connection a place. A TLS handshake is made by the first read or write, so that a
+//! `bounded_listener` accepts from a `ListenSocket` and gives each connection a place. A TLS handshake is made by the first read or write, so that a
 //! client that dawdles in it keeps nobody waiting but itself.
 
 use std::fmt;
@@ -19,8 +19,8 @@ use tokio_rustls::{Accept, TlsAcceptor};
 
 use crate::commands::listeners::socket_owner::OwnSocket;
 
-/// Where connections come in.
-pub enum Door {
+/// A bound socket on which connections are accepted.
+pub enum ListenSocket {
     /// TCP in clear, for loopback only.
     Tcp(TcpListener),
     /// TCP with TLS.
@@ -105,7 +105,7 @@ impl fmt::Display for ConnectionOrigin {
     }
 }
 
-impl Door {
+impl ListenSocket {
     /// The next connection. Waits out errors such as too many open files.
     pub async fn accept(&mut self) -> (Wire, ConnectionOrigin) {
         loop {

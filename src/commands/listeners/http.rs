@@ -32,7 +32,7 @@ use crate::commands::http_request::{HttpMethod, HttpRequest};
 use crate::commands::job_summary::JobPhase;
 use crate::commands::jobs::Jobs;
 use crate::commands::listeners::bounded_listener::{BoundedListener, Connection};
-use crate::commands::listeners::connection::Door;
+use crate::commands::listeners::connection::ListenSocket;
 use crate::commands::listeners::local_callers::LocalCallers;
 use crate::commands::listeners::{page, shell};
 use crate::commands::members::{MemberStanding, Members};
@@ -96,13 +96,13 @@ type RequestPlace = Option<Arc<OwnedSemaphorePermit>>;
 /// # Errors
 /// The listener failed; nothing is served any more.
 pub async fn serve(
-    door: Door,
+    listen_socket: ListenSocket,
     callers: LocalCallers,
     runner: Arc<dyn CommandRunner>,
     metrics: Metrics,
     stop: CancellationToken,
 ) -> io::Result<()> {
-    let listener = BoundedListener::new(door, CONNECTIONS_MAX, WAIT_MAX);
+    let listener = BoundedListener::new(listen_socket, CONNECTIONS_MAX, WAIT_MAX);
     let (closing, tasks) = (stop.clone(), TaskTracker::new());
     let served = Served {
         runner,

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::commands::arguments::{JOB_TEXT_BYTES_MAX, JobText};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::listeners::bounded_listener::{BoundedListener, BoundedStream, Connection};
-use crate::commands::listeners::connection::Door;
+use crate::commands::listeners::connection::ListenSocket;
 use crate::commands::listeners::local_callers::LocalCallers;
 use crate::commands::listeners::shell_line::{self, ShellLine, ShellRequest};
 use crate::commands::text::WIDTH_DEFAULT;
@@ -61,9 +61,14 @@ pub struct ShellPeer {
 ///
 /// # Errors
 /// None at present: a failed accept is tried again. The form is that of `http::serve`.
-pub async fn serve(door: Door, callers: LocalCallers, runner: Arc<dyn CommandRunner>, stop: CancellationToken) -> io::Result<()> {
+pub async fn serve(
+    listen_socket: ListenSocket,
+    callers: LocalCallers,
+    runner: Arc<dyn CommandRunner>,
+    stop: CancellationToken,
+) -> io::Result<()> {
     let mut sessions = JoinSet::new();
-    let mut listener = BoundedListener::new(door, SESSIONS_MAX, IDLE_MAX);
+    let mut listener = BoundedListener::new(listen_socket, SESSIONS_MAX, IDLE_MAX);
     let peer = ShellPeer {
         runner,
         callers,

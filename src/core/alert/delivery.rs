@@ -131,13 +131,14 @@ mod tests {
         Incident::open(orders(), AlertRule::Lag, String::new(), None, opened_ms)
     }
 
-    /// `told` was delivered at 10, and reminders come after 100.
-    fn due(incident: &Incident, told: Option<&Incident>, muted_ms: u64, now_ms: u64) -> Option<AlertEvent> {
+    /// `notified` was delivered at 10, and reminders come after 100.
+    fn due(incident: &Incident, notified: Option<&Incident>, muted_ms: u64, now_ms: u64) -> Option<AlertEvent> {
         let filter = AlertFilter {
             remind_ms: 100,
             ..AlertFilter::default()
         };
-        let receipt = told.map(|told| DeliveryReceipt::new(told, if told.is_open() { Firing } else { Resolved }, None, 10));
+        let receipt =
+            notified.map(|notified| DeliveryReceipt::new(notified, if notified.is_open() { Firing } else { Resolved }, None, 10));
         filter.due(
             incident,
             receipt.as_ref(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// Span of the past that is told: long enough for a person to read it, short enough that a backlog which is gone is soon gone from
+/// Span of the past that is told: long enough for an operator to read it, short enough that a backlog which is gone is soon gone from
 /// here too (guess). One entry a second.
 const SPAN: Duration = Duration::from_secs(60);
 
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_told_before_the_first_commit_and_a_minute_after_the_last() {
+    fn nothing_is_reported_before_the_first_commit_and_a_minute_after_the_last() {
         let mut sizes = CommitSizes::default();
         assert_eq!(sizes.recent(s(5)), None);
         sizes.note(s(5), 10, 20);

@@ -147,7 +147,7 @@ mod tests {
         }
     }
 
-    fn told(changes: Vec<Change>) -> Vec<(String, Reason, u64)> {
+    fn reported(changes: Vec<Change>) -> Vec<(String, Reason, u64)> {
         let mut grouper = grouper();
         let part = TxnPart {
             details: None,
@@ -173,13 +173,13 @@ mod tests {
     }
 
     #[test]
-    fn a_table_with_a_key_and_whole_images_is_not_told() {
-        assert_eq!(told(vec![insert(0, 1), insert(0, 2)]), []);
+    fn a_table_with_a_key_and_whole_images_is_not_reported() {
+        assert_eq!(reported(vec![insert(0, 1), insert(0, 2)]), []);
     }
 
     #[test]
-    fn a_table_without_a_key_is_told_with_its_rows() {
-        let found = told(vec![insert(1, 1), insert(0, 1), insert(1, 1)]);
+    fn a_table_without_a_key_is_reported_with_its_rows() {
+        let found = reported(vec![insert(1, 1), insert(0, 1), insert(1, 1)]);
         assert_eq!(found, [("log".into(), Reason::NoKey, 2)]);
     }
 
@@ -197,7 +197,7 @@ mod tests {
             table: SchemaId(0),
             before: row(9, 9),
         }));
-        let found = told(vec![partial, insert(0, 3), cascade]);
+        let found = reported(vec![partial, insert(0, 3), cascade]);
         assert_eq!(
             found,
             [("t".into(), Reason::PartialImages, 2), ("t".into(), Reason::Cascades, 1)]

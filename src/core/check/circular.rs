@@ -524,7 +524,7 @@ mod tests {
         overlap::tests::rule(schema, table, to, filter)
     }
 
-    fn told(new: &JobSpec, others: &[JobSpec]) -> Option<String> {
+    fn reported(new: &JobSpec, others: &[JobSpec]) -> Option<String> {
         let others: Vec<OtherJob> = others
             .iter()
             .map(|spec| OtherJob {
@@ -541,44 +541,44 @@ mod tests {
         let there = job("there", "a", "b", &[("shop.orders", "", "")]);
         let back = job("back", "B", "A", &[("shop.orders", "", "")]);
         assert_eq!(
-            told(&back, std::slice::from_ref(&there)).as_deref(),
+            reported(&back, std::slice::from_ref(&there)).as_deref(),
             Some("job back carries shop.orders away, and job there brings it back")
         );
         let other_table = job("back", "b", "a", &[("shop.people", "", "")]);
-        assert_eq!(told(&other_table, &[there]), None);
+        assert_eq!(reported(&other_table, &[there]), None);
     }
 
     #[test]
     fn the_name_on_the_other_side_counts_and_patterns_are_followed() {
         let there = job("there", "a", "b", &[("shop./(.*)/", "dr.o_$1", "")]);
         assert!(
-            told(
+            reported(
                 &job("back", "b", "a", &[("dr.o_orders", "shop.orders", "")]),
                 std::slice::from_ref(&there)
             )
             .is_some()
         );
         assert_eq!(
-            told(
+            reported(
                 &job("back", "b", "a", &[("shop.orders", "", "")]),
                 std::slice::from_ref(&there)
             ),
             None
         );
         assert_eq!(
-            told(&job("back", "b", "a", &[("dr.o_orders", "other.orders", "")]), &[there]),
+            reported(&job("back", "b", "a", &[("dr.o_orders", "other.orders", "")]), &[there]),
             None
         );
         let all = |name, from, to| job(name, from, to, &[("shop", "", "")]);
-        assert!(told(&all("back", "b", "a"), &[all("there", "a", "b")]).is_some());
+        assert!(reported(&all("back", "b", "a"), &[all("there", "a", "b")]).is_some());
     }
 
     #[test]
     fn a_ring_of_three_is_refused_and_a_chain_is_not() {
         let hop = |name, from, to| job(name, from, to, &[("shop.orders", "", "")]);
         let chain = [hop("one", "a", "b"), hop("two", "b", "c")];
-        assert_eq!(told(&hop("three", "c", "d"), &chain), None);
-        let found = told(&hop("three", "c", "a"), &chain).expect("a ring");
+        assert_eq!(reported(&hop("three", "c", "d"), &chain), None);
+        let found = reported(&hop("three", "c", "a"), &chain).expect("a ring");
         assert!(found.ends_with("and job one, then job two brings it back"), "{found}");
     }
 
@@ -586,12 +586,15 @@ mod tests {
     fn rows_that_are_apart_by_a_number_go_both_ways() {
         let way = |name, from, to, filter| job(name, from, to, &[("shop.orders", "", filter)]);
         let there = way("there", "a", "b", "site = 1");
-        assert_eq!(told(&way("back", "b", "a", "site = 2"), std::slice::from_ref(&there)), None);
-        assert!(told(&way("back", "b", "a", "site >= 1"), &[there]).is_some());
+        assert_eq!(
+            reported(&way("back", "b", "a", "site = 2"), std::slice::from_ref(&there)),
+            None
+        );
+        assert!(reported(&way("back", "b", "a", "site >= 1"), &[there]).is_some());
     }
 
     #[test]
-    fn directions_that_only_texts_may_keep_apart_are_told_but_not_refused() {
+    fn directions_that_only_texts_may_keep_apart_are_reported_but_not_refused() {
         let way = |name, from, to, filter| job(name, from, to, &[("shop.orders", "", filter)]);
         let there = OtherJob {
             spec: way("there", "a", "b", "region = 'cn'"),
@@ -628,7 +631,7 @@ mod tests {
         let there = job("there", "a", "b", &[("shop.orders", "", "")]);
         let mut back = job("back", "b", "a", &[("shop.orders", "", "")]);
         back.source.start = StartPoint::SnapshotOnly;
-        assert_eq!(told(&back, &[there]), None);
+        assert_eq!(reported(&back, &[there]), None);
     }
 
     #[test]
@@ -636,7 +639,7 @@ mod tests {
         let mut there = job("there", "a", "b", &[("shop.orders", "", "")]);
         there.source.standbys.push(("a2".into(), 3306));
         let back = job("back", "b", "a2", &[("shop.orders", "", "")]);
-        assert!(told(&back, std::slice::from_ref(&there)).is_some() && told(&there, &[back]).is_some());
+        assert!(reported(&back, std::slice::from_ref(&there)).is_some() && reported(&there, &[back]).is_some());
     }
 
     fn guarded(name: &str, from: &str, to: &str, target: &str) -> JobSpec {
@@ -649,15 +652,15 @@ mod tests {
     fn a_ring_is_taken_only_if_all_of_its_jobs_have_a_loop_guard() {
         let (there, back) = (guarded("there", "a", "b", ""), guarded("back", "b", "a", ""));
         let unguarded = job("there", "a", "b", &[("shop.orders", "", "")]);
-        assert_eq!(told(&back, &[there]), None);
-        assert!(told(&back, std::slice::from_ref(&unguarded)).is_some());
-        assert!(told(&unguarded, &[back]).is_some());
+        assert_eq!(reported(&back, &[there]), None);
+        assert!(reported(&back, std::slice::from_ref(&unguarded)).is_some());
+        assert!(reported(&unguarded, &[back]).is_some());
     }
 
     #[test]
     fn rows_that_a_loop_guard_would_keep_from_another_table_at_home_are_refused() {
         let back = guarded("back", "b", "a", "archive.orders");
-        let found = told(&guarded("there", "a", "b", ""), &[back]).expect("it is refused");
+        let found = reported(&guarded("there", "a", "b", ""), &[back]).expect("it is refused");
         assert!(found.contains("job back brings it back as archive.orders"), "{found}");
     }
 

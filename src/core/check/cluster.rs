@@ -45,10 +45,10 @@ pub struct ReachAnswer {
 /// Who looks at a database: the peer that would run the task, of those that reach it; else any that does, or that can say why it
 /// is refused.
 #[must_use]
-pub fn looker(ranking: &Ranking, told: &[ReachAnswer]) -> Option<NodeId> {
-    let reaches = |peer: &NodeId| told.iter().any(|one| one.peer == *peer && one.fault.is_none());
+pub fn looker(ranking: &Ranking, answers: &[ReachAnswer]) -> Option<NodeId> {
+    let reaches = |peer: &NodeId| answers.iter().any(|one| one.peer == *peer && one.fault.is_none());
     let ranked = ranking.eligible.iter().map(|(peer, _)| peer).find(|peer| reaches(peer));
-    let first = |is_fit: fn(&ReachAnswer) -> bool| told.iter().find(|one| is_fit(one)).map(|one| &one.peer);
+    let first = |is_fit: fn(&ReachAnswer) -> bool| answers.iter().find(|one| is_fit(one)).map(|one| &one.peer);
     ranked
         .or_else(|| first(|one| one.fault.is_none()))
         .or_else(|| first(|one| one.is_refused))
@@ -57,36 +57,36 @@ pub fn looker(ranking: &Ranking, told: &[ReachAnswer]) -> Option<NodeId> {
 
 /// Who reaches a database; `task` is the one that needs it.
 #[must_use]
-pub fn reached(task: Task, address: &str, told: &[ReachAnswer]) -> Finding {
+pub fn reached(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
     let (id, side) = match task {
         Task::Source => (SOURCE_REACHED, "source"),
         Task::Sink => (TARGET_REACHED, "target"),
     };
     let object = format!("peers that reach the {side} {address}");
-    let names: Vec<&str> = told
+    let names: Vec<&str> = answers
         .iter()
         .filter(|one| one.fault.is_none())
         .map(|one| one.name.as_str())
         .collect();
-    let cut_off: Vec<String> = told
+    let not_reaching: Vec<String> = answers
         .iter()
         .filter_map(|one| one.fault.as_ref().map(|fault| format!("{}: {fault}", one.name)))
         .collect();
     if names.is_empty() {
-        let found = if cut_off.is_empty() {
+        let found = if not_reaching.is_empty() {
             "no peer answered".to_owned()
         } else {
-            format!("none; {}", cut_off.join("; "))
+            format!("none; {}", not_reaching.join("; "))
         };
         let fix =
             format!("mend what the peers say, start one in the {side}'s network, or open the way from one of these to {address}");
         return Finding::bad(Severity::Fail, id, object, found, "one peer, better two", fix);
     }
     if names.len() == 1 {
-        let rest = if cut_off.is_empty() {
+        let rest = if not_reaching.is_empty() {
             String::new()
         } else {
-            format!("; not {}", cut_off.join("; "))
+            format!("; not {}", not_reaching.join("; "))
         };
         return Finding::bad(
             Severity::Warn,
@@ -102,13 +102,13 @@ pub fn reached(task: Task, address: &str, told: &[ReachAnswer]) -> Finding {
 
 /// Who may run a task and reaches its database.
 #[must_use]
-pub fn placed(task: Task, ranking: &Ranking, told: &[ReachAnswer]) -> Finding {
+pub fn placed(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -> Finding {
     let id = match task {
         Task::Source => SOURCE_PLACED,
         Task::Sink => TARGET_PLACED,
     };
     let object = format!("place for the {} task", task.as_str());
-    let reaches = |peer: &NodeId| told.iter().any(|one| one.peer == *peer && one.fault.is_none());
+    let reaches = |peer: &NodeId| answers.iter().any(|one| one.peer == *peer && one.fault.is_none());
     let able: Vec<String> = ranking
         .verdicts
         .iter()
@@ -186,7 +186,7 @@ mod tests {
     use crate::core::placement::ranking::rank;
     use crate::core::placement::ranking::tests::{member, spec};
 
-    fn told(names: &[(&str, bool)]) -> Vec<ReachAnswer> {
+    fn answers(names: &[(&str, bool)]) -> Vec<ReachAnswer> {
         let one = |(name, is_open): &(&str, bool)| ReachAnswer {
             peer: NodeId(format!("id-{name}")),
             name: (*name).into(),
@@ -198,12 +198,12 @@ mod tests {
 
     #[test]
     fn a_database_that_one_peer_reaches_is_a_risk_and_that_none_reaches_a_failure() {
-        let severity = |names| reached(Task::Source, "db:3306", &told(names)).severity;
+        let severity = |names| reached(Task::Source, "db:3306", &answers(names)).severity;
         assert_eq!(severity(&[("a", true), ("b", true)]), Severity::Ok);
         assert_eq!(severity(&[("a", true), ("b", false)]), Severity::Warn);
         assert_eq!(severity(&[("a", false), ("b", false)]), Severity::Fail);
         assert_eq!(severity(&[]), Severity::Fail);
-        let found = reached(Task::Sink, "db:3306", &told(&[("a", true), ("b", false)])).found;
+        let found = reached(Task::Sink, "db:3306", &answers(&[("a", true), ("b", false)])).found;
         assert!(found.contains("a only") && found.contains("b: refused"), "{found}");
     }
 
@@ -211,7 +211,7 @@ mod tests {
     fn a_task_needs_a_peer_that_may_and_can() {
         let roster = vec![member("a", "shanghai"), member("b", "shanghai"), member("c", "paris")];
         let ranking = rank(&spec("orders"), Task::Source, &roster);
-        let severity = |names| placed(Task::Source, &ranking, &told(names)).severity;
+        let severity = |names| placed(Task::Source, &ranking, &answers(names)).severity;
         assert_eq!(severity(&[("a", true), ("b", true)]), Severity::Ok);
         assert_eq!(severity(&[("a", true), ("c", true)]), Severity::Warn, "c may not");
         assert_eq!(severity(&[("c", true)]), Severity::Fail);

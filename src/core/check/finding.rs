@@ -12,7 +12,7 @@ use crate::core::fault::{Fault, Faults};
 pub enum Severity {
     /// As it should be.
     Ok,
-    /// The job runs; a person should know.
+    /// The job runs; an operator should know.
     Warn,
     /// The job cannot run.
     Fail,

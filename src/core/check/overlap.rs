@@ -2,7 +2,7 @@
 //!
 //! What other jobs carry is told by the job table (`of_job`, from their texts) and by the target (`mysql::preflight::other_jobs`, from
 //! peer's own tables there); `findings` judges both alike for `peer plan`, `peer check` and a submit, by the rule that also holds
-//! when a job starts (`table_merge::may_clash`). Pure.
+//! when a job starts (`core::scope::merge::may_clash`). Pure.
 
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +31,7 @@ pub struct Own {
     /// Columns of its key on the target, in lower case; None: not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Vec<String>>,
-    /// A person says that no key is in another.
+    /// An operator says that no key is in another.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_merged: bool,
 }
@@ -199,14 +199,14 @@ fn clashes<'a>(own: &[Own], writers: &'a [OverlappingTable]) -> (Vec<&'a Overlap
             let is_surer = |other: &OverlappingTable| {
                 other.certainty == Certainty::Writes && other.job == writer.job && other.target.to_lowercase() == target
             };
-            let told = match writer.certainty {
+            let reported = match writer.certainty {
                 Certainty::Writes => &mut certain,
                 _ if writers.iter().any(is_surer) => continue,
                 _ => &mut doubtful,
             };
-            let is_told = told.iter().any(|other: &&OverlappingTable| words(other) == words(writer));
-            if !is_told && may_clash(table.is_merged, &table.rows, table.key.as_deref(), &writer.rows) {
-                told.push(writer);
+            let is_reported = reported.iter().any(|other: &&OverlappingTable| words(other) == words(writer));
+            if !is_reported && may_clash(table.is_merged, &table.rows, table.key.as_deref(), &writer.rows) {
+                reported.push(writer);
             }
         }
     }
@@ -280,12 +280,12 @@ pub(crate) mod tests {
     }
 
     /// What a job of `shop.orders` with this filter is told beside another one.
-    fn told(filter: &str, other: &JobSpec) -> (Severity, String) {
+    fn reported(filter: &str, other: &JobSpec) -> (Severity, String) {
         let own = vec![rule("shop", "orders", "", filter)];
-        told_of(own, other)
+        reported_of(own, other)
     }
 
-    fn told_of(own: Vec<TableRule>, other: &JobSpec) -> (Severity, String) {
+    fn reported_of(own: Vec<TableRule>, other: &JobSpec) -> (Severity, String) {
         let mut own = Own::named(&job("new", own, vec![]));
         own[0].key = Some(vec!["id".into()]);
         let found = findings(&own, &of_job(other, &own));
@@ -303,27 +303,27 @@ pub(crate) mod tests {
             (rule("shop", "orders", "", ""), "job old writes shop.orders, from shop.orders"),
             (rule("crm", "o", "SHOP.Orders", ""), "job old writes shop.orders, from crm.o"),
         ] {
-            assert_eq!(told("", &old(other)), (Severity::Fail, found.to_owned()));
+            assert_eq!(reported("", &old(other)), (Severity::Fail, found.to_owned()));
         }
-        assert_eq!(told("", &old(rule("shop", "people", "", ""))).0, Severity::Ok);
-        assert_eq!(told("", &old(rule("shop", "orders", ".o", ""))).0, Severity::Ok);
+        assert_eq!(reported("", &old(rule("shop", "people", "", ""))).0, Severity::Ok);
+        assert_eq!(reported("", &old(rule("shop", "orders", ".o", ""))).0, Severity::Ok);
         let mut exact = spec("old");
         exact.tables = vec![TableName::new("shop", "orders")];
-        assert_eq!(told("", &exact).0, Severity::Fail);
+        assert_eq!(reported("", &exact).0, Severity::Fail);
     }
 
     #[test]
-    fn keys_that_cannot_clash_and_a_persons_word_let_two_jobs_into_one_table() {
+    fn keys_that_cannot_clash_and_an_operators_word_let_two_jobs_into_one_table() {
         let high = old(rule("shop", "orders", "", "id >= 10"));
-        assert_eq!(told("id < 10", &high).0, Severity::Ok);
-        assert_eq!(told("id <= 10", &high).0, Severity::Fail);
+        assert_eq!(reported("id < 10", &high).0, Severity::Ok);
+        assert_eq!(reported("id <= 10", &high).0, Severity::Fail);
         let merged = TableRule {
             merge: true,
             ..rule("shop", "orders", "", "")
         };
-        assert_eq!(told_of(vec![merged], &high).0, Severity::Ok);
+        assert_eq!(reported_of(vec![merged], &high).0, Severity::Ok);
         let by_another = old(rule("shop", "orders", "", "n >= 10"));
-        assert_eq!(told("n < 10", &by_another).0, Severity::Fail, "n is no part of the key");
+        assert_eq!(reported("n < 10", &by_another).0, Severity::Fail, "n is no part of the key");
     }
 
     #[test]
@@ -335,7 +335,7 @@ pub(crate) mod tests {
             old(rule("shop", "", "", "")),
             job("old", vec![], vec![]),
         ] {
-            let (severity, found) = told("", &other);
+            let (severity, found) = reported("", &other);
             assert_eq!(severity, Severity::Warn, "{other:?}: {found}");
             assert!(
                 found.starts_with("job old may write shop.orders, with its tables "),
@@ -347,7 +347,7 @@ pub(crate) mod tests {
             old(rule("shop", "/o.*/", ".all_$0", "")),
             job("old", vec![rule("shop", "", "", "")], vec![pattern("shop", "orders")]),
         ] {
-            assert_eq!(told("", &other).0, Severity::Ok, "{other:?}");
+            assert_eq!(reported("", &other).0, Severity::Ok, "{other:?}");
         }
     }
 

@@ -338,7 +338,7 @@ impl Checks {
         Faults(self.0.iter().filter(fails).map(|check| check.finding.fault()).collect())
     }
 
-    /// What a person should know of a job that is taken all the same.
+    /// What an operator should know of a job that is taken all the same.
     #[must_use]
     pub fn remarks(&self) -> Vec<CheckLine> {
         let is_remark = |check: &&CheckLine| check.finding.severity >= Severity::Warn;

@@ -1,6 +1,6 @@
 //! From a statement to what is to be done on the target, given which tables the job replicates.
 //!
-//! Fed by `mysql::source::binlog::assembler` with a statement that `ddl_statement` read; its steps travel in `core::stream::schema_change::Ddl`. Tables
+//! Fed by `mysql::source::binlog::assembler` with a statement that `core::ddl::statement` read; its steps travel in `core::stream::schema_change::Ddl`. Tables
 //! that come into the job from outside (made, renamed in, exchanged) are not followed back: they are looked up on the source and
 //! copied like any table at the start of a job. So the tables of gh-ost and pt-online-schema-change need not be shipped.
 

@@ -1,6 +1,6 @@
-//! `on_ddl`: what a job does with changes of definitions, by their kind.
+//! `on_ddl`: what a job does with schema changes, by their kind.
 //!
-//! Made by `config::job_ddl`, asked by the applier. A change whose kind says pause is carried out only after a person asked for it with
+//! Made by `config::job_ddl`, asked by the applier. A change whose kind says pause is carried out only after an operator asked for it with
 //! a restart; one that says skip leaves the target as it is: rows then travel with the columns that both sides have.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ pub enum DdlAction {
     /// Carry it out.
     #[default]
     Apply,
-    /// Wait until a person asks for it.
+    /// Wait until an operator asks for it.
     Pause,
     /// Leave the target as it is.
     Skip,

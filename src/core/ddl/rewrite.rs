@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_that_go_or_change_their_names_are_told() {
+    fn columns_that_go_or_change_their_names_are_reported() {
         let text = "ALTER TABLE s.t DROP a, DROP COLUMN `b`, DROP INDEX c, CHANGE d e INT, CHANGE COLUMN f f BIGINT, \
                     RENAME COLUMN g TO h, ADD x DECIMAL(3,1), MODIFY y INT";
         let found = column_changes(text.as_bytes(), PLAIN).unwrap();

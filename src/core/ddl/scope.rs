@@ -1,7 +1,7 @@
 //! Decides whether a statement from the binlog can touch a replicated table.
 //!
 //! Fed by the reader with the text of Query events. Conservative: what it cannot read and what names a replicated table or
-//! schema is refused; only statements that surely concern something else are passed over. No SQL parser: a tokenizer that
+//! schema is refused; only statements that surely concern something else are skipped. No SQL parser: a tokenizer that
 //! knows quotes, comments, versioned comments and which words decide. A change of rows in statement format is judged by the
 //! schemas that the server says it wrote to: views, triggers and functions hide the table from the text.
 
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_concerns_something_else_is_passed_over() {
+    fn what_concerns_something_else_is_skipped() {
         for statement in [
             "ALTER TABLE orders ADD c INT",
             "ALTER TABLE other.orders COMMENT 'shop.orders'",

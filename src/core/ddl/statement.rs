@@ -2,7 +2,7 @@
 //!
 //! Fed by `mysql::source::binlog::assembler` with the text of Query events and how the session read it; feeds `ddl_plan`. It knows the
 //! heads of a few statements and the clauses of ALTER TABLE that are about other tables or rows from elsewhere. Whatever it
-//! does not surely understand it leaves to `ddl_scope`, which refuses what may concern a replicated table.
+//! does not surely understand it leaves to `core::ddl::scope`, which refuses what may concern a replicated table.
 
 use crate::core::sql::token::{FOREIGN, Reading, SqlToken, characters, tokens};
 use crate::core::sql::versioned_comment::depends_on_version;

@@ -1,7 +1,7 @@
-//! Whether a change of definitions that was begun is to be run, was done, or cannot be told (docs/algorithms/ddl.md).
+//! Whether a schema change that was begun is to be run, was done, or cannot be told (docs/algorithms/ddl.md).
 //!
 //! Fed by `mysql::sink::ddl_expectation` with what the journal says of earlier attempts and what the table looks like now. Definitions
-//! are compared by their hashes; nobody else changes the table, except a person who clears the way for a refused statement or
+//! are compared by their hashes; nobody else changes the table, except an operator who clears the way for a refused statement or
 //! does its work by hand.
 
 /// What the journal says of the statement.
@@ -9,7 +9,7 @@
 pub enum Attempt {
     /// Nothing.
     None,
-    /// A person is asked first; nothing was run.
+    /// An operator is asked first; nothing was run.
     Asked {
         /// Restarts that were asked for until then.
         restarts: u64,

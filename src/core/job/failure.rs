@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn a_conflict_pauses_and_resume_or_restart_lifts_it_while_a_persons_pause_stays_its_own() {
+    fn a_conflict_pauses_and_resume_or_restart_lifts_it_while_an_operators_pause_stays_its_own() {
         let name = crate::core::ids::JobName("orders".into());
         let spec = serde_json::json!({"name": "orders"});
         let base = changed(operations::submit(None, &name, spec, Default::default(), &mut actor(1)));

@@ -23,7 +23,7 @@ pub use crate::core::job::record::{Claim, Hold, HoldKind, JobRecord, SpecEntry};
 /// Events kept per job. Trades record size (about 150 bytes each) for what operators can look up; a guess.
 pub const HISTORY_MAX: usize = 32;
 
-/// Replaced specs kept per job: enough to go back over a bad day's edits. A guess; `job_versions` bounds the size of each.
+/// Replaced specs kept per job: enough to go back over a bad day's edits. A guess; `core::job::versions` bounds the size of each.
 pub const PAST_MAX: usize = 6;
 
 /// The field of a spec that holds orders to copy tables again.

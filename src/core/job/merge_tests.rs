@@ -198,7 +198,7 @@ fn concurrent_edits_of_the_target_keep_the_running_one() {
 }
 
 #[test]
-fn two_different_submits_of_one_name_hold_until_a_person_decides() {
+fn two_different_submits_of_one_name_hold_until_an_operator_decides() {
     let left = submitted();
     let right = changed(operations::submit(
         None,

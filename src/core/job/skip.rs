@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_gives_rows_another_form_cannot_be_passed_over() {
+    fn what_gives_rows_another_form_cannot_be_skipped() {
         let (known, name) = (table_with_key(), table_with_key().name);
         let known = [known];
         let execute = || vec![DdlStep::Execute { table: name.clone() }];

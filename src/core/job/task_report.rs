@@ -173,7 +173,7 @@ mod tests {
     use crate::core::disposition::Disposition;
 
     #[test]
-    fn the_errors_of_several_peers_are_told_in_their_order() {
+    fn the_errors_of_several_peers_are_reported_in_their_order() {
         let report = |times: &[&str]| TaskReport {
             errors: times.iter().map(|at| error(at, at)).collect(),
             ..TaskReport::default()
@@ -194,12 +194,12 @@ mod tests {
         };
         let one = report(&[("1", "no"), ("3", "other"), ("4", "no")]);
         let merged = TaskReport::merged([one, report(&[("2", "no"), ("5", "no")])]);
-        let told: Vec<_> = merged
+        let reported: Vec<_> = merged
             .errors
             .iter()
             .map(|e| (e.text.as_str(), e.times(), e.since(), e.at.as_str()))
             .collect();
-        assert_eq!(told, [("other", 1, "3", "3"), ("no", 4, "1", "5")]);
+        assert_eq!(reported, [("other", 1, "3", "3"), ("no", 4, "1", "5")]);
     }
 
     fn error(at: &str, text: &str) -> ErrorReport {

@@ -166,8 +166,8 @@ pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Differ
         }
     };
     let mut all: Vec<Difference> = field_differences(old, new).into_iter().map(classed).collect();
-    let mut told = BTreeSet::new();
-    all.retain(|difference| told.insert(difference.text.clone()));
+    let mut seen_texts = BTreeSet::new();
+    all.retain(|difference| seen_texts.insert(difference.text.clone()));
     all.sort_by(|a, b| b.impact.cmp(&a.impact).then_with(|| a.path.cmp(&b.path)));
     all
 }
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn the_costliest_difference_is_told_first() {
+    fn the_costliest_difference_is_reported_first() {
         let mut new = with("/link/batch_bytes", json!(9));
         new["link"]["rate_bytes"] = json!(9);
         new["source"]["endpoint"]["host"] = json!("c");
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_are_told_by_name_and_a_long_list_is_cut() {
+    fn tables_are_reported_by_name_and_a_long_list_is_cut() {
         let text = |tables: Value| {
             differences(&job(), &with("/tables", tables), UpdateBase::Running)[0]
                 .text
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_never_told() {
+    fn a_password_is_never_reported() {
         let found = differences(
             &job(),
             &with("/sink/endpoint/password", json!({"text": "secret"})),

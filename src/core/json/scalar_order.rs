@@ -9,7 +9,7 @@ use crate::core::row::value::ValueError;
 /// Between the letters of cells and those of members.
 pub const PARTS_MARK: u8 = b'|';
 
-const MISFIT: ValueError = ValueError::Content {
+const TYPE_MISMATCH: ValueError = ValueError::Content {
     expected: "as many types as a json text has values",
 };
 
@@ -24,7 +24,7 @@ struct Container {
 /// # Errors
 /// There are more or fewer scalars in the text.
 pub(crate) fn in_text_order(text: &[u8], letters: &[u8]) -> Result<Vec<u8>, ValueError> {
-    let mark = letters.iter().position(|letter| *letter == PARTS_MARK).ok_or(MISFIT)?;
+    let mark = letters.iter().position(|letter| *letter == PARTS_MARK).ok_or(TYPE_MISMATCH)?;
     let (cells, members) = (&letters[..mark], &letters[mark + 1..]);
     let (containers, places) = scan(text)?;
     let (mut cells_taken, mut members_taken) = (0, 0);
@@ -39,7 +39,7 @@ pub(crate) fn in_text_order(text: &[u8], letters: &[u8]) -> Result<Vec<u8>, Valu
         *taken += container.scalars;
     }
     if (cells_taken, members_taken) != (cells.len(), members.len()) {
-        return Err(MISFIT);
+        return Err(TYPE_MISMATCH);
     }
     let letter = |place: usize| {
         let source = if containers[place].is_object { members } else { cells };
@@ -84,7 +84,7 @@ fn scan(text: &[u8]) -> Result<(Vec<Container>, Vec<usize>), ValueError> {
             at += 1;
             continue;
         }
-        let place = *open.last().ok_or(MISFIT)?;
+        let place = *open.last().ok_or(TYPE_MISMATCH)?;
         containers[place].scalars += 1;
         places.push(place);
     }
@@ -95,7 +95,7 @@ fn scan(text: &[u8]) -> Result<(Vec<Container>, Vec<usize>), ValueError> {
 fn string_end(text: &[u8], begin: usize) -> Result<usize, ValueError> {
     let mut at = begin + 1;
     loop {
-        match text.get(at).ok_or(MISFIT)? {
+        match text.get(at).ok_or(TYPE_MISMATCH)? {
             b'"' => return Ok(at + 1),
             b'\\' => at += 2,
             _ => at += 1,

@@ -25,7 +25,7 @@ pub const LETTERS: [(&str, char); 11] = [
 /// Text tells their column type: `base64:type15:AP8=`.
 pub const OPAQUE_LETTER: char = 'o';
 
-const MISFIT: ValueError = ValueError::Content {
+const TYPE_MISMATCH: ValueError = ValueError::Content {
     expected: "json text that fits the types of its values",
 };
 
@@ -49,7 +49,7 @@ pub fn parse(text: &[u8], letters: &[u8]) -> Result<JsonTree, ValueError> {
     if reader.left.is_empty() && reader.letters.is_empty() {
         Ok(tree)
     } else {
-        Err(MISFIT)
+        Err(TYPE_MISMATCH)
     }
 }
 
@@ -90,8 +90,8 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn value(&mut self, depth: usize) -> Result<JsonTree, ValueError> {
         match self.left.as_bytes().first() {
-            Some(b'{') => self.object(depth.checked_sub(1).ok_or(MISFIT)?),
-            Some(b'[') => self.array(depth.checked_sub(1).ok_or(MISFIT)?),
+            Some(b'{') => self.object(depth.checked_sub(1).ok_or(TYPE_MISMATCH)?),
+            Some(b'[') => self.array(depth.checked_sub(1).ok_or(TYPE_MISMATCH)?),
             Some(b'"') => {
                 let letter = self.letter()?;
                 let text = self.string()?;
@@ -101,12 +101,12 @@ impl<'a> Reader<'a> {
                 let letter = self.letter()?;
                 word_value(letter, self.word())
             }
-            None => Err(MISFIT),
+            None => Err(TYPE_MISMATCH),
         }
     }
 
     fn letter(&mut self) -> Result<char, ValueError> {
-        let (letter, rest) = self.letters.split_first().ok_or(MISFIT)?;
+        let (letter, rest) = self.letters.split_first().ok_or(TYPE_MISMATCH)?;
         self.letters = rest;
         Ok(char::from(*letter))
     }
@@ -118,7 +118,7 @@ impl<'a> Reader<'a> {
     }
 
     fn expect(&mut self, what: &str) -> Result<(), ValueError> {
-        if self.take(what) { Ok(()) } else { Err(MISFIT) }
+        if self.take(what) { Ok(()) } else { Err(TYPE_MISMATCH) }
     }
 
     fn array(&mut self, depth: usize) -> Result<JsonTree, ValueError> {
@@ -159,7 +159,7 @@ impl<'a> Reader<'a> {
         self.expect("\"")?;
         let mut text = String::new();
         loop {
-            let plain = self.left.find(['"', '\\']).ok_or(MISFIT)?;
+            let plain = self.left.find(['"', '\\']).ok_or(TYPE_MISMATCH)?;
             text.push_str(&self.left[..plain]);
             self.left = &self.left[plain..];
             if self.take("\"") {
@@ -170,7 +170,7 @@ impl<'a> Reader<'a> {
     }
 
     fn escaped(&mut self) -> Result<char, ValueError> {
-        let letter = *self.left.as_bytes().get(1).ok_or(MISFIT)?;
+        let letter = *self.left.as_bytes().get(1).ok_or(TYPE_MISMATCH)?;
         let (character, length) = match letter {
             b'"' | b'\\' | b'/' => (char::from(letter), 2),
             b'b' => ('\u{8}', 2),
@@ -180,9 +180,9 @@ impl<'a> Reader<'a> {
             b'r' => ('\r', 2),
             b'u' => {
                 let code = self.left.get(2..6).and_then(|hex| u32::from_str_radix(hex, 16).ok());
-                (code.and_then(char::from_u32).ok_or(MISFIT)?, 6)
+                (code.and_then(char::from_u32).ok_or(TYPE_MISMATCH)?, 6)
             }
-            _ => return Err(MISFIT),
+            _ => return Err(TYPE_MISMATCH),
         };
         self.left = &self.left[length..];
         Ok(character)
@@ -194,25 +194,25 @@ fn word_value(letter: char, word: &str) -> Result<JsonTree, ValueError> {
         (_, "null") => JsonTree::Null,
         ('b', "true") => JsonTree::Bool(true),
         ('b', "false") => JsonTree::Bool(false),
-        ('i', _) => JsonTree::Int(word.parse().map_err(|_| MISFIT)?),
-        ('u', _) => JsonTree::UInt(word.parse().map_err(|_| MISFIT)?),
-        ('d', _) => JsonTree::Double(word.parse().map_err(|_| MISFIT)?),
+        ('i', _) => JsonTree::Int(word.parse().map_err(|_| TYPE_MISMATCH)?),
+        ('u', _) => JsonTree::UInt(word.parse().map_err(|_| TYPE_MISMATCH)?),
+        ('d', _) => JsonTree::Double(word.parse().map_err(|_| TYPE_MISMATCH)?),
         ('m', _) => decimal_value(word)?,
-        _ => return Err(MISFIT),
+        _ => return Err(TYPE_MISMATCH),
     })
 }
 
 fn string_value(letter: char, text: String) -> Result<JsonTree, ValueError> {
     let (kind, packed) = match letter {
         's' => return Ok(JsonTree::Text(text)),
-        OPAQUE_LETTER => return opaque(&text).ok_or(MISFIT),
+        OPAQUE_LETTER => return opaque(&text).ok_or(TYPE_MISMATCH),
         'D' => (TYPE_DATE, packed_date(&text).map(|date| date << 41)),
         'T' => (TYPE_TIME, packed_time(&text)),
         'X' => (TYPE_DATETIME, packed_date_time(&text)),
         'Z' => (TYPE_TIMESTAMP, packed_date_time(&text)),
-        _ => return Err(MISFIT),
+        _ => return Err(TYPE_MISMATCH),
     };
-    let bytes = packed.ok_or(MISFIT)?.to_le_bytes().to_vec();
+    let bytes = packed.ok_or(TYPE_MISMATCH)?.to_le_bytes().to_vec();
     Ok(JsonTree::Opaque { kind, bytes })
 }
 

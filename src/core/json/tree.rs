@@ -1,6 +1,6 @@
 //! A JSON document with the type of every value, and MySQL's binary form of it.
 //!
-//! Read from the binlog's JSONB by `decode`, from a SELECT by `json_text`; `encode` lays it out byte for byte as the server
+//! Read from the binlog's JSONB by `decode`, from a SELECT by `core::json::text`; `encode` lays it out byte for byte as the server
 //! does. Two documents are one when their normal forms are equal: the server leaves gaps in documents that were updated in
 //! place, and gives decimals more digits than they need.
 

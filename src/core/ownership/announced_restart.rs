@@ -18,9 +18,9 @@ pub struct AnnouncedRestart {
 impl AnnouncedRestart {
     /// The owner announces it; returns false when that was known.
     pub fn announce(&mut self, now: Duration) -> bool {
-        let is_news = self.at.is_none();
+        let is_new = self.at.is_none();
         self.at.get_or_insert(now);
-        is_news
+        is_new
     }
 
     /// The owner is back, or somebody else owns the sink.

@@ -49,7 +49,7 @@ pub enum NominationEvent {
     AcquireLost(Disposition, String),
     /// The sink flow ended after it had the fence, or was told to stop.
     TaskEnded(Disposition, String),
-    /// The owner gave a direct sign: an answered ping, a beat or progress on the target.
+    /// The owner gave a direct sign: an answered ping, a heartbeat or progress on the target.
     SignOfOwner {
         /// How much longer it counts: `PROTECTION` for an owner that just answered, less for a trace of an earlier moment.
         lasts: Duration,
@@ -78,7 +78,7 @@ pub enum NominationEffect {
     /// Cancel the sink flow.
     StopSink,
     /// Find out whether somebody owns the sink: ask the last owner directly (None: it is not known who that is) and look at
-    /// the target for commits and beats of another owner. Either comes back as `SignOfOwner`.
+    /// the target for commits and heartbeats of another owner. Either comes back as `SignOfOwner`.
     SeekOwner(Option<NodeId>),
     /// Publish the own claim as released: others need not wait.
     ReleaseClaim,

@@ -1,6 +1,6 @@
-//! The hold of a peer that woke late: it nominates itself for nothing until it has fresh news of the others.
+//! The hold of a peer that woke late: it nominates itself for nothing until it has fresh gossip from the others.
 //!
-//! Used by `core::ownership::nomination` alone, which tells it of news and of time.
+//! Used by `core::ownership::nomination` alone, which reports gossip and the time to it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::core::ids::NodeId;
 pub const HOLD: Duration = Duration::from_secs(3);
 const HEARTBEATS_MIN: u8 = 2;
 
-/// After waking late: nominations wait for fresh news.
+/// After waking late: nominations wait for fresh gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NominationPause {
     until: Duration,

@@ -168,7 +168,7 @@ fn a_released_sink_is_taken_without_protection() {
 }
 
 #[test]
-fn a_drained_sink_is_taken_as_soon_as_either_news_of_it_arrives() {
+fn a_drained_sink_is_taken_as_soon_as_either_report_of_it_arrives() {
     let released = || {
         NominationEvent::ClaimSeen(Claim {
             is_released: true,

@@ -89,7 +89,7 @@ impl Retry {
         self.attempts.ran_for(&self.policy.restart, time);
     }
 
-    /// Begins anew: a person asked, or the job changed.
+    /// Begins anew: an operator asked, or the job changed.
     pub fn begin_anew(&mut self) {
         self.attempts.reset();
         self.not_before = Duration::ZERO;
@@ -173,7 +173,7 @@ impl Attempts {
         u32::try_from(self.failures.iter().filter(counts).count()).unwrap_or(u32::MAX)
     }
 
-    /// Begins anew: a person asked, or the job changed.
+    /// Begins anew: an operator asked, or the job changed.
     pub fn reset(&mut self) {
         *self = Self::default();
     }

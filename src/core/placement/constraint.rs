@@ -89,7 +89,7 @@ fn refusal(found: impl Into<String>, expected: impl Into<String>, fix: impl Into
     (found.into(), expected.into(), fix.into())
 }
 
-/// Everything that is wrong with a constraint that a person has just written.
+/// Everything that is wrong with a constraint that an operator has just written.
 #[must_use]
 pub fn check(constraint: &Constraint) -> Vec<Fault> {
     let sides = [&constraint.attribute, &constraint.value];

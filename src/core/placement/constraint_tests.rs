@@ -152,7 +152,7 @@ fn what_makes_no_sense_is_refused() {
 }
 
 #[test]
-fn both_sides_and_the_operator_are_all_told_at_once() {
+fn both_sides_and_the_operator_are_all_reported_at_once() {
     let faults = check(&constraint("${node.planet}", "~", "${nope}"));
     let told: Vec<&str> = faults.iter().map(|fault| fault.found.as_str()).collect();
     assert_eq!(told, ["attribute `node.planet`", "attribute `nope`", "operator `~`"]);

@@ -103,16 +103,16 @@ fn changes(old: &BTreeMap<(Task, NodeId), Line>, new: &BTreeMap<(Task, NodeId), 
         .iter()
         .filter(|(key, _)| !new.contains_key(key))
         .map(|(key, (name, ..))| format!("{} {name}: forgotten", key.0.as_str()));
-    let mut told: Vec<String> = came.chain(gone).collect();
-    if told.is_empty() {
+    let mut entries: Vec<String> = came.chain(gone).collect();
+    if entries.is_empty() {
         return "a peer has another name".to_owned();
     }
-    let more = told.len().saturating_sub(NAMED_MAX);
-    told.truncate(NAMED_MAX);
+    let more = entries.len().saturating_sub(NAMED_MAX);
+    entries.truncate(NAMED_MAX);
     if more > 0 {
-        told.push(format!("and {more} more"));
+        entries.push(format!("and {more} more"));
     }
-    told.join("; ")
+    entries.join("; ")
 }
 
 #[cfg(test)]
@@ -135,13 +135,20 @@ mod tests {
         look(&mut explanations, &roster, "t3");
         roster.pop();
         look(&mut explanations, &roster, "t4");
-        let told: Vec<(String, String)> = explanations.latest().into_iter().map(|told| (told.at, told.text)).collect();
-        assert_eq!(told.len(), 3, "{told:?}");
-        assert_eq!(told[0].0, "t4");
-        assert!(told[0].1.contains("source bj-1: forgotten"), "{told:?}");
-        assert!(told[1].1.contains("source sh-1: eligible -> dead (peer is dead)"), "{told:?}");
-        assert_eq!(told[2].0, "t1");
-        assert!(told[2].1.starts_with("source: 1 of 2 peers may"), "{told:?}");
+        let entries: Vec<(String, String)> = explanations
+            .latest()
+            .into_iter()
+            .map(|entry| (entry.at, entry.text))
+            .collect();
+        assert_eq!(entries.len(), 3, "{entries:?}");
+        assert_eq!(entries[0].0, "t4");
+        assert!(entries[0].1.contains("source bj-1: forgotten"), "{entries:?}");
+        assert!(
+            entries[1].1.contains("source sh-1: eligible -> dead (peer is dead)"),
+            "{entries:?}"
+        );
+        assert_eq!(entries[2].0, "t1");
+        assert!(entries[2].1.starts_with("source: 1 of 2 peers may"), "{entries:?}");
     }
 
     #[test]
@@ -154,12 +161,12 @@ mod tests {
                 member.is_draining = !member.is_draining;
             }
         }
-        let told = explanations.latest();
-        assert_eq!((told.len(), told[0].at.as_str()), (EXPLANATIONS_MAX, "8"));
+        let entries = explanations.latest();
+        assert_eq!((entries.len(), entries[0].at.as_str()), (EXPLANATIONS_MAX, "8"));
         assert!(
-            told[0].text.ends_with("more") && told[0].text.matches("->").count() == NAMED_MAX,
+            entries[0].text.ends_with("more") && entries[0].text.matches("->").count() == NAMED_MAX,
             "{}",
-            told[0].text
+            entries[0].text
         );
     }
 }

@@ -162,10 +162,10 @@ impl Shares {
 
     fn percent_of(&self, value: &str) -> i64 {
         let targets = &self.spread.targets;
-        let told: i64 = targets.iter().map(|target| i64::from(target.percent)).sum();
+        let percent_sum: i64 = targets.iter().map(|target| i64::from(target.percent)).sum();
         match targets.iter().find(|target| target.value == value) {
             Some(target) => i64::from(target.percent),
-            None => (100 - told).max(0),
+            None => (100 - percent_sum).max(0),
         }
     }
 }

@@ -99,20 +99,20 @@ impl Ranking {
         let words = [Outcome::Excluded, Outcome::Full, Outcome::Draining, Outcome::Dead];
         let of_word = |word| self.verdicts.iter().filter(move |verdict| verdict.verdict == word);
         let out = words.into_iter().flat_map(of_word);
-        let mut told: Vec<String> = out
+        let mut listed: Vec<String> = out
             .map(|verdict| format!("{} {} ({})", verdict.name, verdict.verdict.as_str(), verdict.rule))
             .collect();
-        let more = told.len().saturating_sub(NAMED_MAX);
-        told.truncate(NAMED_MAX);
+        let more = listed.len().saturating_sub(NAMED_MAX);
+        listed.truncate(NAMED_MAX);
         if more > 0 {
-            told.push(format!("and {more} more"));
+            listed.push(format!("and {more} more"));
         }
-        let told = if told.is_empty() {
+        let listed = if listed.is_empty() {
             "none is known".to_owned()
         } else {
-            told.join(", ")
+            listed.join(", ")
         };
-        format!("no peer may run the {} task: {told}", task.as_str())
+        format!("no peer may run the {} task: {listed}", task.as_str())
     }
 }
 
@@ -248,7 +248,7 @@ impl Rules {
     }
 }
 
-/// Excludes the peers beside which no peer could run the source. The peer that runs the sink gives way only to one that can
+/// Excludes the peers beside which no peer could run the source. The peer that runs the sink hands over only to one that can
 /// have both: without one, stopping it would help nobody.
 fn without_a_source(
     spec: &JobSpec,

@@ -99,7 +99,7 @@ fn rules(ranking: &Ranking) -> Vec<(&str, Outcome, &str)> {
 }
 
 #[test]
-fn the_first_failing_rule_is_told_for_each_peer() {
+fn the_first_failing_rule_is_reported_for_each_peer() {
     let mut roster = vec![
         member("ok", "beijing"),
         member("dead", "beijing"),

@@ -224,22 +224,22 @@ mod tests {
         reach
     }
 
-    fn told(reach: &ReachTable, now: Duration) -> Vec<String> {
+    fn published_at(reach: &ReachTable, now: Duration) -> Vec<String> {
         reach.reached(now).into_iter().collect()
     }
 
     #[test]
-    fn a_session_is_told_until_it_is_old_though_later_tries_fail() {
+    fn a_session_is_reported_until_it_is_old_though_later_tries_fail() {
         let mut reach = wanting(&["a"]);
         assert_eq!(reach.next(SECOND).map(|(address, _)| address), Some("a:3306".into()));
         assert_eq!(reach.next(SECOND), None, "it is being tried");
-        assert!(told(&reach, SECOND).is_empty());
+        assert!(published_at(&reach, SECOND).is_empty());
         reach.tried("a:3306", true, SECOND);
         assert_eq!(reach.next(SECOND * 30), None);
         assert!(reach.next(SECOND * 31).is_some());
         reach.tried("a:3306", false, SECOND * 31);
-        assert_eq!(told(&reach, SECOND * 120), ["a:3306"]);
-        assert!(told(&reach, SECOND * 121).is_empty());
+        assert_eq!(published_at(&reach, SECOND * 120), ["a:3306"]);
+        assert!(published_at(&reach, SECOND * 121).is_empty());
     }
 
     #[test]
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_are_tried_at_once_and_told_than_the_bounds_say() {
+    fn no_more_are_tried_at_once_and_reported_than_the_bounds_say() {
         let hosts: Vec<String> = (0..100).map(|n| format!("h{n:03}")).collect();
         let mut reach = wanting(&hosts.iter().map(String::as_str).collect::<Vec<_>>());
         let busy: Vec<String> = std::iter::from_fn(|| reach.next(SECOND).map(|(address, _)| address)).collect();
@@ -265,7 +265,7 @@ mod tests {
             let done: Vec<String> = reach.entries.keys().cloned().collect();
             done.iter().for_each(|address| reach.tried(address, true, SECOND));
         }
-        assert_eq!(told(&reach, SECOND).len(), DATABASES_MAX);
+        assert_eq!(published_at(&reach, SECOND).len(), DATABASES_MAX);
     }
 
     #[test]
@@ -273,9 +273,9 @@ mod tests {
         let mut reach = wanting(&["a"]);
         reach.presume("a:3306", SECOND);
         reach.presume("b:3306", SECOND);
-        assert_eq!(told(&reach, SECOND), ["a:3306"]);
+        assert_eq!(published_at(&reach, SECOND), ["a:3306"]);
         reach.want([]);
-        assert!(told(&reach, SECOND).is_empty());
+        assert!(published_at(&reach, SECOND).is_empty());
     }
 
     #[test]

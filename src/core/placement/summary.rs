@@ -137,8 +137,11 @@ mod tests {
             .expect("ranked")
             .is_draining = true;
         let ranking = rank(&spec("orders"), Task::Source, &roster);
-        let told = why(&ranking, Task::Source, &roster, Some(&best));
-        assert!(told.contains("may no longer (peer is draining): it moves to"), "{told}");
+        let explained = why(&ranking, Task::Source, &roster, Some(&best));
+        assert!(
+            explained.contains("may no longer (peer is draining): it moves to"),
+            "{explained}"
+        );
         assert!(why(&Ranking::default(), Task::Sink, &[], None).contains("no peer may run the sink task"));
     }
 

@@ -1,7 +1,7 @@
 //! MySQL's binary JSON to JSON text, as the server prints it: key order, spaces, numbers, opaque values.
 //!
 //! Fed by `core::row::value`. Opaque DECIMAL becomes a number, temporals and binary become strings, so their inner type does not
-//! survive text: `json_tree` keeps it. Depth and output are bounded: damaged bytes are an error.
+//! survive text: `core::json::tree` keeps it. Depth and output are bounded: damaged bytes are an error.
 
 use std::fmt::Write as _;
 

@@ -1,6 +1,6 @@
-//! Whether several tables of the source may become one table of the target: when a person says so, or when their keys cannot clash.
+//! Whether several tables of the source may become one table of the target: when an operator says so, or when their keys cannot clash.
 //!
-//! Used by `table_choice` for the tables of one job, by `table_writers` (before a job starts) and `mysql::sink::shared` (when it does) for
+//! Used by `selection` for the tables of one job, by `core::check::overlap` (before a job starts) and `mysql::sink::shared` (when it does) for
 //! those of several. Proves only what is plain: two `where` that bound the same column of the key by numbers, without a number in common.
 
 use std::collections::{BTreeMap, HashMap};
@@ -16,7 +16,7 @@ use crate::core::table::schema::TableSchema;
 /// Two tables would be one on the target.
 pub(crate) const TWO_SOURCES: &str = "PEER1122";
 
-/// Clashes that are told. A thousand tables that would become one make half a million pairs, and a person mends the pattern, not the pairs.
+/// Clashes that are told. A thousand tables that would become one make half a million pairs, and an operator mends the pattern, not the pairs.
 const CLASHES_MAX: usize = 20;
 
 /// What the texts of two filters tell about the rows that pass both.

@@ -1,7 +1,7 @@
 //! Schemas of the target into which no job writes: those of the server, and those in which peer keeps what it knows.
 //!
 //! The one place that decides it, over the name a table has at the very end, whoever made that name: the text of a job (`config`), a
-//! pattern with groups (`mysql::source::schema::tables`), the stream or a change of definitions (`mysql::sink`). A name like `x_mysql` on the source
+//! pattern with groups (`mysql::source::schema::tables`), the stream or a schema change (`mysql::sink`). A name like `x_mysql` on the source
 //! must not become `mysql` on the target, where it would change who may log in.
 
 use std::collections::BTreeSet;

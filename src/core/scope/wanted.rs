@@ -1,6 +1,6 @@
 //! The tables a job asks for, whether they are there or not, and what it does to the rows of one.
 //!
-//! Made from the job's spec at both ends; asked about every name that a change of definitions brings.
+//! Made from the job's spec at both ends; asked about every name that a schema change brings.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The text of a statement as tokens: quotes, comments, versioned comments and client character sets, nothing of grammar.
 //!
-//! Used by `ddl_scope` and `ddl_statement`, fed with what the binlog holds. Whatever the bytes are, it ends and never panics.
+//! Used by `core::ddl::scope` and `core::ddl::statement`, fed with what the binlog holds. Whatever the bytes are, it ends and never panics.
 
 use std::ops::Range;
 

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_source_that_beats_has_lag_zero_for_ever() {
+    fn an_idle_source_with_heartbeats_has_lag_zero_for_ever() {
         let mut clock = LagClock::default();
         for second in 0..100 {
             clock.heartbeat(set(5), 1_000_000 * (second + 7_000), &set(5), s(second));

@@ -1,4 +1,4 @@
-//! A change of definitions as it travels in the one sequence, and what the target's progress is after it.
+//! A schema change as it travels in the one sequence, and what the target's progress is after it.
 //!
 //! Made by `mysql::source::binlog::assembler` from a statement and `ddl_plan`, completed by `flow::ddl_item` (which looks tables up that
 //! are new to the job), carried by `wire::batch`, executed by `mysql::sink::ddl_run`. It stands for one source transaction.

@@ -1,7 +1,7 @@
 //! What turns one definition of a table into another: the clauses of an ALTER TABLE.
 //!
 //! Used by `mysql::sink::ddl_mapped` for tables whose definition on the target is made from the source's. Works on the lines that
-//! `SHOW CREATE TABLE` prints, as `table_definition` does. Which column of before a column of after is must be told: a column
+//! `SHOW CREATE TABLE` prints, as `core::table::definition` does. Which column of before a column of after is must be told: a column
 //! that goes while another of its name comes looks like one that changes. The caller tries the outcome on empty tables first.
 
 use crate::core::table::definition::{Columns, identifier_bytes, renamed, split_definition, text_bytes, unquoted};
@@ -258,16 +258,16 @@ mod tests {
         CONSTRAINT `c` CHECK ((`b` > 0)),\n  CONSTRAINT `f` FOREIGN KEY (`b`) REFERENCES `t` (`id`)\n) \
         ENGINE=InnoDB DEFAULT CHARSET=latin1 COMMENT='x = y'";
 
-    fn fates(all: &[(&str, &str)]) -> Vec<ColumnOutcome> {
-        let fate = |(before, name): &(&str, &str)| ColumnOutcome {
+    fn outcomes(all: &[(&str, &str)]) -> Vec<ColumnOutcome> {
+        let outcome = |(before, name): &(&str, &str)| ColumnOutcome {
             before: (!before.is_empty()).then(|| (*before).to_owned()),
             name: (*name).to_owned(),
         };
-        all.iter().map(fate).collect()
+        all.iter().map(outcome).collect()
     }
 
     fn same() -> Vec<ColumnOutcome> {
-        fates(&[("id", "id"), ("a", "a"), ("b", "b"), ("g", "g")])
+        outcomes(&[("id", "id"), ("a", "a"), ("b", "b"), ("g", "g")])
     }
 
     #[test]
@@ -303,7 +303,7 @@ mod tests {
     #[test]
     fn a_renamed_column_takes_its_indexes_along() {
         let after = BEFORE.replace("`b`", "`n`").replace("'a`, n'", "'a`, b'");
-        let columns = fates(&[("id", "id"), ("a", "a"), ("b", "n"), ("g", "g")]);
+        let columns = outcomes(&[("id", "id"), ("a", "a"), ("b", "n"), ("g", "g")]);
         assert_eq!(clauses(BEFORE, &after, &columns), Ok(Some("RENAME COLUMN `b` TO `n`".into())));
     }
 
@@ -315,11 +315,11 @@ mod tests {
             .replace("  CONSTRAINT `c` CHECK ((`b` > 0)),\n", "")
             .replace("VIRTUAL,\n", "VIRTUAL,\n  `z` int,\n")
             .replace(",\n  CONSTRAINT `f` FOREIGN KEY (`b`) REFERENCES `t` (`id`)", "");
-        let columns = fates(&[("id", "id"), ("", "a"), ("", "m"), ("b", "b"), ("g", "g"), ("", "z")]);
+        let columns = outcomes(&[("id", "id"), ("", "a"), ("", "m"), ("b", "b"), ("g", "g"), ("", "z")]);
         let expected = "DROP INDEX `kb`, DROP CHECK `c`, DROP FOREIGN KEY `f`, DROP COLUMN `a`, ADD COLUMN `a` text AFTER `id`, \
                         ADD COLUMN `m` int AFTER `a`, ADD COLUMN `z` int, ADD KEY `km` (`m`)";
         assert_eq!(clauses(BEFORE, &after, &columns), Ok(Some(expected.into())));
-        let columns = fates(&[("id", "id"), ("a", "a"), ("", "m"), ("b", "b"), ("g", "g"), ("", "z")]);
+        let columns = outcomes(&[("id", "id"), ("a", "a"), ("", "m"), ("b", "b"), ("g", "g"), ("", "z")]);
         let found = clauses(BEFORE, &after, &columns).unwrap().unwrap();
         assert!(
             found.contains("CHANGE COLUMN `a` `a` text") && !found.contains("DROP COLUMN"),
@@ -331,7 +331,7 @@ mod tests {
     fn another_order_places_every_column() {
         let line = "  `b` int DEFAULT NULL,\n";
         let after = BEFORE.replace(line, "").replace("(\n", &format!("(\n{line}"));
-        let columns = fates(&[("b", "b"), ("id", "id"), ("a", "a"), ("g", "g")]);
+        let columns = outcomes(&[("b", "b"), ("id", "id"), ("a", "a"), ("g", "g")]);
         let found = clauses(BEFORE, &after, &columns).unwrap().unwrap();
         let begins = "CHANGE COLUMN `b` `b` int DEFAULT NULL FIRST, CHANGE COLUMN `id` `id` int NOT NULL AFTER `b`, ";
         assert!(found.starts_with(begins), "{found}");

@@ -63,23 +63,23 @@ pub fn is_wider(wanted: &[Column], found: &[Column]) -> bool {
 pub fn column_differences(wanted: &[Column], found: &[Column], needed: &[String]) -> Vec<String> {
     let is_same = |one: &Column, other: &Column| one.name.to_lowercase() == other.name.to_lowercase();
     let is_needed = |column: &Column| needed.iter().any(|name| name.to_lowercase() == column.name.to_lowercase());
-    let mut told = Vec::new();
+    let mut mismatches = Vec::new();
     for column in wanted {
         match found.iter().find(|other| is_same(column, other)) {
-            None => told.push(format!("no column `{}`", column.name)),
-            Some(other) => told.extend(column_difference(column, other)),
+            None => mismatches.push(format!("no column `{}`", column.name)),
+            Some(other) => mismatches.extend(column_difference(column, other)),
         }
     }
     let (known, extra): (Vec<&Column>, Vec<&Column>) = found
         .iter()
         .partition(|other| wanted.iter().any(|column| is_same(column, other)));
     let missed = extra.into_iter().filter(|column| is_needed(column));
-    told.extend(missed.map(|column| format!("column `{}` without a default, which the source does not have", column.name)));
+    mismatches.extend(missed.map(|column| format!("column `{}` without a default, which the source does not have", column.name)));
     let is_in_order = wanted.iter().zip(known).all(|(one, other)| is_same(one, other));
-    if told.is_empty() && !is_in_order {
-        told.push("its columns in another order".to_owned());
+    if mismatches.is_empty() && !is_in_order {
+        mismatches.push("its columns in another order".to_owned());
     }
-    told
+    mismatches
 }
 
 fn column_difference(wanted: &Column, found: &Column) -> Option<String> {
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
     use crate::core::table::schema::ColumnKind;
 
-    fn told(change: impl FnOnce(&mut Vec<Column>)) -> Vec<String> {
+    fn mismatches(change: impl FnOnce(&mut Vec<Column>)) -> Vec<String> {
         let wanted = vec![Column::new("a", ColumnKind::Float), Column::new("b", ColumnKind::Float)];
         let mut found = wanted.clone();
         change(&mut found);
@@ -149,30 +149,33 @@ mod tests {
             assert_eq!(holds(&found, &wanted), fits, "{wanted} into {found}");
         }
         let column = |name: &str| Column::new(name, ColumnKind::Float);
-        assert!(told(|found| found.insert(1, column("d"))).is_empty(), "it has a default");
-        assert!(told(|found| found.push(column("c")))[0].contains("without a default"));
+        assert!(
+            mismatches(|found| found.insert(1, column("d"))).is_empty(),
+            "it has a default"
+        );
+        assert!(mismatches(|found| found.push(column("c")))[0].contains("without a default"));
     }
 
     #[test]
-    fn a_table_of_another_form_is_told_by_what_differs() {
-        assert!(told(|_| {}).is_empty());
-        assert_eq!(told(|found| drop(found.pop())), ["no column `b`"]);
+    fn a_table_of_another_form_is_reported_by_what_differs() {
+        assert!(mismatches(|_| {}).is_empty());
+        assert_eq!(mismatches(|found| drop(found.pop())), ["no column `b`"]);
         assert_eq!(
-            told(|found| found[1].name = "c".into()),
+            mismatches(|found| found[1].name = "c".into()),
             [
                 "no column `b`",
                 "column `c` without a default, which the source does not have"
             ]
         );
-        assert_eq!(told(|found| found[1].is_nullable = false), ["column `b` NOT NULL"]);
+        assert_eq!(mismatches(|found| found[1].is_nullable = false), ["column `b` NOT NULL"]);
         assert_eq!(
-            told(|found| found[1].kind = ColumnKind::Int {
+            mismatches(|found| found[1].kind = ColumnKind::Int {
                 bytes: 8,
                 unsigned: true
             }),
             ["column `b` bigint unsigned, which is float on the source"]
         );
-        assert_eq!(told(|found| found.reverse()), ["its columns in another order"]);
-        assert!(told(|found| found[0].is_generated = true)[0].contains("generated"));
+        assert_eq!(mismatches(|found| found.reverse()), ["its columns in another order"]);
+        assert!(mismatches(|found| found[0].is_generated = true)[0].contains("generated"));
     }
 }

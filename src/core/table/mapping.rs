@@ -28,7 +28,7 @@ pub struct TableMap {
     /// Others write into the table on the target too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub merge: bool,
-    /// Columns of the source that came by a change of definitions that was skipped: they do not travel.
+    /// Columns of the source that came by a schema change that was skipped: they do not travel.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left_out: Vec<String>,
     /// Generated columns of the source, by their names there, that are plain ones on the target: their values travel.

@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sink_that_starts_again_is_told_what_was_known() {
+    fn a_sink_that_starts_again_is_reported_what_was_known() {
         let known = KnownResults {
             last_pass: Some(PassResult {
                 ended_ms: 1_000,

@@ -218,7 +218,7 @@ pub(in crate::mysql) fn check_schema_grants(grants: &Grants, schema: &str, table
     Finding::bad(severity, "PEER1366", object, format!("no {missing}"), expected, fix)
 }
 
-/// What the account may do in the schema of empty tables, on which a change of definitions is tried before it is carried out.
+/// What the account may do in the schema of empty tables, on which a schema change is tried before it is carried out.
 pub(in crate::mysql) fn check_shadow_grants(grants: &Grants, spec: &JobSpec) -> Finding {
     let schema = shadow_schema(spec.sink.meta_schema());
     let object = format!(

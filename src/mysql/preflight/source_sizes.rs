@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_history_is_told_with_the_session_that_holds_it_and_only_before_a_copy() {
+    fn a_long_history_is_reported_with_the_session_that_holds_it_and_only_before_a_copy() {
         let long = judge_history(HISTORY_MAX, Some(7), true);
         assert_eq!(long.severity, Severity::Warn);
         assert!(long.found.contains("1000000") && long.fix.starts_with("KILL 7;"), "{long:?}");

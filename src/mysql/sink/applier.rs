@@ -40,7 +40,7 @@ use crate::mysql::sink::maintenance::Maintenance;
 use crate::mysql::sink::target::{Target, TargetEvent};
 
 /// How often the number of tables created so far for a new job is reported.
-const TABLES_TOLD_EVERY: Duration = Duration::from_millis(500);
+const REPORT_TABLES_EVERY: Duration = Duration::from_millis(500);
 
 /// Applies one stream.
 #[derive(Debug)]
@@ -213,7 +213,7 @@ impl<'a> Applier<'a> {
                 meter.works_on(Some(format!("{} of {of} tables made", made.load(Ordering::Relaxed))));
                 tokio::select! {
                     started = &mut starting => break started,
-                    () = sleep(TABLES_TOLD_EVERY) => {}
+                    () = sleep(REPORT_TABLES_EVERY) => {}
                 }
             }
         };

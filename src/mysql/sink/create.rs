@@ -264,13 +264,13 @@ pub(super) fn create_statement(table: &TableSchema, name: &TableName) -> Result<
 }
 
 async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
-    let told = differences(session, table).await?;
-    if told.is_empty() {
+    let mismatches = differences(session, table).await?;
+    if mismatches.is_empty() {
         return Ok(());
     }
     Err(Error::Unsuitable {
         object: format!("table {} of the target", table.name),
-        found: told.join(", "),
+        found: mismatches.join(", "),
         expected: "the columns and the key of the source's table, or wider ones".into(),
         fix: "drop the table on the target so that it is made anew, or alter it to the source's definition".into(),
     })
@@ -282,7 +282,7 @@ pub(super) async fn differences(session: &mut Session, table: &TableSchema) -> R
     inspect::show_hidden_keys(session).await?;
     let found = inspect::columns(session, name).await?;
     let needed = inspect::needed_columns(session, name).await?;
-    let mut told = fit::column_differences(&table.columns, &found, &needed);
+    let mut mismatches = fit::column_differences(&table.columns, &found, &needed);
     if let Some(key) = &table.key {
         let sql = format!(
             "SELECT CONCAT(LOWER(column_name), IFNULL(CONCAT('(', sub_part, ')'), '')) FROM information_schema.statistics \
@@ -294,10 +294,10 @@ pub(super) async fn differences(session: &mut Session, table: &TableSchema) -> R
         // A key on a column prefix could treat two different rows of the source as one.
         let (wanted, found) = (table.key_names(), session.rows::<String>(sql).await?);
         if found != wanted {
-            told.push(format!("no unique key `{}` of {}", key.index, wanted.join(", ")));
+            mismatches.push(format!("no unique key `{}` of {}", key.index, wanted.join(", ")));
         }
     }
-    Ok(told)
+    Ok(mismatches)
 }
 
 pub(super) fn of_table(schema: &str, table: &str) -> String {

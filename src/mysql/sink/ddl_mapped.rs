@@ -79,8 +79,8 @@ pub(super) async fn altered(
         }
     } else {
         let source = plain_reading(&ddl.session);
-        let fates = fates(ddl, before, &after, &changes)?;
-        let clauses = difference::clauses(&old.create_sql, &new.create_sql, &fates);
+        let column_outcomes = column_outcomes(ddl, before, &after, &changes)?;
+        let clauses = difference::clauses(&old.create_sql, &new.create_sql, &column_outcomes);
         let clauses = clauses.map_err(|reason| refused(ddl, reason, "a change that can be written for the target's table"))?;
         if let Some(clauses) = &clauses
             && !shadows.make_of(&old, clauses, &new, &source).await?
@@ -296,13 +296,13 @@ fn way(ddl: &Ddl, after: &TableSchema, wanted: &Wanted, left_out: &[String]) -> 
     };
     let map = map_without(after, &chosen, &wanted.selection.skip, left_out);
     map.map(|map| map.map(Box::new)).map_err(|faults| {
-        let told: Vec<String> = faults
+        let fault_texts: Vec<String> = faults
             .iter()
             .map(|fault: &Fault| format!("{}: {}", fault.object, fault.found))
             .collect();
         refused(
             ddl,
-            told.join("; "),
+            fault_texts.join("; "),
             "what `columns`, `to.columns` and `where` of its [[tables]] speak of",
         )
     })
@@ -315,7 +315,12 @@ fn has_all_columns(table: &TableSchema) -> bool {
 }
 
 /// Returns, for each column of the target's new definition, which column it was before.
-fn fates(ddl: &Ddl, before: &TableSchema, after: &TableSchema, changes: &ColumnChanges) -> Result<Vec<ColumnOutcome>, Error> {
+fn column_outcomes(
+    ddl: &Ddl,
+    before: &TableSchema,
+    after: &TableSchema,
+    changes: &ColumnChanges,
+) -> Result<Vec<ColumnOutcome>, Error> {
     let old_columns = carried(before);
     carried(after)
         .into_iter()

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use peer::commands::CommandRunner;
 use peer::commands::job_summary::JobPhase;
-use peer::commands::listeners::connection::Door;
+use peer::commands::listeners::connection::ListenSocket;
 use peer::commands::listeners::local_callers::LocalCallers;
 use peer::commands::listeners::{http, shell};
 use peer::telemetry::metrics::Metrics;
@@ -40,13 +40,18 @@ impl TestListeners {
         let (_, metrics) = Metrics::detached();
         let tasks = vec![
             tokio::spawn(http::serve(
-                Door::Tcp(web),
+                ListenSocket::Tcp(web),
                 LocalCallers::new(None),
                 Arc::clone(&runner),
                 metrics,
                 stop.clone(),
             )),
-            tokio::spawn(shell::serve(Door::Tcp(line), LocalCallers::new(None), runner, stop.clone())),
+            tokio::spawn(shell::serve(
+                ListenSocket::Tcp(line),
+                LocalCallers::new(None),
+                runner,
+                stop.clone(),
+            )),
         ];
         Self {
             http,

@@ -137,7 +137,7 @@ async fn check_table(
 }
 
 /// What the job does, as it says, with the rows that are there.
-async fn thrown_away(session: &mut Session, name: &TableName, object: String, fate: &str) -> Result<Finding, Error> {
+async fn thrown_away(session: &mut Session, name: &TableName, object: String, consequence: &str) -> Result<Finding, Error> {
     let estimate = inspect::row_estimates(session, std::slice::from_ref(name)).await?;
     let rows = match estimate.first().copied().flatten() {
         Some(estimate) if estimate > COUNTED_ROWS_MAX => format!("about {estimate}"),
@@ -148,7 +148,7 @@ async fn thrown_away(session: &mut Session, name: &TableName, object: String, fa
             counted.unwrap_or(0).to_string()
         }
     };
-    let found = format!("{rows} rows in it: {fate} (existing_table)");
+    let found = format!("{rows} rows in it: {consequence} (existing_table)");
     let fix = format!("keep what you need of it first: {}", move_aside(name));
     let expected = "rows that nobody needs";
     Ok(Finding::bad(Severity::Warn, "PEER1824", object, found, expected, fix))
@@ -180,11 +180,11 @@ fn is_shared(own: &[Own], begun: &BTreeSet<String>, writers: &[OverlappingTable]
 
 /// What the table has otherwise than the source.
 fn differences(wanted: &TableFacts, found: &TableSchema, needed: &[String]) -> Vec<String> {
-    let mut told = fit::column_differences(&wanted.columns, &found.columns, needed);
-    if told.is_empty() && wanted.has_key && found.key.is_none() {
-        told.push("no primary key".to_owned());
+    let mut mismatches = fit::column_differences(&wanted.columns, &found.columns, needed);
+    if mismatches.is_empty() && wanted.has_key && found.key.is_none() {
+        mismatches.push("no primary key".to_owned());
     }
-    told
+    mismatches
 }
 
 /// The condition for rows about any of these tables, whose names stand in these columns.

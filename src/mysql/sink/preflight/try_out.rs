@@ -52,7 +52,7 @@ pub(super) async fn check(
         Ok(mut answers) => {
             // Their definitions were too long to be told.
             answers.untried += missing.len() - schemas.len();
-            findings.extend(told(&answers, &schemas, missing.len()));
+            findings.extend(findings_of(&answers, &schemas, missing.len()));
         }
         Err(error) if error.is_connection_gone() => return Err(error),
         Err(error) => findings.push(not_tried(&error, spec, grants)),
@@ -62,7 +62,7 @@ pub(super) async fn check(
 
 const OBJECT: &str = "definitions on the target";
 
-fn told(answers: &Answers, schemas: &[TableSchema], tables: usize) -> Vec<Finding> {
+fn findings_of(answers: &Answers, schemas: &[TableSchema], tables: usize) -> Vec<Finding> {
     let mut findings: Vec<Finding> = answers
         .refused
         .iter()

@@ -706,7 +706,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_in_statement_format_is_passed_over_only_when_it_wrote_nowhere_near() {
+    fn a_change_in_statement_format_is_skipped_only_when_it_wrote_nowhere_near() {
         let refused = [
             statement("INSERT INTO x.a_view VALUES (1)", &["s"]),
             statement("INSERT INTO x.has_a_trigger VALUES (1)", &["x", "s"]),
@@ -834,7 +834,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prepared_transaction_that_is_passed_over_still_waits_for_its_end() {
+    fn a_prepared_transaction_that_is_skipped_still_waits_for_its_end() {
         let mut assembler = assembler();
         assembler.skip(GtidSet::parse("11111111-1111-1111-1111-111111111111:1:5").unwrap());
         let prepared = prepare(&mut assembler, 1, "61", b"a");
@@ -895,7 +895,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_made_elsewhere_with_its_rows_is_passed_over_as_one_transaction() {
+    fn a_table_made_elsewhere_with_its_rows_is_skipped_as_one_transaction() {
         let mut assembler = assembler();
         assembler.take(&gtid(1)).unwrap();
         let made = query("x", "CREATE TABLE `y` (a INT) START TRANSACTION");
@@ -905,7 +905,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_event_with_the_ignorable_flag_is_passed_over() {
+    fn an_unknown_event_with_the_ignorable_flag_is_skipped() {
         assert!(matches!(assembler().take(&event(77, FLAG_IGNORABLE, 0, &[])), Ok(None)));
     }
 
@@ -920,12 +920,12 @@ mod tests {
     #[test]
     fn an_idle_source_reports_its_position_between_transactions_only() {
         let mut assembler = assembler();
-        let beat = event(kind::HEARTBEAT, 0, 0, b"binlog.000007");
-        let Ok(Some(ReaderEvent::Position { position })) = assembler.take(&beat) else {
+        let heartbeat_event = event(kind::HEARTBEAT, 0, 0, b"binlog.000007");
+        let Ok(Some(ReaderEvent::Position { position })) = assembler.take(&heartbeat_event) else {
             panic!("no position")
         };
         assert_eq!(position.file, "binlog.000007");
         assembler.take(&gtid(1)).unwrap();
-        assert!(matches!(assembler.take(&beat), Ok(None)));
+        assert!(matches!(assembler.take(&heartbeat_event), Ok(None)));
     }
 }

@@ -35,8 +35,8 @@ const LOCK_WAIT: Duration = Duration::from_millis(300);
 const LOCK_MS: u32 = 700;
 /// How long statements that change the table may keep a chunk's end from being found, before the flow is tried again.
 const BOUND_PATIENCE: Duration = Duration::from_secs(60);
-/// Pause after the search gave way to users of the table (guess).
-const GIVE_WAY: Duration = Duration::from_millis(200);
+/// Pause after the search yielded to users of the table (guess).
+const YIELD_PAUSE: Duration = Duration::from_millis(200);
 /// Connections that the server may end one after the other in the middle of a read, before the flow is tried again.
 const LOST_MAX: u32 = 3;
 /// A view of all tables as they are now, without a lock.
@@ -176,7 +176,7 @@ impl ChunkReader {
                 }
                 Ok(None) => {
                     rows = (rows / 2).max(1);
-                    sleep(GIVE_WAY).await;
+                    sleep(YIELD_PAUSE).await;
                 }
                 Err(error) if error.is_lock_conflict() && Instant::now() < deadline => {}
                 Err(error) => return Err(error),

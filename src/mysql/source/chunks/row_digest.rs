@@ -22,8 +22,8 @@ use crate::mysql::source::chunks::key_range;
 
 /// How long users of a table may keep it from being read before the question fails.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Pause after the reading gave way to them (guess).
-const GIVE_WAY: Duration = Duration::from_millis(200);
+/// Pause after the reading yielded to them (guess).
+const YIELD_PAUSE: Duration = Duration::from_millis(200);
 /// Groups of equal rows that are listed of a table without a key: with more of them the answer would not fit a message.
 const GROUPS_MAX: usize = 8000;
 /// Bytes of all rows in one answer: more do not fit a message. A larger row is not repaired.
@@ -210,8 +210,8 @@ impl RowDigester {
             match self.reader.select(&table, sql.clone(), CONTENT_BYTES_MAX).await? {
                 Selected::Rows(rows) => break Some(rows),
                 Selected::TooLarge => break None,
-                Selected::Discarded | Selected::Ended if Instant::now() < deadline => sleep(GIVE_WAY).await,
-                Selected::Discarded | Selected::Ended => return Err(self.gave_way()),
+                Selected::Discarded | Selected::Ended if Instant::now() < deadline => sleep(YIELD_PAUSE).await,
+                Selected::Discarded | Selected::Ended => return Err(self.yielded_too_long()),
             }
         };
         // One row alone comes whatever its size.
@@ -296,7 +296,7 @@ impl RowDigester {
         }
     }
 
-    fn gave_way(&self) -> Error {
+    fn yielded_too_long(&self) -> Error {
         Error::TimedOut {
             address: self.reader.address().to_owned(),
             operation: "a comparison, which gave way to users of the table each time",
@@ -310,9 +310,9 @@ impl RowDigester {
         loop {
             match self.reader.query(&self.table.name, sql.clone()).await {
                 Ok(Some(rows)) => return Ok(rows),
-                Ok(None) if Instant::now() < deadline => sleep(GIVE_WAY).await,
+                Ok(None) if Instant::now() < deadline => sleep(YIELD_PAUSE).await,
                 Err(error) if error.is_lock_conflict() && Instant::now() < deadline => {}
-                Ok(None) => return Err(self.gave_way()),
+                Ok(None) => return Err(self.yielded_too_long()),
                 Err(error) => return Err(error),
             }
         }

@@ -41,17 +41,17 @@ pub struct Definitions {
     pub executed: GtidSet,
 }
 
-/// All tables of a job. `told` learns how many of them are read, each time that some more are.
+/// All tables of a job. `tables_read` learns how many of them are read, each time that some more are.
 ///
 /// # Errors
 /// As `tables::mapped`; also when statements of the source change them for longer than a minute.
 pub async fn of_job(
     session: &mut Session,
     spec: &JobSpec,
-    told: &watch::Sender<Option<TablesRead>>,
+    tables_read: &watch::Sender<Option<TablesRead>>,
 ) -> Result<Definitions, Error> {
     let mut reader = DefinitionReader::from_now(session).await?;
-    reader.told = told.clone();
+    reader.tables_read = tables_read.clone();
     let definitions = reader.read(session, spec, Which::All).await?;
     tables::check_cascades(session, spec, &definitions.tables).await?;
     Ok(definitions)
@@ -83,7 +83,7 @@ pub struct DefinitionReader {
     changes: SchemaChanges,
     known: BTreeMap<TableName, TableSchema>,
     /// Learns how many tables are read, each time that some more are.
-    told: watch::Sender<Option<TablesRead>>,
+    tables_read: watch::Sender<Option<TablesRead>>,
 }
 
 impl DefinitionReader {
@@ -95,7 +95,7 @@ impl DefinitionReader {
         Ok(Self {
             changes: SchemaChanges::from_now(session).await?,
             known: BTreeMap::new(),
-            told: watch::Sender::default(),
+            tables_read: watch::Sender::default(),
         })
     }
 
@@ -104,11 +104,15 @@ impl DefinitionReader {
     /// # Errors
     /// As `of_job`.
     pub async fn read(&mut self, session: &mut Session, spec: &JobSpec, which: Which<'_>) -> Result<Definitions, Error> {
-        let Self { changes, known, told } = self;
+        let Self {
+            changes,
+            known,
+            tables_read,
+        } = self;
         let mut deadline = None;
         loop {
             let chosen = choice(session, spec, which).await?;
-            let reading = read_missing(session, spec, &chosen, known, told).await;
+            let reading = read_missing(session, spec, &chosen, known, tables_read).await;
             // The first reading takes as long as the job has tables; only what changes meanwhile is read again.
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + PATIENCE);
             let executed = heartbeat::read(session).await?.executed;
@@ -158,12 +162,12 @@ async fn read_missing(
     spec: &JobSpec,
     chosen: &[Chosen],
     known: &mut BTreeMap<TableName, TableSchema>,
-    told: &watch::Sender<Option<TablesRead>>,
+    tables_read: &watch::Sender<Option<TablesRead>>,
 ) -> Result<(), Error> {
     let is_missing = |chosen: &&Chosen| !known.contains_key(&chosen.name);
     let missing: Vec<Chosen> = chosen.iter().filter(is_missing).cloned().collect();
     for some in missing.chunks(TABLES_AT_ONCE) {
-        told.send_replace(Some(TablesRead {
+        tables_read.send_replace(Some(TablesRead {
             read: known.len() as u64,
             tables: chosen.len() as u64,
         }));
