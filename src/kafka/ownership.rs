@@ -105,7 +105,7 @@ impl OwnershipStore for KafkaOwnership {
     async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, KafkaError> {
         let change = |fence: &FenceRecord| match fence.is_of(request) {
             true => Ok(Some(fence.shut(request))),
-            false => fence.gives_way_to(request).map(|()| None),
+            false => fence.require_free_for(request).map(|()| None),
         };
         self.replace(&request.job, &change).await
     }

@@ -231,7 +231,7 @@ pub enum Error {
         kind: &'static str,
     },
     /// An operator skipped a schema change without which the rows behind it cannot be applied. Nothing of it is done.
-    #[error("transaction {gtid} on the source, `{statement}`, cannot be passed over: {reason}")]
+    #[error("transaction {gtid} on the source, `{statement}`, cannot be skipped: {reason}")]
     NotSkippable {
         /// The transaction.
         gtid: String,

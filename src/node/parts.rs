@@ -186,7 +186,7 @@ impl Listeners {
         };
         let ended = |name: &'static str, result: std::io::Result<()>| {
             if let Err(error) = result {
-                warn!(door = name, %error, "listener closed");
+                warn!(listener = name, %error, "listener closed");
             }
         };
         let mut webs = vec![("http", parts.listen_socket(self.http)?)];

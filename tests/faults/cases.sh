@@ -331,7 +331,7 @@ case_checkers() {
     forget="DELETE FROM audit.$schema ORDER BY n DESC LIMIT 1"
     stop_writer
     await_row 30
-    calm 6 # whatever was passed over is written down
+    calm 6 # whatever was skipped is written down
     bites check_epochs "a commit of an older epoch" "INSERT INTO audit.$schema (what, epoch) VALUES ('progress', 0)" "$forget"
     bites check_epochs "two owners in one epoch" "INSERT INTO audit.$schema (what, epoch, owner, src_epoch, src_owner)
         SELECT 'fence', epoch, 'bj-9', src_epoch, src_owner FROM $meta.fence" "$forget"

@@ -374,7 +374,7 @@ async fn a_statement_that_takes_long_on_a_living_target_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sink_that_reaches_no_source_gives_way_to_a_peer_that_does() {
+async fn a_sink_that_reaches_no_source_relocates_to_a_peer_that_does() {
     let bed = Bed::new("relocate").await;
     let mut bench = SinkBench::start_beside::<Target>(spec(&bed, GROUP_BYTES), Some("bj-1"));
     let _source = streaming(&bed, &mut bench).await;

@@ -61,7 +61,7 @@ impl FenceRecord {
     pub fn acquired(found: Option<&Self>, request: &AcquireRequest, now_ms: u64) -> Result<Self, FenceRefusal> {
         let own = match found {
             Some(found) if found.is_of(request) => Some(found),
-            Some(found) => found.gives_way_to(request).map(|()| None)?,
+            Some(found) => found.require_free_for(request).map(|()| None)?,
             None => None,
         };
         match own {
@@ -210,7 +210,7 @@ impl FenceRecord {
     ///
     /// # Errors
     /// The topic is not free for the job that asks.
-    pub fn gives_way_to(&self, request: &AcquireRequest) -> Result<(), FenceRefusal> {
+    pub fn require_free_for(&self, request: &AcquireRequest) -> Result<(), FenceRefusal> {
         let is_same_job = self.cluster_id == request.cluster_id && self.job == request.job.name;
         if is_same_job && self.incarnation > request.job.incarnation && request.epoch_seen > Epoch(0) {
             Err(FenceRefusal::Superseded {

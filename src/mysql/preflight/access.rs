@@ -232,10 +232,7 @@ pub(in crate::mysql) fn check_shadow_grants(grants: &Grants, spec: &JobSpec) -> 
     }
     let missing = missing.join(", ");
     let fix = grant(&missing, &grants.scope(&schema), grants);
-    let expected = format!(
-        "{}: else a change of definitions ends the job",
-        DEFINITION_PRIVILEGES.join(", ")
-    );
+    let expected = format!("{}: else a schema change ends the job", DEFINITION_PRIVILEGES.join(", "));
     Finding::bad(Severity::Warn, "PEER1366", object, format!("no {missing}"), expected, fix)
 }
 

@@ -106,7 +106,7 @@ fn check_ids(source: &ServerFacts, target: &ServerFacts) -> Finding {
         "PEER1818",
         object,
         format!("both {}", source.id),
-        "two numbers: should one ever replicate from the other, it passes over what has its own number",
+        "two numbers: should one ever replicate from the other, it skips what has its own number",
         format!("SET PERSIST server_id = {}; -- on the target", target.id % 4_294_967_295 + 1),
     )
 }

@@ -43,7 +43,7 @@ fn server(bed: &Bed) -> Vec<Seed> {
             .spec(as_user.clone())
             .fails("no INSERT, UPDATE, DELETE, CREATE")
             .mended(On::Target),
-        seed("an account that may not try a change of definitions", "PEER1366")
+        seed("an account that may not try a schema change", "PEER1366")
             .does(
                 On::Target,
                 &[
