@@ -34,6 +34,9 @@ impl ChunkSize {
     }
 
     /// The size after a chunk of `rows` and `bytes` that was read in `took`: at most doubled, at most halved by time.
+    ///
+    /// Time alone takes it no lower than the first chunk's size. The time of so few rows is that of the round trips, so on a busy or distant
+    /// server each smaller chunk would be just as slow, down to a single row.
     #[must_use]
     pub fn after(self, rows: u64, bytes: u64, took: Duration) -> Self {
         let by_time = if took.is_zero() {
@@ -46,7 +49,10 @@ impl ChunkSize {
         };
         let row_bytes = bytes.checked_div(rows).unwrap_or(1).max(1);
         Self {
-            rows: by_time.min(BYTES_AIM / row_bytes).clamp(1, ROWS_MAX),
+            rows: by_time
+                .max(self.rows.min(ROWS_START))
+                .min(BYTES_AIM / row_bytes)
+                .clamp(1, ROWS_MAX),
         }
     }
 
@@ -67,8 +73,17 @@ mod tests {
     fn a_quick_chunk_doubles_and_a_slow_one_halves_the_next() {
         let start = ChunkSize::default();
         assert_eq!(start.after(1000, 100_000, Duration::from_millis(10)).rows(), 2000);
-        assert_eq!(start.after(1000, 100_000, Duration::from_secs(5)).rows(), 500);
+        assert_eq!(
+            ChunkSize { rows: 8000 }.after(8000, 800_000, Duration::from_secs(5)).rows(),
+            4000
+        );
         assert_eq!(start.after(1000, 100_000, Duration::from_millis(200)).rows(), 1000);
+    }
+
+    #[test]
+    fn a_server_that_answers_everything_slowly_is_not_read_row_by_row() {
+        let next = |size: ChunkSize, _| size.after(size.rows(), 100 * size.rows(), Duration::from_millis(400));
+        assert_eq!((0..20).fold(ChunkSize::default(), next).rows(), ROWS_START);
     }
 
     #[test]
