@@ -7,6 +7,7 @@
 #![allow(dead_code, missing_docs, clippy::unwrap_used)]
 
 pub mod accounts;
+mod admission;
 pub mod compare;
 pub mod copy_bed;
 pub mod endpoint;

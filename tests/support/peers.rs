@@ -30,6 +30,7 @@ impl TestCluster {
     /// A cluster with a fresh key and no peers.
     pub fn new(word: &str) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
+        super::admission::wait_for_room();
         let folder = guard::folder().join(format!("{word}-{}", COUNT.fetch_add(1, Ordering::Relaxed)));
         fs::create_dir_all(&folder).expect("folder of the cluster");
         let output = peer_command()
