@@ -22,7 +22,7 @@ pub fn headline(view: &StatusView, now: &str) -> String {
     let (state, advice) = match view.state {
         JobPhase::Unplaced => (
             format!("is waiting for a peer that may run it: {}", reason(view)),
-            "The table below says what keeps each peer from it.".to_owned(),
+            format!("`peer status {}` lists what keeps each peer from it.", view.name),
         ),
         JobPhase::Starting => starting(view, now),
         JobPhase::Copying => copying(view),
@@ -168,19 +168,28 @@ fn obstacle(view: &StatusView) -> Option<(String, String)> {
             ),
             format!("Let that session end its transaction, or run `{fix}` on the target."),
         )),
-        (None, work) => work.as_ref().map(busy),
+        (None, work) => work.as_ref().map(|work| busy(work, wait)),
     }
 }
 
 /// What the target is busy with, and whether anybody must look at that.
-fn busy(work: &Activity) -> (String, String) {
+fn busy(work: &Activity, wait: Option<&LockWait>) -> (String, String) {
     let (what, time) = (&work.what, span(work.for_ms));
     if what.starts_with(|c: char| c.is_ascii_uppercase()) {
         let why = format!("{what} has been running on the target for {time}");
         return (why, "No action needed: what waits behind it follows.".to_owned());
     }
     let why = format!("the target has been {what} for {time}");
-    (why, "If that goes on, look at the target's load and disk.".to_owned())
+    let lock = wait.map(|wait| {
+        format!(
+            "It may be waiting for a lock; to find out, run `{}` on the target. ",
+            wait.fix
+        )
+    });
+    (
+        why,
+        lock.unwrap_or_default() + "If that goes on, look at the target's load and disk.",
+    )
 }
 
 fn held(view: &StatusView, now: &str) -> (String, String) {

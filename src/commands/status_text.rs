@@ -139,7 +139,7 @@ fn put_sink(line: &mut String, view: &StatusView, width: u16) {
             wait.fix
         ),
         None => format!(
-            "for a lock, perhaps: the job's account may not see that. To let it, on the target: {}",
+            "for a lock, perhaps: the job cannot see who holds one. To find out, on the target: {}",
             wait.fix
         ),
     };

@@ -52,7 +52,7 @@ impl Error {
             }
             Self::RowMismatch { gtid, .. } => mismatch_fix(gtid),
             Self::InTransaction { gtid, error } => format!(
-                "{}; `peer skip JOB {gtid} --reason TEXT` and `peer restart JOB` pass the transaction over",
+                "{}; `peer skip JOB {gtid} --reason TEXT` and `peer restart JOB` skip the transaction",
                 error.fix()
             ),
             Self::Unsuitable { fix, .. } | Self::Waiting { fix, .. } | Self::Failover { fix, .. } | Self::NotReplicable { fix, .. } => fix.clone(),
@@ -90,7 +90,7 @@ pub(super) fn prove_fix(certificate: Option<&str>, secret: Option<&str>) -> Stri
 fn mismatch_fix(gtid: &str) -> String {
     let skip = match gtid {
         "" => String::new(),
-        gtid => format!("; or pass the transaction over with `peer skip JOB {gtid} --reason TEXT` first"),
+        gtid => format!("; or skip the transaction with `peer skip JOB {gtid} --reason TEXT` first"),
     };
     format!(
         "`peer conflicts JOB` shows both rows: make the target's row what it was on the source, and `peer resume JOB`{skip}. \

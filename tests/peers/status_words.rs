@@ -25,6 +25,24 @@ fn waits_for(session: u32) -> impl Fn(&Value) -> bool {
 }
 
 #[test]
+fn a_table_lock_is_reported_by_a_server_without_performance_schema() {
+    let mut bed = JobBed::new("tablelock", &["t"]);
+    bed.cluster.add("one", "dc1", &[]);
+    bed.submit();
+    bed.await_state("streaming");
+    let mut holder: Conn = bed.runtime.block_on(servers().target.conn());
+    bed.runtime
+        .block_on(holder.query_drop(bed.filled("LOCK TABLES {}.t READ")))
+        .unwrap();
+    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    await_status(bed.cluster.any(), &bed.job.name, "the headline speaks of a lock", |status| {
+        status["headline"]
+            .as_str()
+            .is_some_and(|headline| headline.contains("for a lock"))
+    });
+}
+
+#[test]
 fn a_session_that_keeps_the_target_waiting_is_named() {
     // The shared servers keep no account of locks.
     let target = servers::start("locks", &["--performance-schema=ON"]);

@@ -156,9 +156,9 @@ pub struct Activity {
 /// A lock of somebody else that a session of the job waits for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockWait {
-    /// Who has it; `None` if the job's account may not see that, nor whether there is such a lock at all.
+    /// Who has it; `None` if the server does not tell the job's account, which may not even see whether there is such a lock.
     pub holder: Option<LockHolder>,
-    /// SQL for the target that ends the wait, or that lets the account see.
+    /// SQL for the target that ends the wait, or that helps to see who has the lock.
     pub fix: String,
 }
 

@@ -129,7 +129,16 @@ impl LockWatch<'_> {
                 Err(error) => return Err(error),
             }
         }
-        Ok(None)
+        if is_instrumented {
+            return Ok(None);
+        }
+        // `LOCK TABLES` and `FLUSH TABLES WITH READ LOCK` open no transaction, so such a server does not tell who ran them.
+        let waiting =
+            format!("SELECT 1 FROM information_schema.PROCESSLIST WHERE ID IN ({own}) AND STATE LIKE 'Waiting for % lock'");
+        Ok(session.first::<u64>(waiting).await?.map(|_| LockWait {
+            holder: None,
+            fix: "SHOW FULL PROCESSLIST".into(),
+        }))
     }
 }
 
