@@ -29,6 +29,7 @@ pub fn run(client: &Client, command: &SnapshotCommand, is_json: bool) -> Result<
     match &command.action {
         SnapshotAction::Inspect { file } => print_view(&Contents::of(&decode(&read(file)?)?), is_json),
         SnapshotAction::Save(save) => {
+            require_replaceable(&save.path)?;
             let (text, snapshot) = fetch(client, command)?;
             write(&save.path, &text).map_err(|error| unusable(&save.path, &error))?;
             print_view(&Contents::of(&snapshot), is_json);
@@ -53,6 +54,19 @@ pub fn run(client: &Client, command: &SnapshotCommand, is_json: bool) -> Result<
         },
     }
     Ok(())
+}
+
+/// A mistyped name must not cost a job's file or the cluster's key.
+fn require_replaceable(path: &Path) -> Result<(), CommandError> {
+    if !path.is_file() || read(path).is_ok_and(|text| text.is_empty() || decode(&text).is_ok()) {
+        return Ok(());
+    }
+    Err(CommandError::local(
+        &format!("`{}`", path.display()),
+        "a file that is not an intact snapshot",
+        "a new name, or that of an earlier snapshot",
+        "choose another name, or remove the file",
+    ))
 }
 
 fn save_into(client: &Client, command: &SnapshotCommand, folder: &Path, retain: usize) -> Result<(), CommandError> {

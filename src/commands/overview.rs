@@ -133,6 +133,9 @@ pub struct OverviewView {
     jobs: Vec<JobOverview>,
     /// The caller's incidents that are open and not muted, the most urgent first.
     alerts: Vec<Incident>,
+    /// How many more are open, but muted.
+    #[serde(default)]
+    muted_alerts: usize,
     /// The newest first.
     changes: Vec<AuditEntry>,
 }
@@ -141,7 +144,7 @@ impl OverviewView {
     async fn of(peer: &PeerHandle) -> Result<Self, CommandError> {
         let (table, view) = (peer.jobs.view(), peer.view());
         let policy = table.alert_policy();
-        let alerts = firing(table.incidents(), &policy, peer);
+        let (muted, alerts) = muted_and_firing(table.incidents(), &policy, peer);
         let alerted = BTreeSet::from_iter(alerts.iter().map(|alert| alert.subject.to_string()));
         let mut jobs = Vec::new();
         for record in table.records() {
@@ -168,17 +171,22 @@ impl OverviewView {
             peers: Members.run(peer).await?,
             jobs,
             alerts,
+            muted_alerts: muted.len(),
             changes: last_changes(peer).await?,
         })
     }
 }
 
-fn firing(incidents: impl Iterator<Item = Incident>, policy: &AlertPolicy, peer: &PeerHandle) -> Vec<Incident> {
-    let mut firing =
+fn muted_and_firing(
+    incidents: impl Iterator<Item = Incident>,
+    policy: &AlertPolicy,
+    peer: &PeerHandle,
+) -> (Vec<Incident>, Vec<Incident>) {
+    let mut open =
         Vec::from_iter(incidents.filter(|incident| incident.is_open() && incident.subject.is_within(peer.caller.jobs())));
-    firing.retain(|incident| !policy.is_muted(&incident.subject, incident.rule, peer.me.clock.wall_ms()));
-    firing.sort_by_key(|incident| incident.rule.priority());
-    firing
+    open.sort_by_key(|incident| incident.rule.priority());
+    open.into_iter()
+        .partition(|incident| policy.is_muted(&incident.subject, incident.rule, peer.me.clock.wall_ms()))
 }
 
 /// The threshold of the `lag` rule decides where an operator has set one.
@@ -418,8 +426,12 @@ impl AnswerText for OverviewView {
         if others > 0 {
             let _ = writeln!(text, "\n`peer jobs` lists the other {others}.");
         }
-        if !self.alerts.is_empty() {
-            let _ = writeln!(text, "\nOpen alerts: {}. `peer alerts` lists them.", self.alerts.len());
+        let (open, muted) = (self.alerts.len() + self.muted_alerts, self.muted_alerts);
+        if open > 0 {
+            let _ = writeln!(
+                text,
+                "\nOpen alerts: {open}, of which muted: {muted}. `peer alerts` lists them."
+            );
         }
         text
     }

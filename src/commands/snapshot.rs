@@ -283,8 +283,10 @@ impl RestoreView {
             .values()
             .any(|outcome| matches!(outcome, RestoreOutcome::Paused | RestoreOutcome::SwitchInterrupted))
         {
-            put_names(&mut text, "passwords", &self.secrets, width);
-            let advice = "Set the secrets of the jobs, and those that stand for the passwords above, with `peer secret set NAME --for HOST:PORT`. Update each job that was changed after the snapshot, or \
+            if !self.secrets.is_empty() {
+                put_names(&mut text, "passwords", &self.secrets, width);
+            }
+            let advice = "Set the secrets that the jobs name, and any that are listed above, with `peer secret set NAME --for HOST:PORT`. Update each job that was changed after the snapshot, or \
                           its tables are copied again under the old rules. Then `peer resume JOB` goes on from the position in the target. \
                           Do not resume a job that was purged or switched after the snapshot: this cluster cannot know of that.";
             put_wrapped(&mut text, "next", advice, width);

@@ -213,6 +213,7 @@ fn a_token_sees_and_mutes_only_its_jobs() {
     let listed = with(&own, "alerts");
     assert!(listed.starts_with("muted     since") && !listed.contains("test"), "{listed}");
     assert!(web.messages("unplaced").is_empty());
+    assert!(with(&own, "overview").contains("Open alerts: 1, of which muted: 1."));
     timed(&web, "FIRING: muted unplaced", || drop(with(&own, "mute muted 0")));
 }
 

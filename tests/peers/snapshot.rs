@@ -99,6 +99,8 @@ fn a_restore_lets_nobody_in_who_was_shut_out() {
     ask(peer, "revoke early --force");
     let file = save(peer);
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
+    let refusal = try_to(peer, &format!("snapshot save {token}")).unwrap_err();
+    assert!(refusal.contains("not an intact snapshot"), "{refusal}");
     for verb in ["save", "restore"] {
         let refusal = try_to(peer, &format!("snapshot {verb} {file} --token-file {token}")).unwrap_err();
         assert!(refusal.contains("admin"), "{refusal}");

@@ -54,7 +54,9 @@ function head(job, events, page) {
 
 function suspectChange(job, events) {
   const isShortlyBefore = (at) => at <= job.since_ms && job.since_ms - at < SUSPECT_MS;
-  const event = needsOperator(job) && events.find((event) => event.changes?.length && isShortlyBefore(Date.parse(event.at)));
+  // The link's settings decide how fast rows arrive, and never whether they fit.
+  const mayBeCause = (change) => job.situation !== 'conflict' || !change.startsWith('link.');
+  const event = needsOperator(job) && events.find((event) => event.changes?.some(mayBeCause) && isShortlyBefore(Date.parse(event.at)));
   return event && say('job.suspect', { who: event.by, clock: clock(event.at), change: event.changes.join(', ') });
 }
 
