@@ -255,6 +255,8 @@ fn sentence(fix: &str) -> String {
     let mut letters = fix.chars();
     match letters.next() {
         None => String::new(),
+        // A command must stay fit for pasting.
+        Some(_) if fix.split(' ').next().is_some_and(|word| word.ends_with(".sh")) => format!("{fix}."),
         Some(first) => format!("{}{}.", first.to_uppercase(), letters.as_str()),
     }
 }

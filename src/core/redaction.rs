@@ -27,8 +27,9 @@ static LEAD_IN: LazyLock<Regex> = LazyLock::new(|| {
         r", row key",
         r"panicked with message",
         r"`(?i-u:insert|replace|update|delete|create|alter) ",
-        // A conflict whose text was shortened.
-        r"row (?:\(|[^=\[:;]+ =)",
+        // A conflict whose text was shortened. The name of a column may contain any character, and ordinary sentences must not match.
+        r"row (?:\(|[^=\[:;]+ =|[^ ]+ =)",
+        r"(?<row>row) (?s:.+ = .* of .+ on the target)",
     ];
     Regex::new(&patterns.join("|")).expect("the patterns are valid")
 });
@@ -41,7 +42,7 @@ pub fn redact(text: &str) -> Cow<'_, str> {
     let end = LEAD_IN
         .captures_iter(&text)
         .find(|found| !found.name("code").is_some_and(|code| is_harmless(code.as_str())))
-        .and_then(|found| Some(found.get(0)?.end()));
+        .and_then(|found| Some(found.name("row").or(found.get(0))?.end()));
     match end {
         Some(end) => format!("{} [redacted; operators see it in `peer status`]", &text[..end]).into(),
         None => text,

@@ -156,4 +156,8 @@ fn no_error_shows_a_value_however_it_is_quoted_or_shortened() {
     }
     let denied = server(1045, "Access denied for user 'repl'".into()).to_string();
     assert_eq!(redact(&denied), denied);
+    for column in ["a[0]", "a:b", "[net] price: old"] {
+        let shortened = format!("row {column} = '{VALUE}' of s.t is there already on the target");
+        assert!(!redact(&shortened).contains(VALUE), "{shortened}");
+    }
 }
