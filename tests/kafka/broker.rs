@@ -51,6 +51,17 @@ impl Broker {
         Self::start_in(guard::folder().join(format!("kafka-{name}")), &settings)
     }
 
+    /// A cluster for one test, which keeps three replicas of every partition.
+    pub fn three(name: &str) -> Vec<Self> {
+        let folder = guard::folder().join(format!("kafka-{name}"));
+        let ports = script(["cluster", folder.to_str().unwrap()].iter());
+        let broker = |(node, port): (u8, &str)| Self {
+            folder: folder.join(node.to_string()),
+            port: port.parse().expect("the script prints the ports"),
+        };
+        (1..).zip(ports.split_whitespace()).map(broker).collect()
+    }
+
     fn start_in(folder: PathBuf, arguments: &[&str]) -> Self {
         let mut broker = Self { folder, port: 0 };
         broker.port = broker

@@ -172,6 +172,31 @@ fn kf06_kf16_a_broker_that_restarts_or_answers_late_loses_and_doubles_nothing() 
     bed.broker.script("remove", &[]);
 }
 
+/// Each broker leads one of the job's partitions at first. `scripts/test --full` kills all of them in turn, and so the coordinator too.
+#[test]
+fn a_job_goes_on_while_one_of_three_brokers_is_dead() {
+    let brokers = Broker::three("three");
+    let mut bed = KafkaBed::between("three", servers().source, brokers[0].clone());
+    bed.connection = format!("brokers = {:?}", Vec::from_iter(brokers.iter().map(Broker::address)));
+    bed.stream("topics.partitions = 3\ntopics.replication = 3");
+    under_load(&mut bed, |bed| {
+        for broker in brokers.iter().cycle().take(kills().div_ceil(4)) {
+            bed.await_applied();
+            broker.signal("KILL");
+            broker.script("stop", &[]);
+            bed.await_applied();
+            broker.script("start", &[]);
+            until("all replicas are in sync again", LIMIT, || {
+                let lagging = broker.script("tool", &["topics", "--describe", "--under-replicated-partitions"]);
+                lagging.trim().is_empty().then_some(())
+            });
+        }
+    });
+    for broker in &brokers {
+        broker.script("remove", &[]);
+    }
+}
+
 /// Pauses a new job and, under its transactional id, writes one record in a transaction that ends in this way.
 fn ended_transaction(word: &str, broker: &Broker, is_commit: bool) -> (KafkaBed, KafkaProducer) {
     let bed = KafkaBed::between(word, servers().source, broker.clone());

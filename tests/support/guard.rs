@@ -21,7 +21,7 @@ fn start() -> (PathBuf, Child) {
         cat >/dev/null
         for f in "$1"/*.pid; do [ -f "$f" ] && kill -9 "$(cat "$f")" 2>/dev/null; done
         for d in "$1"/mysql-*; do [ -d "$d" ] && "$2" remove "$d" 2>/dev/null; done
-        for f in "$1"/kafka-*/pid; do [ -f "$f" ] && kill -9 "$(cat "$f")" 2>/dev/null; done
+        for f in "$1"/kafka-*/pid "$1"/kafka-*/*/pid; do [ -f "$f" ] && kill -9 "$(cat "$f")" 2>/dev/null; done
         rm -rf "$1"
     "#;
     let child = Command::new("setsid")
