@@ -4,6 +4,8 @@
 //! peer's own tables there); `findings` judges both alike for `peer plan`, `peer check` and a submit, by the rule that also holds
 //! when a job starts (`core::scope::merge::may_clash`). Pure.
 
+use std::collections::{HashMap, HashSet};
+
 use serde::{Deserialize, Serialize};
 
 use crate::core::check::finding::{Finding, Severity};
@@ -191,22 +193,26 @@ pub fn not_asked(reason: &str) -> Finding {
 
 /// Writers whose keys could clash with those of the job: those that do write, and those that may.
 fn clashes<'a>(own: &[Own], writers: &'a [OverlappingTable]) -> (Vec<&'a OverlappingTable>, Vec<&'a OverlappingTable>) {
-    let (mut certain, mut doubtful) = (Vec::new(), Vec::new());
+    let mut by_target: HashMap<String, Vec<&OverlappingTable>> = HashMap::new();
+    for writer in writers {
+        by_target.entry(writer.target.to_lowercase()).or_default().push(writer);
+    }
+    let (mut certain, mut doubtful, mut reported) = (Vec::new(), Vec::new(), HashSet::new());
     for table in own {
-        let target = folded(&table.target);
-        for writer in writers.iter().filter(|writer| writer.target.to_lowercase() == target) {
-            // The job table and the target may know of one job: the surer word counts.
-            let is_surer = |other: &OverlappingTable| {
-                other.certainty == Certainty::Writes && other.job == writer.job && other.target.to_lowercase() == target
-            };
-            let reported = match writer.certainty {
+        let Some(writers) = by_target.get(&folded(&table.target)) else {
+            continue;
+        };
+        // The job table and the target may both know of a job. Where one of them is sure, the doubt of the other does not count.
+        let sure = writers.iter().filter(|writer| writer.certainty == Certainty::Writes);
+        let sure_jobs: HashSet<&str> = sure.map(|writer| writer.job.as_str()).collect();
+        for writer in writers {
+            let found = match writer.certainty {
                 Certainty::Writes => &mut certain,
-                _ if writers.iter().any(is_surer) => continue,
+                _ if sure_jobs.contains(writer.job.as_str()) => continue,
                 _ => &mut doubtful,
             };
-            let is_reported = reported.iter().any(|other: &&OverlappingTable| words(other) == words(writer));
-            if !is_reported && may_clash(table.is_merged, &table.rows, table.key.as_deref(), &writer.rows) {
-                reported.push(writer);
+            if may_clash(table.is_merged, &table.rows, table.key.as_deref(), &writer.rows) && reported.insert(words(writer)) {
+                found.push(*writer);
             }
         }
     }
@@ -295,6 +301,20 @@ pub(crate) mod tests {
 
     fn old(rule: TableRule) -> JobSpec {
         job("old", vec![rule], vec![])
+    }
+
+    /// Comparing each writer with every other would take an hour here.
+    #[test]
+    fn fifty_thousand_writers_of_one_table_are_each_counted_once() {
+        let other = old(rule("shop", "orders", "", ""));
+        let own = Own::named(&other);
+        let writer = of_job(&other, &own).remove(0);
+        let named = |number: u32| OverlappingTable {
+            job: (number % 50_000).to_string(),
+            ..writer.clone()
+        };
+        let found = findings(&own, &Vec::from_iter((0..60_000).map(named)));
+        assert!(found[0].found.ends_with(", 49992 more"), "{found:?}");
     }
 
     #[test]
