@@ -109,6 +109,8 @@ fn rename(pairs: Vec<(TableName, TableName)>, standing: &impl Fn(&TableName) -> 
         now.insert(to, before);
     }
     let is_foreign = |name: &TableName| now.get(name) == Some(&None);
+    // A table that waits under its old name to be replaced would be in the way of another that has this name for a moment.
+    let is_passed_through = |name: &TableName| moving.iter().any(|(table, _, to)| to == name && table != name);
     let mut steps = Vec::new();
     let mut moved = Vec::new();
     let mut leaving = Vec::new();
@@ -117,7 +119,7 @@ fn rename(pairs: Vec<(TableName, TableName)>, standing: &impl Fn(&TableName) -> 
             _ if to == before => moved.push((before.clone(), Some(to.clone()))),
             TableRole::Known | TableRole::Missing => moved.push((before.clone(), Some(to.clone()))),
             // Its own name is taken by a table that replaces it, or the new name's rows are there already.
-            TableRole::Outside if is_foreign(before) => leaving.push(before.clone()),
+            TableRole::Outside if is_foreign(before) && !is_passed_through(before) => leaving.push(before.clone()),
             TableRole::Covered => leaving.push(before.clone()),
             TableRole::Outside => moved.push((before.clone(), None)),
         }
@@ -233,6 +235,17 @@ mod tests {
         assert_eq!(plan(DdlStatement::AlterAndRename(name("x"), name("y"))), []);
         let leaving = plan(DdlStatement::AlterAndRename(name("a"), name("y")));
         assert!(matches!(&leaving[..], [DdlStep::Rename { .. }]), "{leaving:?}");
+    }
+
+    #[test]
+    fn a_table_that_is_replaced_makes_room_for_one_that_passes_through_its_name() {
+        let held = simulate(&plan(DdlStatement::RenameTable(pairs(&[
+            ("b", "z"),
+            ("c", "b"),
+            ("b", "c"),
+            ("x", "b"),
+        ]))));
+        assert_eq!(Vec::from_iter(held.values()), ["a", "new", "c"]);
     }
 
     #[test]
