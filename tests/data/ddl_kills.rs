@@ -48,6 +48,8 @@ fn kill_sink(bed: &mut JobBed) {
         status["sink"]["peer"].is_string() && status["sink"]["peer"] != name.as_str()
     });
     restart(&mut bed.cluster, &name);
+    // It has a new port and one seed. If that seed were killed now, it and the third peer would never find each other.
+    bed.cluster.await_members(bed.cluster.peers.len());
 }
 
 fn restart(cluster: &mut TestCluster, name: &str) {
