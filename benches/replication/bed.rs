@@ -8,9 +8,8 @@ use mysql_async::prelude::Queryable;
 use crate::Options;
 use crate::measure::Meter;
 use crate::native::Replica;
-use crate::peers::Jobs;
+use crate::peers::{Build, Jobs, in_turn};
 use crate::report::Report;
-use crate::support::peers::TestCluster;
 use crate::support::random::Random;
 use crate::support::servers::{Server, servers};
 use crate::workload::{Table, Workload};
@@ -174,7 +173,7 @@ pub async fn compare(schemas: &[String], tables: &[Table]) {
 }
 
 /// Every contestant, in turn, `runs` times.
-pub async fn run_workload(workload: &Workload, options: &Options, cluster: &mut TestCluster, report: &mut Report) {
+pub async fn run_workload(workload: &Workload, options: &Options, builds: &[Build], report: &mut Report) {
     let (source, target) = (servers().source, servers().target);
     for schema in &workload.schemas {
         make_tables(source, schema, &workload.tables).await;
@@ -182,12 +181,16 @@ pub async fn run_workload(workload: &Workload, options: &Options, cluster: &mut 
     }
     keep(workload).await;
     run(&mut quiet(source).await, "RESET BINARY LOGS AND GTIDS").await;
-    let jobs = Jobs::submit(cluster, workload.name, &workload.schemas).await;
-    jobs.stop(cluster).await;
-    let begun = jobs.positions().await;
+    let mut contestants = Vec::new();
+    for build in builds {
+        let mut jobs = Jobs::submit(build, workload.name, &workload.schemas);
+        jobs.stop();
+        jobs.mark().await;
+        contestants.push(jobs);
+    }
     write_backlog(workload).await;
     let (source_pid, target_pid) = (pid(source).await, pid(target).await);
-    for _ in 0..options.runs {
+    for at in 0..options.runs {
         for workers in &options.workers {
             set_back(workload).await;
             let replica = Replica::prepare(*workers).await;
@@ -198,18 +201,20 @@ pub async fn run_workload(workload: &Workload, options: &Options, cluster: &mut 
             replica.end().await;
             compare(&workload.schemas, &workload.tables).await;
         }
-        set_back(workload).await;
-        jobs.rewind(&begun).await;
-        let wire = jobs.wire_bytes(cluster);
-        let meter = Meter::start(source_pid, target_pid, cluster.peers.iter().map(|peer| peer.pid()).collect());
-        jobs.resume(cluster);
-        arrived(&workload.schemas).await;
-        let mut run = meter.end();
-        run.wire_bytes = jobs.wire_bytes(cluster).saturating_sub(wire);
-        report.add(workload, "peer", run);
-        jobs.stop(cluster).await;
-        compare(&workload.schemas, &workload.tables).await;
+        for jobs in in_turn(&contestants, at) {
+            set_back(workload).await;
+            jobs.rewind().await;
+            let wire = jobs.wire_bytes();
+            let meter = Meter::start(source_pid, target_pid, jobs.build().pids());
+            jobs.resume();
+            arrived(&workload.schemas).await;
+            let mut run = meter.end();
+            run.wire_bytes = jobs.wire_bytes().saturating_sub(wire);
+            report.add(workload, jobs.build().name(), run);
+            jobs.stop();
+            compare(&workload.schemas, &workload.tables).await;
+        }
     }
-    jobs.purge(cluster);
+    contestants.iter().for_each(Jobs::purge);
     report.print_workload(workload.name);
 }

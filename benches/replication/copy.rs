@@ -9,9 +9,8 @@ use tokio::process::Command;
 use crate::Options;
 use crate::bed::{compare, make_tables, pid, quiet, run as run_statement};
 use crate::measure::Meter;
-use crate::peers::{text, write_job};
+use crate::peers::{Build, in_turn};
 use crate::report::Report;
-use crate::support::peers::TestCluster;
 use crate::support::servers::servers;
 use crate::workload::{Table, Workload, oltp_tables};
 
@@ -30,7 +29,7 @@ pub const COPIES: [(&str, &str, &str); 2] = [
 pub async fn run(
     (name, about, indexes): (&'static str, &'static str, &str),
     options: &Options,
-    cluster: &mut TestCluster,
+    builds: &[Build],
     report: &mut Report,
 ) {
     let mut tables = oltp_tables(options.scaled(250_000));
@@ -49,27 +48,27 @@ pub async fn run(
     run_statement(&mut quiet(source).await, "RESET BINARY LOGS AND GTIDS").await;
     let (source_pid, target_pid) = (pid(source).await, pid(target).await);
     for at in 0..options.runs {
-        for (name, is_parallel) in [("mysqldump | mysql", false), ("the same, a table each", true)] {
+        let dumps = [("mysqldump | mysql", false), ("the same, a table each", true)];
+        for (name, is_parallel) in dumps.into_iter().filter(|_| options.baseline.is_none()) {
             empty().await;
             let meter = Meter::start(source_pid, target_pid, Vec::new());
             dump(&workload.tables, is_parallel).await;
             report.add(&workload, name, meter.end());
             compare(&workload.schemas, &workload.tables).await;
         }
-        for (name, word, is_loaded) in [("peer, INSERT", "insert", "OFF"), ("peer, LOAD DATA", "load", "ON")] {
-            empty().await;
+        for (way, word, is_loaded) in [("INSERT", "insert", "OFF"), ("LOAD DATA", "load", "ON")] {
             run_statement(&mut quiet(target).await, &format!("SET GLOBAL local_infile = {is_loaded}")).await;
-            let job = format!("{}-{word}-{at}", workload.name);
-            let file = write_job(&job, &text(&job, "bench", "snapshot"));
-            let meter = Meter::start(source_pid, target_pid, cluster.peers.iter().map(|peer| peer.pid()).collect());
-            cluster
-                .any()
-                .json(&["submit", &file])
-                .unwrap_or_else(|e| panic!("submit {job}: {e}"));
-            copied(&job, workload.tables.len() + 1).await;
-            report.add(&workload, name, meter.end());
-            compare(&workload.schemas, &workload.tables).await;
-            cluster.any().json(&["purge", &job, "--yes", "--target"]).unwrap();
+            for build in in_turn(builds, at) {
+                empty().await;
+                let job = format!("{}-{word}-{at}", workload.name);
+                let file = build.job_file(&job, "bench", "snapshot");
+                let meter = Meter::start(source_pid, target_pid, build.pids());
+                build.ask(&["submit", &file]);
+                copied(build, &job, workload.tables.len() + 1).await;
+                report.add(&workload, &format!("{}, {way}", build.name()), meter.end());
+                compare(&workload.schemas, &workload.tables).await;
+                build.ask(&["purge", &job, "--yes", "--target"]);
+            }
         }
     }
     report.print_workload(workload.name);
@@ -83,9 +82,10 @@ async fn empty() {
 }
 
 /// Waits until the copy of every table stands on the target.
-async fn copied(job: &str, tables: usize) {
+async fn copied(build: &Build, job: &str, tables: usize) {
     let mut conn = servers().target.conn().await;
-    let query = format!("SELECT COUNT(*) FROM bench_meta.copy WHERE job = '{job}' AND state = 'done'");
+    let meta = build.meta_schema();
+    let query = format!("SELECT COUNT(*) FROM {meta}.copy WHERE job = '{job}' AND state = 'done'");
     loop {
         // The tables of peer itself are made by the first acquire.
         let done: Option<usize> = conn.query_first(&query).await.unwrap_or(None);

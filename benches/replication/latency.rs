@@ -9,15 +9,14 @@ use mysql_async::prelude::Queryable;
 use crate::Options;
 use crate::bed::{self, make_tables, quiet};
 use crate::native::Replica;
-use crate::peers::Jobs;
+use crate::peers::{Build, Jobs, in_turn};
 use crate::report::Report;
-use crate::support::peers::TestCluster;
 use crate::support::servers::servers;
 use crate::workload::Table;
 
-/// Between two looks at the target, for both contestants. A thread sleeps that long: the runtime's timers have whole milliseconds, as
+/// The pause between two polls of the target, for both contestants. A thread sleeps that long: the runtime's timers have whole milliseconds, as
 /// much as what is measured.
-const LOOK: Duration = Duration::from_micros(200);
+const POLL_INTERVAL: Duration = Duration::from_micros(200);
 
 /// Percentiles of one run, milliseconds.
 #[derive(Clone, Copy, Debug, serde::Serialize)]
@@ -45,12 +44,12 @@ pub async fn run_rate(rate: u64, seconds: u64) -> Latency {
         over.store(true, Ordering::Relaxed);
         acknowledged
     };
-    let looking = tokio::task::spawn_blocking({
+    let polling = tokio::task::spawn_blocking({
         let (over, runtime) = (Arc::clone(&over), tokio::runtime::Handle::current());
-        move || look(&runtime, &over)
+        move || poll_target(&runtime, &over)
     });
-    let (acknowledged, seen) = tokio::join!(writing, looking);
-    let seen = seen.expect("the look-out ends in good order");
+    let (acknowledged, seen) = tokio::join!(writing, polling);
+    let seen = seen.expect("the polling thread ends in good order");
     let mut waits: Vec<f64> = Vec::new();
     for (id, at) in acknowledged {
         let visible = seen
@@ -71,7 +70,7 @@ pub async fn run_rate(rate: u64, seconds: u64) -> Latency {
 }
 
 /// The newest row that the target shows, whenever it is another one.
-fn look(runtime: &tokio::runtime::Handle, over: &AtomicBool) -> Vec<(u64, Instant)> {
+fn poll_target(runtime: &tokio::runtime::Handle, over: &AtomicBool) -> Vec<(u64, Instant)> {
     let mut conn = runtime.block_on(servers().target.conn());
     let mut seen: Vec<(u64, Instant)> = Vec::new();
     while !over.load(Ordering::Relaxed) {
@@ -82,12 +81,12 @@ fn look(runtime: &tokio::runtime::Handle, over: &AtomicBool) -> Vec<(u64, Instan
         if let Some(newest) = newest.filter(|newest| seen.last().is_none_or(|(last, _)| newest > last)) {
             seen.push((newest, Instant::now()));
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     seen
 }
 
-pub async fn run(rate: u64, options: &Options, cluster: &mut TestCluster, report: &mut Report) {
+pub async fn run(rate: u64, options: &Options, builds: &[Build], report: &mut Report) {
     let seconds = options.scaled(15);
     let tables = [Table {
         name: "t".into(),
@@ -95,17 +94,21 @@ pub async fn run(rate: u64, options: &Options, cluster: &mut TestCluster, report
         rows: 0,
         row: String::new(),
     }];
-    for _ in 0..options.runs {
-        prepare(&tables).await;
-        let replica = Replica::prepare(4).await;
-        replica.start().await;
-        report.add_latency(rate, "replica, 4 workers", run_rate(rate, seconds).await);
-        replica.end().await;
-        prepare(&tables).await;
-        let jobs = Jobs::submit(cluster, &format!("latency-{rate}"), &["bench".into()]).await;
-        report.add_latency(rate, "peer", run_rate(rate, seconds).await);
-        jobs.stop(cluster).await;
-        jobs.purge(cluster);
+    for at in 0..options.runs {
+        if options.baseline.is_none() {
+            prepare(&tables).await;
+            let replica = Replica::prepare(4).await;
+            replica.start().await;
+            report.add_latency(rate, "replica, 4 workers", run_rate(rate, seconds).await);
+            replica.end().await;
+        }
+        for build in in_turn(builds, at) {
+            prepare(&tables).await;
+            let jobs = Jobs::submit(build, &format!("latency-{rate}"), &["bench".into()]);
+            report.add_latency(rate, build.name(), run_rate(rate, seconds).await);
+            jobs.stop();
+            jobs.purge();
+        }
     }
     report.print_latency(rate);
 }

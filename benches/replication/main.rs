@@ -20,6 +20,8 @@ mod peers;
 mod report;
 mod workload;
 
+use std::path::PathBuf;
+
 use report::Report;
 
 /// What the command line asks for.
@@ -36,6 +38,8 @@ pub struct Options {
     pub svg: Option<String>,
     /// Workers of MySQL's replica, a contestant each.
     pub workers: Vec<u32>,
+    /// Another build of `peer`, which takes the place of the replica and of `mysqldump`.
+    pub baseline: Option<PathBuf>,
 }
 
 impl Options {
@@ -47,6 +51,7 @@ impl Options {
             json: None,
             svg: None,
             workers: vec![4, 8],
+            baseline: None,
         };
         let mut words = std::env::args().skip(1);
         while let Some(word) = words.next() {
@@ -56,6 +61,7 @@ impl Options {
                 "--scale" => options.scale = value("a number").parse().expect("--scale takes a number"),
                 "--json" => options.json = Some(value("a file")),
                 "--svg" => options.svg = Some(value("a file")),
+                "--baseline" => options.baseline = Some(value("a file").into()),
                 "--workers" => {
                     let list = value("numbers");
                     options.workers = list.split(',').map(|n| n.parse().expect("--workers takes numbers")).collect();
@@ -64,6 +70,9 @@ impl Options {
                 "--bench" => {}
                 name => options.only.push(name.to_ascii_lowercase()),
             }
+        }
+        if options.baseline.is_some() {
+            options.workers.clear();
         }
         options
     }
@@ -94,21 +103,21 @@ async fn main() {
         return;
     }
     let mut report = Report::default();
-    let mut cluster = peers::cluster();
+    let builds = peers::builds(&options);
     for workload in workload::all(&options) {
         if options.wants(workload.name) {
-            bed::run_workload(&workload, &options, &mut cluster, &mut report).await;
+            bed::run_workload(&workload, &options, &builds, &mut report).await;
             options.keep(&report);
         }
     }
     for copy in copy::COPIES {
         if options.wants(copy.0) {
-            copy::run(copy, &options, &mut cluster, &mut report).await;
+            copy::run(copy, &options, &builds, &mut report).await;
         }
     }
     for rate in [50, 300] {
         if options.wants(&format!("latency-{rate}")) {
-            latency::run(rate, &options, &mut cluster, &mut report).await;
+            latency::run(rate, &options, &builds, &mut report).await;
         }
     }
     report.print();

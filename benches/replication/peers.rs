@@ -1,124 +1,158 @@
 //! `peer` as a contestant: one peer next to each server, a job per schema.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
+use serde_json::Value;
 
+use crate::Options;
 use crate::bed::run;
-use crate::support::peers::TestCluster;
+use crate::report::{BASELINE, UNDER_TEST};
+use crate::support::guard;
+use crate::support::peers::{TestCluster, TestPeer, binary_under_test};
 use crate::support::servers::servers;
 use crate::support::wait::until;
 
-const META: &str = "bench_meta";
-
-/// A peer in the source's site and one in the target's.
-pub fn cluster() -> TestCluster {
-    let mut cluster = TestCluster::new("bench");
-    cluster.add("near-source", "one", &[]);
-    cluster.add("near-target", "two", &[]);
-    cluster.await_members(2);
-    cluster
+/// One build of `peer`, with a peer in the source's site and one in the target's.
+pub struct Build {
+    name: &'static str,
+    cluster: TestCluster,
 }
 
-/// The jobs of one workload.
-pub struct Jobs {
+/// The baseline, if there is one, and the build under test.
+pub fn builds(options: &Options) -> Vec<Build> {
+    let baseline = options.baseline.clone().map(|binary| (BASELINE, binary));
+    let all = baseline.into_iter().chain([(UNDER_TEST, binary_under_test())]);
+    all.map(|(name, binary)| Build::start(name, binary)).collect()
+}
+
+/// The contestants in the order of this run. They take turns in going first, so that a machine that drifts favours none.
+pub fn in_turn<T>(contestants: &[T], run: usize) -> impl Iterator<Item = &T> {
+    contestants.iter().cycle().skip(run).take(contestants.len())
+}
+
+impl Build {
+    fn start(name: &'static str, binary: PathBuf) -> Self {
+        let mut cluster = TestCluster::of_build(name, binary);
+        cluster.add("near-source", "one", &[]);
+        cluster.add("near-target", "two", &[]);
+        cluster.await_members(2);
+        Self { name, cluster }
+    }
+
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
+    pub fn pids(&self) -> Vec<u32> {
+        self.cluster.peers.iter().map(TestPeer::pid).collect()
+    }
+
+    /// Where its jobs keep their progress on the target. The tables there may differ between versions.
+    pub fn meta_schema(&self) -> String {
+        format!("bench_meta_{}", self.name)
+    }
+
+    /// Runs a command that must succeed.
+    pub fn ask(&self, args: &[&str]) -> Value {
+        let answer = self.cluster.any().json(args);
+        answer.unwrap_or_else(|error| panic!("{} {}: {error}", self.name, args.join(" ")))
+    }
+
+    /// Writes job.toml of a schema and returns its path; `start` is `now` or `snapshot`. Without TLS to the servers, as the replica is by default.
+    pub fn job_file(&self, name: &str, schema: &str, start: &str) -> String {
+        let end = |section: &str, port: u16, site: &str, more: &str| {
+            format!(
+                "[{section}]\nkind = \"mysql\"\nhost = \"127.0.0.1\"\nport = {port}\nuser = \"root\"\npassword = \"\"\ntls = \"disabled\"\n{more}\n\
+                 [[{section}.constraint]]\nattribute = \"${{node.datacenter}}\"\nvalue = \"{site}\"\n\n"
+            )
+        };
+        let source = end("source", servers().source.port, "one", &format!("start = \"{start}\""));
+        let meta = format!("meta_schema = \"{}\"", self.meta_schema());
+        let sink = end("sink", servers().target.port, "two", &meta);
+        let text = format!("name = \"{name}\"\n{source}[[tables]]\nschema = \"{schema}\"\n\n{sink}");
+        let path = guard::folder().join(format!("{}-{name}.toml", self.name));
+        std::fs::write(&path, text).expect("the job file can be written");
+        path.display().to_string()
+    }
+}
+
+/// The jobs of one workload in one build.
+pub struct Jobs<'a> {
+    build: &'a Build,
     names: Vec<String>,
+    /// How far each job was on the target when `mark` was called.
+    marks: BTreeMap<String, String>,
 }
 
-/// job.toml of a schema; `start` is `now` or `snapshot`. Without TLS to the servers, as the replica is by default.
-pub fn text(name: &str, schema: &str, start: &str) -> String {
-    let servers = servers();
-    let end = |section: &str, port: u16, site: &str, more: &str| {
-        format!(
-            "[{section}]\nkind = \"mysql\"\nhost = \"127.0.0.1\"\nport = {port}\nuser = \"root\"\npassword = \"\"\ntls = \"disabled\"\n{more}\
-             [[{section}.constraint]]\nattribute = \"${{node.datacenter}}\"\nvalue = \"{site}\"\n\n"
-        )
-    };
-    let source = end("source", servers.source.port, "one", &format!("start = \"{start}\"\n"));
-    let sink = format!("meta_schema = \"{META}\"\n");
-    let sink = end("sink", servers.target.port, "two", &sink);
-    format!("name = \"{name}\"\n{source}[[tables]]\nschema = \"{schema}\"\n\n{sink}")
-}
-
-/// A file with the text, for the command line.
-pub fn write_job(name: &str, text: &str) -> String {
-    let path = crate::support::guard::folder().join(format!("{name}.toml"));
-    std::fs::write(&path, text).expect("the job file can be written");
-    path.display().to_string()
-}
-
-impl Jobs {
+impl<'a> Jobs<'a> {
     /// Submits a job per schema from where the source is now, and waits until they follow.
-    pub async fn submit(cluster: &TestCluster, word: &str, schemas: &[String]) -> Self {
+    pub fn submit(build: &'a Build, word: &str, schemas: &[String]) -> Self {
         let name = |at| format!("{}-{at}", word.to_ascii_lowercase());
         let names: Vec<String> = (0..schemas.len()).map(name).collect();
         for (name, schema) in names.iter().zip(schemas) {
-            let file = write_job(name, &text(name, schema, "now"));
-            cluster
-                .any()
-                .json(&["submit", &file])
-                .unwrap_or_else(|e| panic!("submit {name}: {e}"));
+            build.ask(&["submit", &build.job_file(name, schema, "now")]);
         }
-        let jobs = Self { names };
-        jobs.await_state(cluster, "streaming");
+        let marks = BTreeMap::new();
+        let jobs = Self { build, names, marks };
+        jobs.await_state("streaming");
         jobs
     }
 
-    fn await_state(&self, cluster: &TestCluster, state: &str) {
+    pub fn build(&self) -> &Build {
+        self.build
+    }
+
+    fn await_state(&self, state: &str) {
         for name in &self.names {
             until(&format!("{name} is {state}"), Duration::from_secs(60), || {
-                (cluster.any().json(&["status", name]).ok()?["state"] == state).then_some(())
+                (self.build.cluster.any().json(&["status", name]).ok()?["state"] == state).then_some(())
             });
         }
     }
 
-    pub async fn stop(&self, cluster: &TestCluster) {
+    pub fn stop(&self) {
         for name in &self.names {
-            cluster.any().json(&["stop", name]).unwrap();
+            self.build.ask(&["stop", name]);
         }
-        self.await_state(cluster, "stopped");
+        self.await_state("stopped");
     }
 
     /// The clock runs: one command per job.
-    pub fn resume(&self, cluster: &TestCluster) {
+    pub fn resume(&self) {
         for name in &self.names {
-            cluster.any().json(&["resume", name]).unwrap();
+            self.build.ask(&["resume", name]);
         }
     }
 
-    pub fn purge(&self, cluster: &TestCluster) {
+    pub fn purge(&self) {
         for name in &self.names {
-            cluster.any().json(&["purge", name, "--yes", "--target"]).unwrap();
+            self.build.ask(&["purge", name, "--yes", "--target"]);
         }
     }
 
-    /// How far each job is on the target.
-    pub async fn positions(&self) -> BTreeMap<String, String> {
-        let mut conn = servers().target.conn().await;
-        let rows: Vec<(String, String)> = conn
-            .query(format!("SELECT job, gtid_set FROM {META}.progress"))
-            .await
-            .unwrap();
-        rows.into_iter().collect()
+    /// Remembers how far each job is on the target.
+    pub async fn mark(&mut self) {
+        let query = format!("SELECT job, gtid_set FROM {}.progress", self.build.meta_schema());
+        let rows: Vec<(String, String)> = servers().target.conn().await.query(query).await.unwrap();
+        self.marks = rows.into_iter().collect();
     }
 
-    /// Sets the stopped jobs back to where they were: what is set back on the target is to be applied again.
-    pub async fn rewind(&self, positions: &BTreeMap<String, String>) {
-        let mut conn = servers().target.conn().await;
+    /// Sets the stopped jobs back to their marks, so that they apply the backlog again.
+    pub async fn rewind(&self) {
+        let (mut conn, meta) = (servers().target.conn().await, self.build.meta_schema());
         for name in &self.names {
-            let executed = &positions[name];
-            run(
-                &mut conn,
-                &format!("UPDATE {META}.progress SET gtid_set = '{executed}' WHERE job = '{name}'"),
-            )
-            .await;
+            let executed = &self.marks[name];
+            let statement = format!("UPDATE {meta}.progress SET gtid_set = '{executed}' WHERE job = '{name}'");
+            run(&mut conn, &statement).await;
         }
     }
 
     /// Bytes that went over the link so far.
-    pub fn wire_bytes(&self, cluster: &TestCluster) -> u64 {
-        let of = |name: &String| cluster.any().json(&["status", name]).ok()?["totals"]["bytes_wire"].as_u64();
+    pub fn wire_bytes(&self) -> u64 {
+        let of = |name: &String| self.build.ask(&["status", name])["totals"]["bytes_wire"].as_u64();
         self.names.iter().filter_map(of).sum()
     }
 }

@@ -8,6 +8,10 @@ use crate::latency::Latency;
 use crate::measure::{Run, median};
 use crate::workload::Workload;
 
+/// How the names of contestants begin that are the build under test, or the build that it is compared with.
+pub const UNDER_TEST: &str = "peer";
+pub const BASELINE: &str = "baseline";
+
 #[derive(Default)]
 pub struct Report {
     rows: Vec<Row>,
@@ -72,13 +76,19 @@ impl Report {
         }
     }
 
-    /// How many times faster than the first contestant of its workload.
+    /// How many times faster than the first contestant of its workload. Against a baseline it is the median of the ratios of the
+    /// single runs, which follow each other closely and so cancel the drift of the machine.
     fn ratio(&self, row: &Row) -> f64 {
-        let first = self
-            .rows
-            .iter()
-            .find(|other| other.workload == row.workload)
-            .expect("itself at least");
+        let mut rivals = self.rows.iter().filter(|other| other.workload == row.workload);
+        let name = row.contestant.replacen(UNDER_TEST, BASELINE, 1);
+        let baseline = rivals
+            .clone()
+            .find(|other| name.starts_with(BASELINE) && other.contestant == name);
+        if let Some(baseline) = baseline {
+            let pairs = baseline.runs.iter().zip(&row.runs);
+            return median(pairs.map(|(before, now)| before.seconds / now.seconds));
+        }
+        let first = rivals.next().expect("itself at least");
         first.median(|run| run.seconds) / row.median(|run| run.seconds)
     }
 
@@ -143,7 +153,7 @@ impl Report {
         let of_peer = self
             .rows
             .iter()
-            .filter(|row| row.contestant == "peer" && row.workload != "copy");
+            .filter(|row| row.contestant == UNDER_TEST && row.workload != "copy");
         let bars: Vec<Bar> = of_peer
             .map(|row| Bar {
                 name: row.workload.clone(),

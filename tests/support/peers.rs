@@ -15,6 +15,8 @@ use super::wait::until;
 /// Peers that share one key; the first one starts the cluster, the others join through it.
 pub struct TestCluster {
     folder: PathBuf,
+    /// The binary of its peers; `None` if it is the one under test.
+    build: Option<PathBuf>,
     pub peers: Vec<TestPeer>,
 }
 
@@ -22,6 +24,7 @@ pub struct TestPeer {
     pub name: String,
     args: Vec<String>,
     folder: PathBuf,
+    build: Option<PathBuf>,
     variables: Vec<(String, String)>,
     child: Option<Child>,
 }
@@ -29,11 +32,20 @@ pub struct TestPeer {
 impl TestCluster {
     /// A cluster with a fresh key and no peers.
     pub fn new(word: &str) -> Self {
+        Self::with_build(word, None)
+    }
+
+    /// The same for peers of this binary, which may be of an earlier version. They are asked over HTTP, which every version understands.
+    pub fn of_build(word: &str, binary: PathBuf) -> Self {
+        Self::with_build(word, Some(binary))
+    }
+
+    fn with_build(word: &str, build: Option<PathBuf>) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
         super::admission::wait_for_room();
         let folder = guard::folder().join(format!("{word}-{}", COUNT.fetch_add(1, Ordering::Relaxed)));
         fs::create_dir_all(&folder).expect("folder of the cluster");
-        let output = peer_command()
+        let output = command_of(build.as_deref())
             .args(["keygen", "--out"])
             .arg(folder.join("cluster.key"))
             .output()
@@ -45,6 +57,7 @@ impl TestCluster {
         );
         Self {
             folder,
+            build,
             peers: Vec::new(),
         }
     }
@@ -80,7 +93,7 @@ impl TestCluster {
 
     /// Makes a key for one peer and returns its path.
     pub fn peer_key(&self, name: &str) -> String {
-        let made = peer_command()
+        let made = command_of(self.build.as_deref())
             .current_dir(&self.folder)
             .args(["keygen", "--peer", name])
             .output()
@@ -127,6 +140,7 @@ impl TestCluster {
             name: name.to_owned(),
             args,
             folder,
+            build: self.build.clone(),
             variables: variables
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
@@ -201,7 +215,7 @@ impl TestPeer {
             .append(true)
             .open(self.log_file())
             .expect("log file");
-        let child = peer_command()
+        let child = command_of(self.build.as_deref())
             .args(&self.args)
             .envs(self.variables.iter().cloned())
             .stdin(Stdio::null())
@@ -274,8 +288,12 @@ impl TestPeer {
 
     /// The same command, for a caller who starts it himself.
     pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = peer_command();
-        command.arg("--address").arg(self.folder.join("data")).args(args);
+        let address = match self.build {
+            None => self.folder.join("data").into_os_string(),
+            Some(_) => self.run_field("http").into(),
+        };
+        let mut command = command_of(self.build.as_deref());
+        command.arg("--address").arg(address).args(args);
         command
     }
 
@@ -391,9 +409,17 @@ impl Drop for TestPeer {
 }
 
 /// The binary under test; `PEER_TEST_BINARY` names another build of it.
+pub fn binary_under_test() -> PathBuf {
+    std::env::var_os("PEER_TEST_BINARY").map_or_else(|| env!("CARGO_BIN_EXE_peer").into(), PathBuf::from)
+}
+
+/// A command that runs the binary under test, without the `PEER_` variables of the test's own environment.
 pub fn peer_command() -> Command {
-    let built = Path::new(env!("CARGO_BIN_EXE_peer")).to_owned();
-    let mut command = Command::new(std::env::var_os("PEER_TEST_BINARY").map_or(built, PathBuf::from));
+    command_of(None)
+}
+
+fn command_of(build: Option<&Path>) -> Command {
+    let mut command = Command::new(build.map_or_else(binary_under_test, Path::to_owned));
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("PEER_")) {
         command.env_remove(name);
     }
