@@ -52,7 +52,8 @@ fn behind_a_backlog_the_commits_are_told_to_be_large_and_a_table_without_a_key_i
 
 /// A job that copies 45 MB over a link of 1 MB/s, with an empty table `t` beside it whose copy is done.
 fn copying_over_a_slow_link(word: &str) -> JobBed {
-    let mut bed = JobBed::new(word, &["t", "big"]);
+    // The lag is the age of the oldest transaction that waits. With those of other tests it would rise and fall around the limit.
+    let mut bed = JobBed::with_own_source(word, &["t", "big"]);
     bed.on_source(&[
         "SET SESSION cte_max_recursion_depth = 45000",
         "INSERT INTO {}.big WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 45000) \
