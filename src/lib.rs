@@ -1,6 +1,9 @@
 //! `peer` moves MySQL changes between sites: the library behind the one binary.
 //!
 //! Folders are layers; `docs/ARCHITECTURE.md` draws them and `tests/pure/tidy.rs` holds who may import whom.
+//! A module is `pub` only if tests, benchmarks or fuzz targets name it. In all others the compiler finds dead code.
+
+#![warn(unreachable_pub)]
 
 pub mod actors;
 pub mod cli;
@@ -11,7 +14,7 @@ pub mod flow;
 pub mod gossip;
 pub mod kafka;
 pub mod mysql;
-pub mod node;
+mod node;
 pub mod store;
 pub mod telemetry;
 pub mod transport;

@@ -4,8 +4,8 @@
 //! everything down in the opposite order. Holds no decision.
 
 mod certificate;
-pub mod flags;
-pub mod joining;
+pub(crate) mod flags;
+pub(crate) mod joining;
 mod key_file;
 mod known_peers;
 mod own_address;
@@ -40,7 +40,7 @@ use crate::transport::error::own_revocation;
 
 /// How a peer is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub(crate) enum Mode {
     /// `peer start`: makes a key in data_dir when there is none.
     Start,
     /// `peer join`: needs a key and a member.
@@ -52,7 +52,7 @@ pub enum Mode {
 
 /// The options of the command line for the peer to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeOptions {
+pub(crate) struct NodeOptions {
     /// Start or join.
     pub mode: Mode,
     /// What was typed.
@@ -72,7 +72,7 @@ const LISTENERS_TIME_MAX: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// Everything that keeps it from starting, and a core part that died while it ran.
-pub fn run(options: NodeOptions) -> Result<(), CommandError> {
+pub(crate) fn run(options: NodeOptions) -> Result<(), CommandError> {
     start_log(options.flags.log)?;
     std::panic::set_hook(Box::new(log_panic));
     if let Err(error) = disable_core_dumps() {
@@ -92,7 +92,7 @@ pub fn run(options: NodeOptions) -> Result<(), CommandError> {
 ///
 /// # Errors
 /// Everything that is wrong with them.
-pub fn read_config(flags: &NodeFlags) -> Result<Config, CommandError> {
+pub(crate) fn read_config(flags: &NodeFlags) -> Result<Config, CommandError> {
     parts::read_config(&NodeOptions {
         mode: Mode::Start,
         flags: flags.clone(),
@@ -143,7 +143,7 @@ async fn run_config(config: Config, options: &NodeOptions) -> Result<(), Command
     let listeners = Listeners::bind(&config).await?;
     let parts = Parts::start(&config, mode, &listeners, &ports).await?;
     if let Mode::Join { .. } = mode {
-        let joined = joining::await_member(&parts.me.endpoint, &config.seeds).await;
+        let joined = joining::await_member(parts.me.endpoint(), &config.seeds).await;
         joined.map_err(|error| CommandError::failed(error.fault()))?;
     }
     let (stop, served) = (CancellationToken::new(), TaskTracker::new());
@@ -200,7 +200,7 @@ async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
             Leaving::Restart => End::Restart,
         },
         // Else it would go on alone with the jobs whose two databases it reaches.
-        () = parts.me.endpoint.revocations().shut_out() => return Err(CommandError::failed(own_revocation())),
+        () = parts.me.endpoint().revocations().shut_out() => return Err(CommandError::failed(own_revocation())),
         () = parts.root_ended() => {
             return Err(CommandError::local("peer", "a core part ended, see the log", "a peer that runs", "start it again; its state is on disk"));
         }
@@ -221,7 +221,7 @@ async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
 /// Takes the peer down: tasks first, so that fences are released; then listeners, gossip and the endpoint.
 async fn leave(mut parts: Parts, config: &Config, stop: CancellationToken, served: TaskTracker, leaving: Leaving) {
     parts.stop_tasks(leaving).await;
-    if let Err(error) = parts.me.membership.leave(leaving).await {
+    if let Err(error) = parts.me.membership().leave(leaving).await {
         warn!(%error, "the other peers were not notified that this peer leaves");
     }
     stop.cancel();
@@ -229,8 +229,8 @@ async fn leave(mut parts: Parts, config: &Config, stop: CancellationToken, serve
     if timeout(LISTENERS_TIME_MAX, served.wait()).await.is_err() {
         warn!("requests in hand were cut");
     }
-    parts.me.membership.shutdown().await;
-    parts.me.endpoint.shutdown().await;
+    parts.me.membership().shutdown().await;
+    parts.me.endpoint().shutdown().await;
     if let Err(error) = RunFile::remove(&config.data_dir) {
         warn!(%error, "run.json was not removed");
     }

@@ -32,7 +32,7 @@ use crate::mysql::source::binlog::reader::ReaderOptions;
 use crate::mysql::source::replica_set::ReplicaSet;
 
 /// Time between two looks at the jobs, and between two heartbeats of a recorded dump.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A job that is less far behind counts as up to date.
 const LAG_MS_MIN: u64 = 5_000;
 /// Time between two questions to the source of a job that is behind.
@@ -44,7 +44,7 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(600);
 
 /// Returns the peer that watches a job's binlog; `None` if the job needs none.
 #[must_use]
-pub fn watcher(record: &JobRecord, view: &ClusterView) -> Option<NodeId> {
+pub(crate) fn watcher(record: &JobRecord, view: &ClusterView) -> Option<NodeId> {
     let claim = record.claim.as_ref().filter(|_| needs_binlog(record))?;
     let best = || {
         rank(&record.job_spec()?, Task::Source, &view.roster)
@@ -66,12 +66,12 @@ fn published_lag_ms(record: &JobRecord, view: &ClusterView) -> Option<u64> {
 }
 
 /// Watches this peer's jobs until `stop`.
-pub async fn run(peer: PeerHandle, stop: CancellationToken) {
+pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
     let mut watched: BTreeMap<JobId, (SourceSpec, AbortOnDropHandle<()>)> = BTreeMap::new();
-    while stop.run_until_cancelled(sleep(LOOK_EVERY)).await.is_some() {
-        let (view, mut before, mut recorded) = (peer.view(), std::mem::take(&mut watched), peer.me.relays.jobs());
+    while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
+        let (view, mut before, mut recorded) = (peer.view(), std::mem::take(&mut watched), peer.me().relays().jobs());
         for record in peer
-            .jobs
+            .jobs()
             .view()
             .records()
             .filter(|record| record.claim.is_some() && needs_binlog(record))
@@ -87,7 +87,7 @@ pub async fn run(peer: PeerHandle, stop: CancellationToken) {
                         .sinks(&job.name)
                         .any(|(_, brief)| brief.error.is_none() && brief.lag_ms == Some(0))
             };
-            let is_own = watcher(record, &view).as_ref() == Some(&peer.me.node) || is_needed();
+            let is_own = watcher(record, &view).as_ref() == Some(peer.node()) || is_needed();
             let Some(source) = is_own.then(|| record.job_spec()).flatten().map(|spec| spec.source) else {
                 continue;
             };
@@ -106,7 +106,7 @@ pub async fn run(peer: PeerHandle, stop: CancellationToken) {
         }
         drop(before);
         for job in recorded {
-            if let Err(error) = block_in_place(|| peer.me.relays.of(&job).destroy()) {
+            if let Err(error) = block_in_place(|| peer.me().relays().of(&job).destroy()) {
                 warn!(%job, %error, "a relay log that is no longer needed was not deleted");
             }
         }
@@ -126,10 +126,10 @@ impl WatchedJob {
     async fn run(peer: PeerHandle, job: JobId, source: SourceSpec) {
         let oldest = source
             .relay_bytes
-            .and_then(|_| block_in_place(|| peer.me.relays.of(&job).segments()).into_iter().next());
+            .and_then(|_| block_in_place(|| peer.me().relays().of(&job).segments()).into_iter().next());
         let (durable, report) = (
             watch::Sender::new(oldest.map(|segment| segment.from)),
-            peer.reports.binlog_report(&job.name),
+            peer.reports().binlog_report(&job.name),
         );
         let watched = Self {
             peer,
@@ -144,13 +144,13 @@ impl WatchedJob {
     /// Follows the job's position and, while the job is behind, measures how long the source will keep its binlog.
     async fn follow(&self) {
         let (mut served_at, mut measure_at, mut holds) = (None, Instant::now(), BTreeMap::new());
-        while let Some(record) = self.peer.jobs.view().get(&self.job.name).cloned() {
+        while let Some(record) = self.peer.jobs().view().get(&self.job.name).cloned() {
             let last = record.claim.as_ref().and_then(|claim| claim.last.as_ref());
             let ended_at = last.and_then(|last| GtidSet::parse(&last.applied).ok()).unwrap_or_default();
             let served = self
                 .peer
-                .reports
-                .ask(&self.job.name, &self.peer.me.node)
+                .reports()
+                .ask(&self.job.name, self.peer.node())
                 .await
                 .and_then(|report| report.source);
             if let Some(served) = served.filter(|served| served.durable.seq > 0) {
@@ -161,7 +161,7 @@ impl WatchedJob {
             }
             let standing_ms = last
                 .filter(|_| !record.holds.is_empty() || served_at.is_none())
-                .map(|last| last.lag_ms(self.peer.me.clock.wall_ms()));
+                .map(|last| last.lag_ms(self.peer.wall_ms()));
             let lag_ms = published_lag_ms(&record, &self.peer.view())
                 .or(standing_ms)
                 .or(served_at.map(|at| at.elapsed().as_secs() * 1000));
@@ -183,9 +183,9 @@ impl WatchedJob {
             let relay_bytes = self
                 .source
                 .relay_bytes
-                .map(|limit| (block_in_place(|| self.peer.me.relays.of(&self.job).disk_bytes()), limit));
+                .map(|limit| (block_in_place(|| self.peer.me().relays().of(&self.job).disk_bytes()), limit));
             self.report.send_modify(|report| report.relay_bytes = relay_bytes);
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -195,7 +195,7 @@ impl WatchedJob {
         };
         applied.union(&durable);
         let extent = extent::read(&ReplicaSet::of(&self.source).choose().await?).await?;
-        let kept = relay::reach(&self.peer.me.relays.of(&self.job), &extent.server_uuid, &applied);
+        let kept = relay::reach(&self.peer.me().relays().of(&self.job), &extent.server_uuid, &applied);
         let was_warned = self.report.borrow().warning_ms(lag_ms).is_some();
         self.report
             .send_modify(|report| report.set_time_left(extent.time_left_ms(&kept, lag_ms)));
@@ -237,11 +237,17 @@ impl WatchedJob {
     }
 
     async fn record_segment(&self, bytes_max: u64, from: GtidSet) -> Result<bool, FlowError> {
-        let (me, mut servers) = (&self.peer.me, ReplicaSet::of(&self.source));
-        let (server, log) = (servers.choose().await?, me.relays.of(&self.job));
+        let (me, mut servers) = (self.peer.me(), ReplicaSet::of(&self.source));
+        let (server, log) = (servers.choose().await?, me.relays().of(&self.job));
         // Two peers may record at once for a while. Each needs its own replica id, or the source would drop the other's
         // connection.
-        let options = ReaderOptions::of_job(&me.cluster_id, &self.job, hash64(&[me.node.0.as_bytes()]), from, LOOK_EVERY);
+        let options = ReaderOptions::of_job(
+            me.cluster_id(),
+            &self.job,
+            hash64(&[me.node().0.as_bytes()]),
+            from,
+            POLL_INTERVAL,
+        );
         tokio::select! {
             recorded = relay::record(&log, bytes_max, &server, options) => recorded,
             reason = servers.superseded(&server) => Err(reason.into()),

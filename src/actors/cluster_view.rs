@@ -56,7 +56,7 @@ impl ClusterView {
         let tasks = self.facts.iter().filter(|peer| peer.is_live()).flat_map(|peer| &peer.tasks);
         let mut newest = BTreeMap::<JobId, TaskBrief>::new();
         for task in tasks.filter(|task| task.kind == Task::Sink) {
-            let Ok(brief) = serde_json::from_str::<TaskBrief>(&task.state) else {
+            let Some(brief) = &task.brief else {
                 continue;
             };
             let job = JobId {
@@ -64,7 +64,7 @@ impl ClusterView {
                 incarnation: brief.incarnation,
             };
             if newest.get(&job).is_none_or(|known| known.epoch < brief.epoch) {
-                newest.insert(job, brief);
+                newest.insert(job, brief.clone());
             }
         }
         newest
@@ -78,7 +78,7 @@ impl ClusterView {
                 .tasks
                 .iter()
                 .filter(move |task| task.job == *job && task.kind == Task::Sink);
-            tasks.filter_map(move |task| Some((&peer.id, serde_json::from_str(&task.state).ok()?)))
+            tasks.filter_map(move |task| Some((&peer.id, task.brief.clone()?)))
         })
     }
 }

@@ -106,7 +106,7 @@ impl Drain {
     /// # Errors
     /// It refused, and nothing changed; or it did not answer, and that is not known.
     pub async fn set_at(&self, peer: &NodeId, is_draining: bool) -> Result<bool, Fault> {
-        if *peer == self.me.node {
+        if self.me.is_self(peer) {
             return self.set(is_draining).await;
         }
         self.order(peer, &Request::Drain { is_draining }).await
@@ -117,7 +117,7 @@ impl Drain {
     /// # Errors
     /// It did not answer, and whether it leaves is not known.
     pub async fn leave_at(&self, peer: &NodeId, is_restart: bool) -> Result<bool, Fault> {
-        if *peer == self.me.node {
+        if self.me.is_self(peer) {
             return Ok(self.leave(Leaving::of(is_restart)));
         }
         self.order(peer, &Request::Leave { is_restart }).await
@@ -136,7 +136,7 @@ impl Drain {
             )
         };
         let address = self.me.address_of(peer).ok_or_else(|| silent("its address is not known"))?;
-        match timeout(ORDER_TIME_MAX, self.me.endpoint.ask(address, order)).await {
+        match timeout(ORDER_TIME_MAX, self.me.endpoint().ask(address, order)).await {
             Ok(Ok(Response::Drained { is_changed } | Response::Leaves { is_changed })) => Ok(is_changed),
             Ok(Ok(Response::Refused { fault })) => Err(fault.into_inner()),
             Ok(Ok(_)) => Err(silent("an answer to another question")),

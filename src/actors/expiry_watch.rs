@@ -15,18 +15,18 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::expiry::login_end_ms;
 
 /// Time between two looks at the jobs.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Time between two questions with one login, and thus how late a renewal is noticed.
 const ASK_EVERY: Duration = Duration::from_secs(3_600);
 
 /// Watches until it is dropped.
-pub async fn run(peer: PeerHandle) {
+pub(crate) async fn run(peer: PeerHandle) {
     let mut logins = Logins::default();
     loop {
-        sleep(LOOK_EVERY).await;
-        let (table, view, mut ends) = (peer.jobs.view(), peer.view(), BTreeMap::new());
+        sleep(POLL_INTERVAL).await;
+        let (table, view, mut ends) = (peer.jobs().view(), peer.view(), BTreeMap::new());
         for record in table.records() {
-            let Some(servers) = own_servers(record, &peer.me.node) else {
+            let Some(servers) = own_servers(record, peer.node()) else {
                 continue;
             };
             if !view.sinks(&record.name).any(|(_, brief)| brief.error.is_none()) {
@@ -42,7 +42,7 @@ pub async fn run(peer: PeerHandle) {
                 ends.insert(record.name.clone(), answers.into_iter().flatten().min());
             }
         }
-        peer.health.send_modify(|health| health.login_end_ms = ends);
+        peer.health().send_modify(|health| health.login_end_ms = ends);
     }
 }
 

@@ -23,56 +23,173 @@ use crate::actors::timelines::Timelines;
 use crate::core::access::caller::Caller;
 use crate::core::access::token::TOKEN_PREFIX;
 use crate::core::alert::health::PeerHealth;
-use crate::core::ids::JobInstanceId;
+use crate::core::ids::{JobInstanceId, NodeId};
 use crate::gossip::Leaving;
 
 /// How long the tasks may take to report whether they run; it takes no time unless the machine is overloaded.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
-/// How often a leaving peer looks whether its tasks are gone.
-const IDLE_LOOK: Duration = Duration::from_millis(20);
+/// How often a leaving peer checks whether its tasks are gone.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A running peer.
-#[derive(Clone)]
-pub struct PeerHandle {
-    /// Who it is and what it reaches.
-    pub me: PeerContext,
-    /// The job table.
-    pub jobs: JobTable,
-    /// What peers know of running jobs.
-    pub reports: JobReports,
-    /// The last hour of each job.
-    pub timelines: Timelines,
-    /// Comparisons of jobs whose sinks run here.
-    pub verifications: Verifications,
-    /// Whether it gives its tasks away.
-    pub drain: Drain,
-    /// Elections for the programs of users.
-    pub elections: Elections,
-    /// The state of its certificate and its alert receivers, which other peers ask for.
-    pub health: watch::Sender<PeerHealth>,
-    /// Tokens and audit.
-    pub access: SharedAccess,
-    /// On whose behalf commands run: the peer itself, unless `for_caller` says otherwise.
-    pub caller: Caller,
+/// What the root actor has started when it makes a [`PeerHandle`].
+pub(super) struct PeerHandleArgs {
+    pub(super) me: PeerContext,
+    pub(super) jobs: JobTable,
+    pub(super) reports: JobReports,
+    pub(super) drain: Drain,
+    pub(super) elections: Elections,
+    pub(super) access: SharedAccess,
     pub(super) ports: Ports,
     pub(super) tasks: ActorRef<TasksMsg>,
 }
 
+/// A running peer.
+#[derive(Clone)]
+pub struct PeerHandle {
+    me: PeerContext,
+    /// Only `for_caller` replaces `caller` and `jobs`, and it replaces both, so that the history names who made a change.
+    caller: Caller,
+    jobs: JobTable,
+    reports: JobReports,
+    timelines: Timelines,
+    verifications: Verifications,
+    drain: Drain,
+    elections: Elections,
+    health: watch::Sender<PeerHealth>,
+    access: SharedAccess,
+    ports: Ports,
+    tasks: ActorRef<TasksMsg>,
+}
+
 impl PeerHandle {
+    /// Returns a handle that acts for the peer itself.
+    pub(super) fn new(args: PeerHandleArgs) -> Self {
+        Self {
+            me: args.me,
+            caller: Caller::this_peer(),
+            jobs: args.jobs,
+            reports: args.reports,
+            timelines: Timelines::default(),
+            verifications: Verifications::default(),
+            drain: args.drain,
+            elections: args.elections,
+            health: Default::default(),
+            access: args.access,
+            ports: args.ports,
+            tasks: args.tasks,
+        }
+    }
+
+    /// Returns who this peer is and what it reaches.
+    #[must_use]
+    pub fn me(&self) -> &PeerContext {
+        &self.me
+    }
+
+    /// Returns the identity of this peer.
+    #[must_use]
+    pub fn node(&self) -> &NodeId {
+        self.me.node()
+    }
+
+    /// Returns the name by which operators know this peer.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.me.name()
+    }
+
+    /// Returns the wall time in milliseconds since 1970.
+    #[must_use]
+    pub fn wall_ms(&self) -> u64 {
+        self.me.wall_ms()
+    }
+
+    /// Returns the wall time as RFC 3339 UTC with milliseconds.
+    #[must_use]
+    pub fn wall_text(&self) -> String {
+        self.me.wall_text()
+    }
+
+    /// Returns on whose behalf commands run: the peer itself, unless `for_caller` says otherwise.
+    #[must_use]
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    /// Returns the job table, which records the caller as the author of changes.
+    #[must_use]
+    pub fn jobs(&self) -> &JobTable {
+        &self.jobs
+    }
+
+    /// Returns what peers know of running jobs.
+    #[must_use]
+    pub fn reports(&self) -> &JobReports {
+        &self.reports
+    }
+
+    /// Returns the last hour of each job.
+    #[must_use]
+    pub fn timelines(&self) -> &Timelines {
+        &self.timelines
+    }
+
+    /// Returns the comparisons of jobs whose sinks run here.
+    #[must_use]
+    pub fn verifications(&self) -> &Verifications {
+        &self.verifications
+    }
+
+    /// Returns the part that decides whether this peer gives its tasks away.
+    #[must_use]
+    pub fn drain(&self) -> &Drain {
+        &self.drain
+    }
+
+    /// Returns the elections for the programs of users.
+    #[must_use]
+    pub fn elections(&self) -> &Elections {
+        &self.elections
+    }
+
+    /// Returns the state of the certificate and the alert receivers, which other peers ask for.
+    #[must_use]
+    pub fn health(&self) -> &watch::Sender<PeerHealth> {
+        &self.health
+    }
+
+    /// Returns the tokens, the revocations and the audit.
+    #[must_use]
+    pub fn access(&self) -> &SharedAccess {
+        &self.access
+    }
+
+    /// Returns the actor that runs the tasks.
+    #[must_use]
+    pub(super) fn tasks(&self) -> &ActorRef<TasksMsg> {
+        &self.tasks
+    }
+
     /// Returns all peers and what they publish, as seen from here.
     #[must_use]
     pub fn view(&self) -> ClusterView {
-        ClusterView::of(&self.me.membership)
+        self.me.view()
     }
 
     /// Returns a handle that acts for `caller`, whose name is recorded in the history of what it changes.
     #[must_use]
     pub fn for_caller(&self, caller: &Caller) -> Self {
         Self {
-            jobs: self.jobs.written_by(format!("{}@{}", caller.name(), self.me.name)),
+            jobs: self.jobs.written_by(self.author_name(caller)),
             caller: caller.clone(),
             ..self.clone()
         }
+    }
+
+    /// Returns the name under which a change that `caller` makes on this peer is recorded.
+    #[must_use]
+    pub fn author_name(&self, caller: &Caller) -> String {
+        format!("{}@{}", caller.name(), self.name())
     }
 
     /// Returns a new token: a recognisable prefix and 256 random bits.
@@ -99,7 +216,7 @@ impl PeerHandle {
         let _ = self.drain.leave(Leaving::ForGood);
         let gone = async {
             while !self.is_idle().await {
-                sleep(IDLE_LOOK).await;
+                sleep(IDLE_POLL_INTERVAL).await;
             }
         };
         timeout(limit, gone).await.is_ok()

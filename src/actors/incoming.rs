@@ -43,7 +43,7 @@ const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 const CONTROL_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Hands streams on until `stop`.
-pub async fn run(mut incoming: IncomingStreams, own: PeerHandle, stop: CancellationToken) {
+pub(crate) async fn run(mut incoming: IncomingStreams, own: PeerHandle, stop: CancellationToken) {
     let own = Arc::new(own);
     let served = TaskTracker::new();
     let places = Arc::new(Semaphore::new(STREAMS_MAX));
@@ -56,7 +56,7 @@ pub async fn run(mut incoming: IncomingStreams, own: PeerHandle, stop: Cancellat
             },
         };
         if arrived.kind == StreamKind::Gossip {
-            own.me.membership.feed(arrived);
+            own.me().membership().feed(arrived);
             continue;
         }
         let Ok(place) = places.clone().try_acquire_owned() else {
@@ -81,7 +81,7 @@ async fn serve(arrived: IncomingStream, own: &PeerHandle) {
     match arrived.kind {
         StreamKind::Gossip => {}
         StreamKind::TableSync => {
-            if let Err(error) = table_sync::serve(arrived, &own.jobs).await {
+            if let Err(error) = table_sync::serve(arrived, own.jobs()).await {
                 debug!(%peer, %error, "table exchange ended early");
             }
         }
@@ -105,28 +105,28 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         job: request.job.clone(),
     };
     let (status_in, status) = watch::channel(SourceStatus::default());
-    let clock = own.me.clock.clone();
+    let clock = own.me().clock().clone();
     let job = JobId {
         name: request.job,
         incarnation: request.incarnation,
     };
     let flow = SourceArgs {
-        relay: spec.source.relay_bytes.map(|_| own.me.relays.of(&job)),
+        relay: spec.source.relay_bytes.map(|_| own.me().relays().of(&job)),
         job,
-        rates: rates(spec.link.rate_bytes, shared_rate(&mut stream, &request.sink, &own.me)),
+        rates: rates(spec.link.rate_bytes, shared_rate(&mut stream, &request.sink, own.me())),
         spec,
         progress,
         window_bytes: request.window_bytes,
-        cluster_id: own.me.cluster_id.clone(),
-        guarded_jobs: guarded_jobs(own.jobs.view().records().map(AsRef::as_ref)),
+        cluster_id: own.me().cluster_id().clone(),
+        guarded_jobs: guarded_jobs(own.jobs().view().records().map(AsRef::as_ref)),
         stream,
-        budget_bytes: usize::try_from(own.me.window_bytes()).unwrap_or(usize::MAX),
-        spill: own.me.spill.clone(),
+        budget_bytes: usize::try_from(own.me().window_bytes()).unwrap_or(usize::MAX),
+        spill: own.me().spill().clone(),
         wall: Arc::new(move || clock.wall_text()),
         status: status_in,
     };
     // A dead tasks actor means that the peer is ending.
-    let _ = own.tasks.cast(TasksMsg::Subscribe {
+    let _ = own.tasks().cast(TasksMsg::Subscribe {
         subscription,
         flow: Box::new(flow),
         status,
@@ -136,7 +136,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
 /// Returns the rate limit that all jobs to the sink's datacenter share, and configures the stream's connection for that link.
 fn shared_rate(stream: &mut Stream, sink: &NodeId, me: &PeerContext) -> Option<RateLimit> {
     let roster = me.roster().borrow().clone();
-    find(&roster, sink).and_then(|member| me.link_rates.attach(stream, &member.datacenter))
+    find(&roster, sink).and_then(|member| me.link_rates().attach(stream, &member.datacenter))
 }
 
 /// Returns the rate limits of a job. Its own always comes first, even while unlimited, because the sink changes the first one.
@@ -151,7 +151,7 @@ async fn control(mut stream: Stream, own: &PeerHandle) {
             Err(TransportError::Wire {
                 source: WireError::Malformed { reason, .. },
                 ..
-            }) => unreadable(&own.me.name, &reason),
+            }) => unreadable(own.name(), &reason),
             Err(_) => return,
         };
         if stream.send(&response).await.is_err() {
@@ -180,33 +180,33 @@ async fn answer(request: Request, own: &PeerHandle) -> Response {
         },
         Request::ExamineSource { spec } => {
             let examined = prerequisites::examine_source(&spec).await;
-            let report = examined.err().map(|error| error.report(own.me.clock.wall_text()));
+            let report = examined.err().map(|error| error.report(own.wall_text()));
             Response::Examined {
                 report: Json::new(report),
             }
         }
         Request::PlanTables { spec } => table_plan::answer(&spec).await,
         Request::CanServe { spec } => Response::Serves {
-            is_able: can_serve(&own.me, &spec).await,
+            is_able: can_serve(own.me(), &spec).await,
         },
         Request::Check { question } => Response::Checked {
-            report: Json::new(check::answer(&own.me, question.into_inner()).await),
+            report: Json::new(check::answer(own.me(), question.into_inner()).await),
         },
-        Request::LookAtTarget { job, incarnation, spec } => target_state::answer(job, incarnation, &spec).await,
-        Request::DigestRows { spec, table, rows } => own.verifications.digest_rows(own, &spec, &table, &rows).await,
-        Request::Verify { job, order } => own.verifications.answer(own, &job, order.into_inner()).await,
-        Request::ShareAccess { tokens, seen } => own.access.answer(tokens.into_inner(), &seen).await,
-        Request::ShareRevocations { list } => own.access.answer_revocations(list.into_inner()).await,
+        Request::InspectTarget { job, incarnation, spec } => target_state::answer(job, incarnation, &spec).await,
+        Request::DigestRows { spec, table, rows } => own.verifications().digest_rows(own, &spec, &table, &rows).await,
+        Request::Verify { job, order } => own.verifications().answer(own, &job, order.into_inner()).await,
+        Request::ShareAccess { tokens, seen } => own.access().answer(tokens.into_inner(), &seen).await,
+        Request::ShareRevocations { list } => own.access().answer_revocations(list.into_inner()).await,
         Request::OrderServer { servers, order } => remote_server::answer(servers.into_inner(), &order).await,
-        Request::Vote { election, proposal } => own.elections.answer(election, proposal.into_inner()).await,
+        Request::Vote { election, proposal } => own.elections().answer(election, proposal.into_inner()).await,
         Request::Health => Response::Health {
             health: Json::new(health::own(own)),
         },
-        Request::Drain { is_draining } => own.drain.answer(is_draining).await,
+        Request::Drain { is_draining } => own.drain().answer(is_draining).await,
         Request::Leave { is_restart } => Response::Leaves {
-            is_changed: own.drain.leave(Leaving::of(is_restart)),
+            is_changed: own.drain().leave(Leaving::of(is_restart)),
         },
-        Request::Status { job } => own.reports.answer(&job).await,
+        Request::Status { job } => own.reports().answer(&job).await,
     }
 }
 

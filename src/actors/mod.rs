@@ -1,20 +1,20 @@
 //! Layer 4: what lives as long as the peer: supervision, the job table, placement, tasks, and requests between peers.
 
-pub mod access;
-pub mod binlog_watch;
-pub mod cluster_view;
-pub mod cutover;
-pub mod drain;
-pub mod expiry_watch;
-pub mod handle;
-pub mod incoming;
-pub mod job_table;
-pub mod peer;
-pub mod peer_context;
-pub mod placement;
-pub mod placement_message;
-pub mod ports;
-pub mod requests;
-pub mod targets;
+pub(crate) mod access;
+pub(crate) mod binlog_watch;
+pub(crate) mod cluster_view;
+pub(crate) mod cutover;
+pub(crate) mod drain;
+pub(crate) mod expiry_watch;
+pub(crate) mod handle;
+pub(crate) mod incoming;
+pub(crate) mod job_table;
+pub(crate) mod peer;
+pub(crate) mod peer_context;
+pub(crate) mod placement;
+pub(crate) mod placement_message;
+pub(crate) mod ports;
+pub(crate) mod requests;
+pub(crate) mod targets;
 pub mod tasks;
-pub mod timelines;
+pub(crate) mod timelines;

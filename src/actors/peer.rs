@@ -11,7 +11,7 @@ use tracing::{error, info};
 
 use crate::actors::access::exchange::SharedAccess;
 use crate::actors::drain::Drain;
-use crate::actors::handle::PeerHandle;
+use crate::actors::handle::{PeerHandle, PeerHandleArgs};
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement::placement_actor::{Placement, PlacementArgs};
@@ -19,11 +19,8 @@ use crate::actors::placement_message::PlacementMsg;
 use crate::actors::ports::Ports;
 use crate::actors::requests::elections::Elections;
 use crate::actors::requests::job_report::JobReports;
-use crate::actors::requests::verification::Verifications;
 use crate::actors::tasks::message::TasksMsg;
 use crate::actors::tasks::tasks_actor::{Tasks, TasksArgs};
-use crate::actors::timelines::Timelines;
-use crate::core::access::caller::Caller;
 use crate::gossip::Leaving;
 use crate::store::database::Store;
 
@@ -31,7 +28,7 @@ use crate::store::database::Store;
 const STOP_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// Messages of the root.
-pub enum PeerMsg {
+pub(crate) enum PeerMsg {
     /// From `node`: finish the tasks in good order. Answered when nothing runs or the time is up; the root stops.
     Stop {
         /// For a restart the claims stay.
@@ -48,7 +45,7 @@ pub enum PeerMsg {
 }
 
 /// What it is started with.
-pub struct PeerArgs {
+pub(crate) struct PeerArgs {
     /// Who this peer is.
     pub me: PeerContext,
     /// Time and randomness.
@@ -62,14 +59,14 @@ pub struct PeerArgs {
 }
 
 /// State of the root.
-pub struct PeerState {
+pub(crate) struct PeerState {
     handle: PeerHandle,
     placement: ActorRef<PlacementMsg>,
     is_stopping: bool,
 }
 
 /// The root.
-pub struct Peer;
+pub(crate) struct Peer;
 
 impl Actor for Peer {
     type Msg = PeerMsg;
@@ -108,20 +105,16 @@ impl Actor for Peer {
         };
         let (placement, _) = Placement::spawn_linked(None, Placement, placement, cell()).await?;
         tasks.cast(TasksMsg::Placement(placement.clone()))?;
-        let handle = PeerHandle {
+        let handle = PeerHandle::new(PeerHandleArgs {
             reports: JobReports::new(me.clone(), tasks.clone(), placement.clone()),
-            timelines: Timelines::default(),
-            verifications: Verifications::default(),
-            health: Default::default(),
             me,
             jobs,
             drain,
             elections,
             access,
-            caller: Caller::this_peer(),
             ports,
             tasks,
-        };
+        });
         Ok(PeerState {
             handle,
             placement,
@@ -134,7 +127,7 @@ impl Actor for Peer {
             PeerMsg::Stop { leaving, reply } => {
                 state.is_stopping = true;
                 state.placement.stop(Some("the peer is stopping".into()));
-                let tasks = state.handle.tasks.clone();
+                let tasks = state.handle.tasks().clone();
                 // Owned by the runtime for at most STOP_TIME_MAX; the process ends right after.
                 tokio::spawn(async move {
                     let stop_all = |reply| TasksMsg::StopAll { leaving, reply };

@@ -10,8 +10,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::warn;
 
+use crate::actors::cluster_view::ClusterView;
 use crate::actors::ports::Clock;
 use crate::actors::tasks::link_rates::LinkRates;
+use crate::config::cluster::Config;
 use crate::core::ids::{ClusterId, Generation, JobName, NodeId};
 use crate::core::job::spec::Task;
 use crate::core::member::Roster;
@@ -31,42 +33,196 @@ const WINDOW_SHARE: u64 = 8;
 /// The windows of all jobs together may grow by `limits.memory` divided by this, on links that hold more (`core::link::window`).
 const GROWTH_SHARE: u64 = 4;
 
-/// This peer.
-#[derive(Clone)]
-pub struct PeerContext {
-    /// Identity.
+/// What `node` opens and starts before it makes a [`PeerContext`].
+pub struct PeerContextArgs {
+    /// The identity that the store holds.
     pub node: NodeId,
-    /// Label.
-    pub name: String,
     /// Which start of the store this is.
     pub generation: Generation,
-    /// Name of the cluster.
-    pub cluster_name: String,
-    /// Digest of the cluster's CA.
+    /// The digest of the cluster's CA.
     pub cluster_id: ClusterId,
-    /// `limits.memory` in bytes.
-    pub memory_bytes: u64,
-    /// What the windows of its jobs may grow by.
-    pub windows: WindowBudget,
-    /// How it sends to other datacenters.
-    pub link_rates: LinkRates,
-    /// QUIC.
+    /// The QUIC endpoint.
     pub endpoint: Endpoint,
-    /// Gossip.
+    /// The running gossip.
     pub membership: Membership,
     /// Whether this process has synchronised its job table with the cluster since it started.
     pub first_sync: watch::Receiver<FirstSync>,
-    /// For rows that wait longer than memory should.
+    /// The folder for rows that wait longer than memory should hold them.
     pub spill: SpillFolder,
-    /// The relay logs of jobs.
+    /// The folder of the jobs' relay logs.
     pub relays: RelayFolder,
-    /// What the sinks that run here tell the comparisons beside them.
-    pub verify_feeds: VerifyFeeds,
-    /// Time.
+    /// The clock.
     pub clock: Clock,
 }
 
+/// This peer.
+#[derive(Clone)]
+pub struct PeerContext {
+    node: NodeId,
+    name: String,
+    generation: Generation,
+    cluster_name: String,
+    cluster_id: ClusterId,
+    /// `limits.memory` in bytes.
+    memory_bytes: u64,
+    windows: WindowBudget,
+    link_rates: LinkRates,
+    endpoint: Endpoint,
+    membership: Membership,
+    first_sync: watch::Receiver<FirstSync>,
+    spill: SpillFolder,
+    relays: RelayFolder,
+    verify_feeds: VerifyFeeds,
+    clock: Clock,
+}
+
 impl PeerContext {
+    /// Returns the context of a peer that starts. Its names and limits come from `config`.
+    #[must_use]
+    pub fn new(config: &Config, args: PeerContextArgs) -> Self {
+        Self {
+            node: args.node,
+            name: config.name.clone(),
+            generation: args.generation,
+            cluster_name: config.cluster_name.clone(),
+            cluster_id: args.cluster_id,
+            memory_bytes: config.memory_bytes,
+            windows: WindowBudget::new(config.memory_bytes / GROWTH_SHARE),
+            link_rates: LinkRates::new(config.links.clone(), config.datacenter.clone()),
+            endpoint: args.endpoint,
+            membership: args.membership,
+            first_sync: args.first_sync,
+            spill: args.spill,
+            relays: args.relays,
+            verify_feeds: VerifyFeeds::default(),
+            clock: args.clock,
+        }
+    }
+
+    /// Returns the identity of this peer.
+    #[must_use]
+    pub fn node(&self) -> &NodeId {
+        &self.node
+    }
+
+    /// Returns whether `peer` is this peer.
+    #[must_use]
+    pub fn is_self(&self, peer: &NodeId) -> bool {
+        *peer == self.node
+    }
+
+    /// Returns the name by which operators know this peer.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns which start of the store this is.
+    #[must_use]
+    pub fn generation(&self) -> Generation {
+        self.generation
+    }
+
+    /// Returns the name of the cluster.
+    #[must_use]
+    pub fn cluster_name(&self) -> &str {
+        &self.cluster_name
+    }
+
+    /// Returns the digest of the cluster's CA.
+    #[must_use]
+    pub fn cluster_id(&self) -> &ClusterId {
+        &self.cluster_id
+    }
+
+    /// Returns the budget by which the windows of all jobs may grow.
+    #[must_use]
+    pub fn windows(&self) -> &WindowBudget {
+        &self.windows
+    }
+
+    /// Returns the rates at which this peer sends to other datacenters.
+    #[must_use]
+    pub fn link_rates(&self) -> &LinkRates {
+        &self.link_rates
+    }
+
+    /// Returns the QUIC endpoint.
+    #[must_use]
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// Returns the running gossip.
+    #[must_use]
+    pub fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// Returns the folder for rows that wait longer than memory should hold them.
+    #[must_use]
+    pub fn spill(&self) -> &SpillFolder {
+        &self.spill
+    }
+
+    /// Returns the folder of the jobs' relay logs.
+    #[must_use]
+    pub fn relays(&self) -> &RelayFolder {
+        &self.relays
+    }
+
+    /// Returns what the sinks that run here tell the comparisons beside them.
+    #[must_use]
+    pub fn verify_feeds(&self) -> &VerifyFeeds {
+        &self.verify_feeds
+    }
+
+    /// Returns the clock.
+    #[must_use]
+    pub fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    /// Returns the wall time in milliseconds since 1970.
+    #[must_use]
+    pub fn wall_ms(&self) -> u64 {
+        self.clock.wall_ms()
+    }
+
+    /// Returns the wall time as RFC 3339 UTC with milliseconds.
+    #[must_use]
+    pub fn wall_text(&self) -> String {
+        self.clock.wall_text()
+    }
+
+    /// Returns whether this process has synchronised its job table with the cluster since it started.
+    #[must_use]
+    pub fn first_sync(&self) -> FirstSync {
+        *self.first_sync.borrow()
+    }
+
+    /// Returns a receiver that follows [`Self::first_sync`].
+    #[must_use]
+    pub fn watch_first_sync(&self) -> watch::Receiver<FirstSync> {
+        self.first_sync.clone()
+    }
+
+    /// Waits until the first synchronisation of the job table is not awaited any more.
+    ///
+    /// # Errors
+    /// The peer ends before that.
+    pub async fn await_first_sync(&self) -> Result<(), watch::error::RecvError> {
+        let mut first_sync = self.watch_first_sync();
+        first_sync.wait_for(|sync| *sync != FirstSync::Awaited).await?;
+        Ok(())
+    }
+
+    /// Returns all peers and what they publish, as seen from here.
+    #[must_use]
+    pub fn view(&self) -> ClusterView {
+        ClusterView::of(&self.membership)
+    }
+
     /// Everybody, as seen from here.
     #[must_use]
     pub fn roster(&self) -> watch::Receiver<Arc<Roster>> {
@@ -98,12 +254,6 @@ impl PeerContext {
             (answer == Response::Pong && stream.peer() == peer).then_some(())
         };
         pong.await.is_some()
-    }
-
-    /// What windows may grow by under this `limits.memory`.
-    #[must_use]
-    pub fn window_budget(memory_bytes: u64) -> WindowBudget {
-        WindowBudget::new(memory_bytes / GROWTH_SHARE)
     }
 
     /// Bytes of unacknowledged frames one sink grants its source, before its link is known.

@@ -1,10 +1,11 @@
-//! The one place that chooses between the kinds of target, MySQL and Kafka.
+//! Chooses the implementation for a job's kind of target, MySQL or Kafka.
 //!
-//! Tasks, placement and requests come here with a job's sink, and need not know its kind.
+//! Tasks, placement and requests come here with a job's sink, and need not know its kind. What else depends on the kind is an
+//! exhaustive match on `SinkSpec`, so that the compiler lists what a new kind has to decide.
 
 use tokio_util::sync::CancellationToken;
 
-use crate::core::apply::conflict::TargetLook;
+use crate::core::apply::conflict::TargetInspection;
 use crate::core::check::report::{CheckQuestion, CheckReport, NotReached};
 use crate::core::disposition::Disposition;
 use crate::core::fault::Fault;
@@ -25,15 +26,15 @@ use crate::mysql::sink::preflight::check_target;
 use crate::mysql::sink::target::Target;
 
 /// Runs a sink task, see [`sink_flow::run`].
-pub async fn run_sink(args: SinkArgs, stop: CancellationToken) -> Result<(), FlowError> {
-    match args.spec.sink.kind {
-        SinkSpec::Mysql(_) => Box::pin(sink_flow::run::<Target>(args, stop)).await,
-        SinkSpec::Kafka(_) => Box::pin(sink_flow::run::<KafkaTarget>(args, stop)).await,
+pub(crate) async fn run_sink(args: SinkArgs, stop: CancellationToken) -> Result<(), FlowError> {
+    match args.spec.sink.kind.clone() {
+        SinkSpec::Mysql(sink) => Box::pin(sink_flow::run::<Target>(args, sink, stop)).await,
+        SinkSpec::Kafka(sink) => Box::pin(sink_flow::run::<KafkaTarget>(args, *sink, stop)).await,
     }
 }
 
 /// Logs in and out. Returns why that failed; `None` if it did not.
-pub async fn try_login(login: ServerLogin) -> Option<NotReached> {
+pub(crate) async fn try_login(login: ServerLogin) -> Option<NotReached> {
     match login {
         ServerLogin::Mysql(database) => preflight::reach(&database).await,
         ServerLogin::Kafka(sink) => {
@@ -50,9 +51,9 @@ pub async fn try_login(login: ServerLogin) -> Option<NotReached> {
 ///
 /// # Errors
 /// The connection to a MySQL broke on the way.
-pub async fn check(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
+pub(crate) async fn check(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     match &question.spec.sink.kind {
-        SinkSpec::Mysql(_) => check_target(question, now_us).await,
+        SinkSpec::Mysql(sink) => check_target(sink, question, now_us).await,
         SinkSpec::Kafka(sink) => Ok(CheckReport {
             findings: Box::pin(kafka::check::check(sink, question)).await,
             ..CheckReport::default()
@@ -64,7 +65,7 @@ pub async fn check(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<Ch
 ///
 /// # Errors
 /// As `check`.
-pub async fn writers(question: &CheckQuestion) -> Result<CheckReport, Error> {
+pub(crate) async fn writers(question: &CheckQuestion) -> Result<CheckReport, Error> {
     let writers = match question.spec.sink.kind {
         SinkSpec::Mysql(_) => preflight::writers(&question.spec, &question.own).await?,
         SinkSpec::Kafka(_) => Vec::new(),
@@ -77,7 +78,7 @@ pub async fn writers(question: &CheckQuestion) -> Result<CheckReport, Error> {
 
 /// Fence and progress of jobs in a target of any kind.
 #[derive(Clone, Copy, Debug)]
-pub struct TargetOwnership<'a>(pub &'a SinkSpec);
+pub(crate) struct TargetOwnership<'a>(pub &'a SinkSpec);
 
 /// Calls the method of the target's own store.
 macro_rules! of_kind {
@@ -98,7 +99,7 @@ impl OwnershipStore for TargetOwnership<'_> {
         of_kind!(self.inspect(job))
     }
 
-    async fn inspect_progress(&self, job: &JobId) -> Result<TargetLook, Fault> {
+    async fn inspect_progress(&self, job: &JobId) -> Result<TargetInspection, Fault> {
         of_kind!(self.inspect_progress(job))
     }
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::actors::cluster_view::ClusterView;
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
 use crate::core::ids::JobId;
@@ -31,15 +30,15 @@ impl Timelines {
 
     /// Samples all jobs at the beginning of each step, until `stop`.
     pub async fn run(self, me: PeerContext, jobs: JobTable, stop: CancellationToken) {
-        let rest_of_step = || STEP - Duration::from_millis((me.clock.now().as_millis() % STEP.as_millis()) as u64);
+        let rest_of_step = || STEP - Duration::from_millis((me.clock().now().as_millis() % STEP.as_millis()) as u64);
         while stop.run_until_cancelled(sleep(rest_of_step())).await.is_some() {
             self.record(&me, &jobs);
         }
     }
 
     fn record(&self, me: &PeerContext, jobs: &JobTable) {
-        let briefs = ClusterView::of(&me.membership).newest_briefs();
-        let (now, wall_ms) = (me.clock.now(), me.clock.wall_ms());
+        let briefs = me.view().newest_briefs();
+        let (now, wall_ms) = (me.clock().now(), me.wall_ms());
         let mut timelines = self.lock();
         let mut before = std::mem::take(&mut *timelines);
         for record in jobs.view().records().filter(|record| record.is_alive()) {

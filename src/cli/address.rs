@@ -10,7 +10,7 @@ use crate::node::flags::NodeFlags;
 /// The HTTP port when an address names none.
 const PORT_DEFAULT: u16 = 7422;
 /// Where an installed package keeps a peer's data.
-pub const PACKAGE_FOLDER: &str = "/var/lib/peer";
+pub(crate) const PACKAGE_FOLDER: &str = "/var/lib/peer";
 
 /// Where a peer is.
 #[derive(Clone, Debug, PartialEq, Eq)]

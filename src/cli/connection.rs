@@ -37,7 +37,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// What the command line believes of whom it connects to.
 #[derive(Clone, Debug, Default)]
-pub struct Trust {
+pub(crate) struct Trust {
     /// Nothing secret goes there and nothing is to be done, so that it does not matter much which user of this machine answers.
     pub is_anybody_fine: bool,
     /// `--ca`: a file with certificates, or `sha256:…`; `None` for the cluster's key, if this machine has it.
@@ -50,7 +50,7 @@ pub struct Trust {
 ///
 /// # Errors
 /// Nobody answers (exit 3), or it is not certain that it is a peer that may be trusted.
-pub async fn connect(address: &PeerAddress, trust: &Trust) -> Result<Box<dyn Duplex>, CommandError> {
+pub(crate) async fn connect(address: &PeerAddress, trust: &Trust) -> Result<Box<dyn Duplex>, CommandError> {
     let silent = |error: &io::Error| no_peer(address, &error.to_string());
     match address {
         PeerAddress::Socket { path, is_named } => {
@@ -187,7 +187,7 @@ fn unproven(address: &PeerAddress, error: &io::Error, proof: &Proof) -> CommandE
 }
 
 /// The error when nobody answers.
-pub fn no_peer(address: &PeerAddress, found: &str) -> CommandError {
+pub(crate) fn no_peer(address: &PeerAddress, found: &str) -> CommandError {
     let fix = "start one with `peer start`, or name another with --address or PEER_ADDRESS";
     let what = format!("peer at {address}");
     CommandError::new(

@@ -43,7 +43,7 @@ const SIGTSTP: i32 = 20;
 ///
 /// # Errors
 /// The arguments or the caller are refused, COMMAND cannot be started, or the lead was lost.
-pub fn run(client: &Client, elect: &Elect, is_json: bool) -> Result<u8, CommandError> {
+pub(crate) fn run(client: &Client, elect: &Elect, is_json: bool) -> Result<u8, CommandError> {
     let database = elect
         .database
         .as_deref()

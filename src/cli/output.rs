@@ -7,7 +7,7 @@ use crate::commands::text::WIDTH_DEFAULT;
 use crate::telemetry::terminal;
 
 /// Prints a view with the fields that this version knows.
-pub fn print_view(view: &(impl AnswerText + Serialize), is_json: bool) {
+pub(crate) fn print_view(view: &(impl AnswerText + Serialize), is_json: bool) {
     if is_json {
         terminal::line(&serde_json::to_string(view).expect("strings always serialize"));
     } else {

@@ -22,7 +22,7 @@ const NAME_CHARS_MAX: usize = 32;
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
 /// One way of showing.
-pub enum ProgressDisplay {
+pub(crate) enum ProgressDisplay {
     /// On a terminal.
     Bars(Box<Bars>),
     /// In a log.
@@ -32,7 +32,7 @@ pub enum ProgressDisplay {
 impl ProgressDisplay {
     /// Bars when stderr is a terminal.
     #[must_use]
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         if std::io::stderr().is_terminal() {
             Self::Bars(Box::new(Bars::new()))
         } else {
@@ -41,7 +41,7 @@ impl ProgressDisplay {
     }
 
     /// Shows the newest status.
-    pub fn show(&mut self, view: &StatusView) {
+    pub(crate) fn show(&mut self, view: &StatusView) {
         match self {
             Self::Bars(bars) => bars.show(view),
             Self::Lines(lines) => lines.show(view),
@@ -49,7 +49,7 @@ impl ProgressDisplay {
     }
 
     /// Says something that stays on the screen.
-    pub fn say(&self, text: &str) {
+    pub(crate) fn say(&self, text: &str) {
         match self {
             // An error here means that the terminal is gone, and so is whoever waits.
             Self::Bars(bars) => bars.all.println(text).unwrap_or_default(),
@@ -58,7 +58,7 @@ impl ProgressDisplay {
     }
 
     /// Takes the bars away.
-    pub fn finish(&self) {
+    pub(crate) fn finish(&self) {
         if let Self::Bars(bars) = self {
             bars.all.clear().unwrap_or_default();
         }
@@ -72,7 +72,7 @@ impl Default for ProgressDisplay {
 }
 
 /// Bars on a terminal.
-pub struct Bars {
+pub(crate) struct Bars {
     all: MultiProgress,
     total: ProgressBar,
     tables: BTreeMap<String, ProgressBar>,
@@ -157,7 +157,7 @@ fn rows_of(table: &TableProgress) -> String {
 
 /// Lines in a log: when the state changes, and each 5 s.
 #[derive(Default)]
-pub struct Lines {
+pub(crate) struct Lines {
     last_printed: Option<(JobPhase, Instant)>,
 }
 

@@ -8,7 +8,7 @@ use crate::commands::error::CommandError;
 ///
 /// # Errors
 /// The system gives no more timers or sockets.
-pub fn command_runtime() -> Result<Runtime, CommandError> {
+pub(crate) fn command_runtime() -> Result<Runtime, CommandError> {
     Builder::new_current_thread().enable_all().build().map_err(|error| {
         CommandError::local(
             "this process",

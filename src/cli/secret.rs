@@ -72,7 +72,7 @@ pub struct SecretPlace {
 ///
 /// # Errors
 /// What was typed does not fit, or a file or a database cannot be read.
-pub fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandError> {
+pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandError> {
     match command {
         SecretCommand::Set {
             name,

@@ -25,7 +25,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Runs a subcommand. The agent returns only with an error that waiting does not mend.
-pub fn run(client: &Client, command: &SnapshotCommand, is_json: bool) -> Result<(), CommandError> {
+pub(crate) fn run(client: &Client, command: &SnapshotCommand, is_json: bool) -> Result<(), CommandError> {
     match &command.action {
         SnapshotAction::Inspect { file } => print_view(&Contents::of(&decode(&read(file)?)?), is_json),
         SnapshotAction::Save(save) => {

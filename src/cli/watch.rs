@@ -42,7 +42,7 @@ enum Verdict {
 ///
 /// # Errors
 /// The job is stuck or the time is over (exit 1), Ctrl-C (130), the peer is gone (3).
-pub fn follow(client: &Client, submitted: &SubmitView, limit: Duration, is_json: bool) -> Result<u8, CommandError> {
+pub(crate) fn follow(client: &Client, submitted: &SubmitView, limit: Duration, is_json: bool) -> Result<u8, CommandError> {
     let runtime = command_runtime()?;
     let mut watch = Watch {
         client,

@@ -35,7 +35,7 @@ const TABLES_MAX: usize = 9;
 ///
 /// # Errors
 /// There is no such job, or no peer answers any more.
-pub fn follow(client: &Client, job: &JobName, is_json: bool) -> Result<u8, CommandError> {
+pub(crate) fn follow(client: &Client, job: &JobName, is_json: bool) -> Result<u8, CommandError> {
     command_runtime()?.block_on(async {
         tokio::select! {
             biased;

@@ -18,7 +18,7 @@ const AWAY_MAX: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// The peer stays away. The switch goes on without it.
-pub fn follow(client: &Client, switch: &Switch, mut view: SwitchView, is_json: bool) -> Result<SwitchView, CommandError> {
+pub(crate) fn follow(client: &Client, switch: &Switch, mut view: SwitchView, is_json: bool) -> Result<SwitchView, CommandError> {
     let (mut printed, mut waited_for, mut seen_at) = (Vec::new(), Vec::new(), Instant::now());
     let asked = view.options.clone();
     loop {

@@ -26,7 +26,7 @@ const AWAY_MAX: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// Ctrl-C (130), or nobody runs the job's sink for a minute.
-pub fn follow(client: &Client, verify: &Verify) -> Result<(), CommandError> {
+pub(crate) fn follow(client: &Client, verify: &Verify) -> Result<(), CommandError> {
     command_runtime()?.block_on(async {
         tokio::select! {
             biased;

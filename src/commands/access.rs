@@ -14,7 +14,7 @@ use crate::core::ids::JobName;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Effect {
     /// Nothing: it reads what the peers know.
-    Looks,
+    Views,
     /// It connects to databases and changes nothing that lasts.
     Asks,
     /// It changes something, and stands in the audit.
@@ -46,8 +46,8 @@ impl<'a> Access<'a> {
     /// For a command that changes nothing and connects to no server. Whoever tricks another program into sending it to the shell gains
     /// nothing.
     #[must_use]
-    pub fn to_look(role: Role, scope: AccessScope<'a>) -> Self {
-        let effect = Effect::Looks;
+    pub fn to_view(role: Role, scope: AccessScope<'a>) -> Self {
+        let effect = Effect::Views;
         Self { role, effect, scope }
     }
 
@@ -65,10 +65,10 @@ impl<'a> Access<'a> {
         Self { role, effect, scope }
     }
 
-    /// See [`Access::to_look`].
+    /// See [`Access::to_view`].
     #[must_use]
-    pub fn only_looks(&self) -> bool {
-        self.effect == Effect::Looks
+    pub fn only_views(&self) -> bool {
+        self.effect == Effect::Views
     }
 
     /// Whether the command stands in the audit.
@@ -115,7 +115,7 @@ impl<'a> Access<'a> {
 ///
 /// # Errors
 /// See above.
-pub fn check_job(caller: &Caller, job: &JobName) -> Result<(), CommandError> {
+pub(crate) fn check_job(caller: &Caller, job: &JobName) -> Result<(), CommandError> {
     if caller.covers(job) {
         return Ok(());
     }
@@ -154,7 +154,7 @@ fn without_role(caller: &Caller, command: &str, role: Role) -> CommandError {
 
 /// The error for a token that is not taken.
 #[must_use]
-pub fn bad_token(refusal: &TokenRefusal) -> CommandError {
+pub(crate) fn bad_token(refusal: &TokenRefusal) -> CommandError {
     let found = match refusal {
         TokenRefusal::Unknown => "no token of this cluster; it may have been removed".to_owned(),
         TokenRefusal::Expired { name } => format!("token {name}, which has expired"),
@@ -206,7 +206,7 @@ mod tests {
         assert!(refusal(Access::to_change(Role::Operator, AccessScope::Job(&other)), &caller).contains("PEER2203"));
         assert!(refusal(Access::to_change(Role::Admin, AccessScope::Cluster), &caller).contains("PEER2203"));
         assert!(
-            Access::to_look(Role::Viewer, AccessScope::Cluster)
+            Access::to_view(Role::Viewer, AccessScope::Cluster)
                 .check(&caller, "members")
                 .is_ok()
         );

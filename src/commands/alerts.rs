@@ -69,7 +69,7 @@ impl PeerCommand for Alerts {
 
     fn access(&self) -> Access<'_> {
         match &self.action {
-            None => Access::to_look(Role::Viewer, AccessScope::Jobs),
+            None => Access::to_view(Role::Viewer, AccessScope::Jobs),
             Some(Action::Set(set)) => access_to(&set.subject),
             Some(Action::Test) => access_to(&AlertSubject::Cluster),
         }
@@ -123,8 +123,8 @@ impl PeerCommand for Alerts {
             Some(Action::Test) => open_test(peer).await?,
             None => {}
         }
-        let view = AlertsView::of(peer, |subject| subject.is_within(peer.caller.jobs()));
-        Ok(if peer.caller.jobs().is_everything() {
+        let view = AlertsView::of(peer, |subject| subject.is_within(peer.caller().jobs()));
+        Ok(if peer.caller().jobs().is_everything() {
             view.with_receivers(peer).await
         } else {
             view
@@ -215,7 +215,7 @@ fn check_name(subject: &AlertSubject) -> Result<(), CommandError> {
 /// Refuses a profile that was never set.
 fn check_profile(peer: &PeerHandle, subject: &AlertSubject) -> Result<(), CommandError> {
     match subject {
-        AlertSubject::Profile(name) if peer.jobs.view().get(&AlertSettings::record_name(subject)).is_none() => Err(unfit(
+        AlertSubject::Profile(name) if peer.jobs().view().get(&AlertSettings::record_name(subject)).is_none() => Err(unfit(
             "profile",
             name,
             "one that exists",
@@ -263,22 +263,24 @@ fn assignment(peer: &PeerHandle, subject: &AlertSubject, text: &str) -> Result<A
 /// Changes the settings of a subject, and answers with what holds for it then.
 async fn store(peer: &PeerHandle, subject: &AlertSubject, changes: Vec<AlertSettingChange>) -> Result<AlertsView, CommandError> {
     let name = AlertSettings::record_name(subject);
-    let before = peer.jobs.view().get(&name).and_then(|record| AlertSettings::of(record));
+    let before = peer.jobs().view().get(&name).and_then(|record| AlertSettings::of(record));
     let incarnation = match subject {
         AlertSubject::Job(job) => living_job(peer, job)?.incarnation,
         AlertSubject::Peer(name) if before.is_none() && peer.view().roster.iter().all(|member| member.name != *name) => {
             return Err(CommandError::unknown_peer(name));
         }
-        AlertSubject::Token(name) if before.is_none() && peer.access.tokens.table().living().all(|(known, _)| known != name) => {
+        AlertSubject::Token(name)
+            if before.is_none() && peer.access().tokens.table().living().all(|(known, _)| known != name) =>
+        {
             return Err(unfit("token", name, "one that exists", "see `peer token list`"));
         }
         _ => Incarnation(0),
     };
     let mut settings = before.unwrap_or_default();
     for change in changes {
-        settings.change(change, peer.me.clock.wall_ms());
+        settings.change(change, peer.wall_ms());
     }
-    let published = peer.jobs.publish(&name, settings.write(incarnation)).await;
+    let published = peer.jobs().publish(&name, settings.write(incarnation)).await;
     published.map_err(|error| table_error(&name, error))?;
     Ok(AlertsView::of(peer, |other| {
         other == subject || *subject == AlertSubject::Cluster
@@ -287,9 +289,9 @@ async fn store(peer: &PeerHandle, subject: &AlertSubject, changes: Vec<AlertSett
 
 async fn open_test(peer: &PeerHandle) -> Result<(), CommandError> {
     let (subject, rule) = (AlertSubject::Cluster, AlertRule::Test);
-    let last = peer.jobs.view().incidents().find(|incident| incident.rule == rule);
+    let last = peer.jobs().view().incidents().find(|incident| incident.rule == rule);
     let summary = rule.describe(&subject, 0, None);
-    let incident = Incident::open(subject, rule, summary, last.as_ref(), peer.me.clock.wall_ms());
+    let incident = Incident::open(subject, rule, summary, last.as_ref(), peer.wall_ms());
     monitor::record(peer, &incident)
         .await
         .map_err(|error| table_error(&incident.record_name(), error))
@@ -322,7 +324,7 @@ struct ReceiverView {
 
 impl AlertsView {
     fn of(peer: &PeerHandle, is_shown: impl Fn(&AlertSubject) -> bool) -> Self {
-        let (table, now_ms) = (peer.jobs.view(), peer.me.clock.wall_ms());
+        let (table, now_ms) = (peer.jobs().view(), peer.wall_ms());
         let policy = table.alert_policy();
         let shown = table
             .incidents()

@@ -45,7 +45,7 @@ impl PeerCommand for Audit {
 
     fn access(&self) -> Access<'_> {
         let scope = self.job.as_ref().map_or(AccessScope::Jobs, AccessScope::Job);
-        Access::to_look(Role::Viewer, scope)
+        Access::to_view(Role::Viewer, scope)
     }
 
     fn to_request(&self) -> HttpRequest {
@@ -62,11 +62,11 @@ impl PeerCommand for Audit {
 
     async fn run(self, peer: &PeerHandle) -> Result<AuditView, CommandError> {
         // What others wrote in the last second may not be here yet.
-        let reached = peer.access.exchange_with_all().await;
-        let (caller, job) = (peer.caller.clone(), self.job);
+        let reached = peer.access().exchange_with_all().await;
+        let (caller, job) = (peer.caller().clone(), self.job);
         let is_wanted = move |entry: &AuditEntry| entry.is_for(&caller) && (job.is_none() || entry.job == job);
         let entries = peer
-            .access
+            .access()
             .audit
             .newest((self.limit.min(LIMIT_MAX), usize::MAX), is_wanted)
             .await;

@@ -103,7 +103,7 @@ impl PeerCommand for Check {
         }
         Ok(CheckView {
             all: self.all,
-            ..CheckView::of(&spec.name.0, &peer.me.name, checks)
+            ..CheckView::of(&spec.name.0, peer.name(), checks)
         })
     }
 }

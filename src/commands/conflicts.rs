@@ -18,7 +18,7 @@ use crate::commands::job_change::living_job;
 use crate::commands::text::{put_wrapped, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
-use crate::core::apply::conflict::{Conflict, ConflictList, RowDisplay, TargetLook};
+use crate::core::apply::conflict::{Conflict, ConflictList, RowDisplay, TargetInspection};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
@@ -56,13 +56,13 @@ impl PeerCommand for Conflicts {
         Ok(ConflictsView {
             name: self.job.0,
             incarnation: record.incarnation.0,
-            list: look_at_target(peer, &record).await?.list,
+            list: inspect_target(peer, &record).await?.list,
         })
     }
 }
 
 /// Asks the target, through a peer that reaches it, which conflicts it recorded and which transactions it has.
-pub(super) async fn look_at_target(peer: &PeerHandle, record: &JobRecord) -> Result<TargetLook, CommandError> {
+pub(super) async fn inspect_target(peer: &PeerHandle, record: &JobRecord) -> Result<TargetInspection, CommandError> {
     let spec = record.newest_spec().map(|(_, entry)| entry.spec.clone()).unwrap_or_default();
     let spec: JobSpec = serde_json::from_value(spec).map_err(|error| {
         CommandError::not_ready(
@@ -70,7 +70,7 @@ pub(super) async fn look_at_target(peer: &PeerHandle, record: &JobRecord) -> Res
             &format!("a text this version does not read: {error}"),
         )
     })?;
-    let seen = target_state::look_at_target(&peer.me, record, &spec).await;
+    let seen = target_state::inspect_target(peer.me(), record, &spec).await;
     seen.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))
 }
 

@@ -79,7 +79,7 @@ impl PeerCommand for UndrainPeer {
 
 async fn set_draining(peer: &PeerHandle, name: &str, is_draining: bool) -> Result<PeerChangeView, CommandError> {
     let named = named_peer(peer, name)?;
-    let changed = peer.drain.set_at(&named.id, is_draining).await.map_err(unanswered)?;
+    let changed = peer.drain().set_at(&named.id, is_draining).await.map_err(unanswered)?;
     let action = if is_draining { "drain" } else { "undrain" };
     Ok(PeerChangeView::new(named.name, named.id, action, changed))
 }
@@ -131,9 +131,9 @@ impl PeerCommand for LeaveCluster {
                 let named = named_peer(peer, name)?;
                 (named.name, named.id)
             }
-            None => (peer.me.name.clone(), peer.me.node.clone()),
+            None => (peer.name().to_owned(), peer.node().clone()),
         };
-        let changed = peer.drain.leave_at(&id, self.restart).await.map_err(unanswered)?;
+        let changed = peer.drain().leave_at(&id, self.restart).await.map_err(unanswered)?;
         let action = if self.restart { "leave_for_restart" } else { "leave" };
         Ok(PeerChangeView::new(name, id, action, changed))
     }

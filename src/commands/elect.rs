@@ -61,7 +61,7 @@ pub struct Elect {
 ///
 /// # Errors
 /// Its time to live is too short or too long, or its value too long.
-pub fn check_candidate(candidate: &ElectionCandidate) -> Result<(), CommandError> {
+pub(crate) fn check_candidate(candidate: &ElectionCandidate) -> Result<(), CommandError> {
     if TTL_MS.contains(&candidate.ttl_ms) && candidate.id.len().max(candidate.value.len()) <= TEXT_BYTES_MAX {
         return Ok(());
     }
@@ -116,7 +116,7 @@ impl PeerCommand for Elect {
         if let CandidateStep::Renew { candidate, .. } = &self.step {
             check_candidate(candidate)?;
         }
-        peer.elections
+        peer.elections()
             .apply(&self.name.0, &self.step)
             .await
             .map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))

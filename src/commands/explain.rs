@@ -30,7 +30,7 @@ impl PeerCommand for Explain {
     const MAY_QUOTE_ROWS: bool = false;
 
     fn access(&self) -> Access<'_> {
-        Access::to_look(Role::Viewer, AccessScope::Cluster)
+        Access::to_view(Role::Viewer, AccessScope::Cluster)
     }
 
     fn to_request(&self) -> HttpRequest {

@@ -76,9 +76,9 @@ impl PeerCommand for ForgetPeer {
         };
         // Several starts with an empty data_dir are several peers of one name.
         let gone = named.iter().map(|member| (member.id.clone(), member.generation));
-        peer.me
-            .membership
-            .forget(gone, peer.me.clock.wall_ms())
+        peer.me()
+            .membership()
+            .forget(gone, peer.wall_ms())
             .map_err(|error| CommandError::not_ready("this peer", &error.to_string()))?;
         Ok(PeerChangeView::new(first.name.clone(), first.id.clone(), "forget", true))
     }
@@ -88,13 +88,13 @@ impl PeerCommand for ForgetPeer {
 async fn dismiss_incident(peer: &PeerHandle, name: &str) -> Result<bool, CommandError> {
     let subject = AlertSubject::Peer(name.to_owned());
     let open = peer
-        .jobs
+        .jobs()
         .view()
         .incidents()
         .find(|incident| incident.is_open() && incident.rule == AlertRule::PeerGone && incident.subject == subject);
     let Some(open) = open else { return Ok(false) };
     let (record, dismissal) = (open.record_name(), IncidentDismissal::new(&open).write(Incarnation(0)));
-    peer.jobs
+    peer.jobs()
         .publish(&record, dismissal)
         .await
         .map_err(|error| table_error(&record, error))?;

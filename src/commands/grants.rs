@@ -75,9 +75,9 @@ impl PeerCommand for PrintGrants {
 
     fn access(&self) -> Access<'_> {
         match &self.job {
-            JobOrText::Name(job) => Access::to_look(Role::Viewer, AccessScope::Job(job)),
+            JobOrText::Name(job) => Access::to_view(Role::Viewer, AccessScope::Job(job)),
             // Nothing is asked of the databases that the text names.
-            JobOrText::Text(_) => Access::to_look(Role::Viewer, AccessScope::Jobs),
+            JobOrText::Text(_) => Access::to_view(Role::Viewer, AccessScope::Jobs),
         }
     }
 

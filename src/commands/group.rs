@@ -110,7 +110,7 @@ impl PeerCommand for GroupCommand {
 
     fn access(&self) -> Access<'_> {
         match self.action {
-            GroupAction::List => Access::to_look(Role::Viewer, AccessScope::Jobs),
+            GroupAction::List => Access::to_view(Role::Viewer, AccessScope::Jobs),
             GroupAction::Switch(_) => Access::to_change(Role::Operator, AccessScope::Cluster),
             GroupAction::Set(_) | GroupAction::Remove { .. } => Access::to_change(Role::Admin, AccessScope::Cluster),
         }
@@ -163,13 +163,13 @@ impl PeerCommand for GroupCommand {
 
     async fn run(self, peer: &PeerHandle) -> Result<GroupsView, CommandError> {
         let known = |name: &str| {
-            peer.jobs
+            peer.jobs()
                 .view()
                 .group(name)
                 .ok_or_else(|| CommandError::new(CommandErrorKind::Unknown, unknown_group(name)))
         };
         let (group, is_forced) = match self.action {
-            GroupAction::List => return Ok(GroupsView::of(peer, peer.jobs.view().groups(), None)),
+            GroupAction::List => return Ok(GroupsView::of(peer, peer.jobs().view().groups(), None)),
             GroupAction::Set(set) => (with_primary(set.group()?, &set.primary)?, false),
             GroupAction::Switch(switch) => (with_primary(known(&switch.name)?, &switch.member)?, switch.force),
             GroupAction::Remove { name } => (
@@ -254,7 +254,7 @@ fn users(peer: &PeerHandle, group: &str) -> Vec<(JobSpec, Task)> {
             .into_iter()
             .find(|task| spec.database(*task).group() == Some(group))
     };
-    peer.jobs
+    peer.jobs()
         .view()
         .records()
         .filter_map(|record| record.job_spec())
@@ -322,7 +322,7 @@ async fn check_switch(
     }
     let missing = needed.subtract(&after.executed);
     let written_to = peer
-        .jobs
+        .jobs()
         .view()
         .get(job)
         .and_then(|record| Some(record.claim.as_ref()?.target_uuid.clone()))
@@ -356,13 +356,13 @@ async fn check_switch(
 async fn store(peer: &PeerHandle, mut group: DatabaseGroup) -> Result<GroupsView, CommandError> {
     let name = DatabaseGroup::record_name(&group.name);
     let before = peer
-        .jobs
+        .jobs()
         .view()
         .get(&name)
         .and_then(|record| DatabaseGroup::of(record))
         .unwrap_or_default();
-    group.version = peer.me.clock.wall_ms().max(before.version + 1);
-    let published = peer.jobs.publish(&name, group.write(Incarnation(0))).await;
+    group.version = peer.wall_ms().max(before.version + 1);
+    let published = peer.jobs().publish(&name, group.write(Incarnation(0))).await;
     let seen_by = published.map_err(|error| table_error(&name, error))?;
     Ok(GroupsView::of(peer, [group].into_iter(), Some(seen_by)))
 }
@@ -395,7 +395,7 @@ impl GroupsView {
                     }| GroupView {
             jobs: users(peer, &name)
                 .into_iter()
-                .filter(|(spec, _)| peer.caller.covers(&spec.name))
+                .filter(|(spec, _)| peer.caller().covers(&spec.name))
                 .map(|(spec, _)| spec.name.0)
                 .collect(),
             members: members
@@ -407,7 +407,7 @@ impl GroupsView {
         };
         let groups = groups
             .map(view)
-            .filter(|group| peer.caller.jobs().is_everything() || !group.jobs.is_empty());
+            .filter(|group| peer.caller().jobs().is_everything() || !group.jobs.is_empty());
         Self {
             groups: groups.collect(),
             seen_by,

@@ -18,7 +18,7 @@ const LAG_WORTH_A_REASON_MS: u64 = 5_000;
 
 /// Returns the sentence, and a second one with what to do if there is something. `now` is the wall clock of the peer that answers.
 #[must_use]
-pub fn headline(view: &StatusView, now: &str) -> String {
+pub(crate) fn headline(view: &StatusView, now: &str) -> String {
     let (state, advice) = match view.state {
         JobPhase::Unplaced => (
             format!("is waiting for a peer that may run it: {}", reason(view)),
@@ -245,7 +245,7 @@ fn failed(view: &StatusView, now: &str) -> (String, String) {
 
 /// The part of an error's text that stands for itself.
 #[must_use]
-pub fn first_clause(text: &str) -> &str {
+pub(crate) fn first_clause(text: &str) -> &str {
     text.split_once("; ").map_or(text, |(first, _)| first)
 }
 

@@ -17,7 +17,7 @@ const TITLE_COLUMN: usize = 72;
 
 /// Where the overview puts the title of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HelpTitles {
+pub(crate) enum HelpTitles {
     /// On a line of its own.
     Above,
     /// Behind the group's first command, so that more commands fit on one screen.
@@ -27,7 +27,7 @@ pub enum HelpTitles {
 /// The commands in groups, each with what it does. Names are those of `root`'s subcommands, in any case. `file` is how a job's text is named:
 /// `FILE`, or `<<EOF` in the shell.
 #[must_use]
-pub fn overview(root: &Command, groups: &[(&str, &[&str])], file: &str, titles: HelpTitles) -> String {
+pub(crate) fn overview(root: &Command, groups: &[(&str, &[&str])], file: &str, titles: HelpTitles) -> String {
     let mut text = String::new();
     for group in groups.chunk_by(|one, next| one.0 == next.0) {
         let mut title = Some(group[0].0);
@@ -75,7 +75,7 @@ fn value_name(argument: &Arg) -> String {
 ///
 /// # Errors
 /// There is no such command.
-pub fn details(mut root: Command, name: &str) -> Result<String, CommandError> {
+pub(crate) fn details(mut root: Command, name: &str) -> Result<String, CommandError> {
     root.build();
     if root.find_subcommand(name).is_none() {
         return Err(no_such_command(name, &root));
@@ -86,7 +86,7 @@ pub fn details(mut root: Command, name: &str) -> Result<String, CommandError> {
 
 /// The error about a word that is no command of `root` in this version, with the one that was probably meant.
 #[must_use]
-pub fn no_such_command(name: &str, root: &Command) -> CommandError {
+pub(crate) fn no_such_command(name: &str, root: &Command) -> CommandError {
     let what = format!("`{name}`");
     let error = CommandError::usage(&what, "no such command", "a command", "`help` lists the commands");
     error.or_meant(name, root.get_subcommands().map(Command::get_name))
@@ -94,7 +94,7 @@ pub fn no_such_command(name: &str, root: &Command) -> CommandError {
 
 /// What clap refuses about a command, in the form of all other errors. `file` is that of [`overview`].
 #[must_use]
-pub fn usage_error(error: &clap::Error, command: &Command, file: &str) -> CommandError {
+pub(crate) fn usage_error(error: &clap::Error, command: &Command, file: &str) -> CommandError {
     if let Some(own) = own_error(error) {
         return own;
     }
@@ -120,6 +120,6 @@ pub fn usage_error(error: &clap::Error, command: &Command, file: &str) -> Comman
 
 /// The error of an argument that was read by one of our own functions; `None` if clap found the fault itself.
 #[must_use]
-pub fn own_error(error: &clap::Error) -> Option<CommandError> {
+pub(crate) fn own_error(error: &clap::Error) -> Option<CommandError> {
     error.source()?.downcast_ref::<CommandError>().cloned()
 }

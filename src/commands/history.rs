@@ -38,7 +38,7 @@ impl PeerCommand for History {
     const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}/history")];
 
     fn access(&self) -> Access<'_> {
-        Access::to_look(Role::Viewer, AccessScope::Job(&self.job))
+        Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
     }
 
     fn to_request(&self) -> HttpRequest {
@@ -51,11 +51,11 @@ impl PeerCommand for History {
 
     async fn run(self, peer: &PeerHandle) -> Result<JobHistoryView, CommandError> {
         // A purged job's tombstone still shows who purged it.
-        let table = peer.jobs.view();
+        let table = peer.jobs().view();
         let record = table.get(&self.job).cloned().ok_or_else(|| no_such_job(peer, &self.job))?;
         let view = peer.view();
         let asked = JobSummary::new(&record, &view).report_from();
-        let reports = join_all(asked.iter().map(|owner| peer.reports.ask(&record.name, owner))).await;
+        let reports = join_all(asked.iter().map(|owner| peer.reports().ask(&record.name, owner))).await;
         let report = TaskReport::merged(reports.into_iter().flatten());
         Ok(JobHistoryView {
             errors: report.errors.into_iter().rev().collect(),

@@ -24,7 +24,7 @@ use crate::core::job::register::Register;
 /// # Errors
 /// `Unknown` if there is none.
 pub fn living_job(peer: &PeerHandle, name: &JobName) -> Result<Arc<JobRecord>, CommandError> {
-    let table = peer.jobs.view();
+    let table = peer.jobs().view();
     let found = table.get(name).filter(|record| record.is_alive()).cloned();
     found.ok_or_else(|| no_such_job(peer, name))
 }
@@ -69,10 +69,10 @@ pub fn refuse_after_switch(record: &JobRecord) -> Result<(), CommandError> {
 /// The error about a name that no job has, with the one that was probably meant.
 #[must_use]
 pub fn no_such_job(peer: &PeerHandle, name: &JobName) -> CommandError {
-    let table = peer.jobs.view();
+    let table = peer.jobs().view();
     let living = table
         .records()
-        .filter(|record| record.is_alive() && peer.caller.covers(&record.name));
+        .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
     CommandError::unknown_job(&name.0).or_meant(&name.0, living.map(|record| record.name.0.as_str()))
 }
 
@@ -88,9 +88,9 @@ pub async fn change_job(
     desired: Option<Desired>,
 ) -> Result<ChangeView, CommandError> {
     let old = living_job(peer, name)?;
-    let changed = peer.jobs.change(name, change).await;
+    let changed = peer.jobs().change(name, change).await;
     let (record, changed) = changed.map_err(|error| table_error(name, error))?;
-    peer.jobs.broadcast(&record).await;
+    peer.jobs().broadcast(&record).await;
     Ok(ChangeView {
         name: name.0.clone(),
         incarnation: old.incarnation.0,

@@ -28,7 +28,7 @@ impl PeerCommand for Jobs {
     const ROUTES: &'static [Route] = &[Route::get("/v1/jobs")];
 
     fn access(&self) -> Access<'_> {
-        Access::to_look(Role::Viewer, AccessScope::Jobs)
+        Access::to_view(Role::Viewer, AccessScope::Jobs)
     }
 
     fn to_request(&self) -> HttpRequest {
@@ -40,11 +40,11 @@ impl PeerCommand for Jobs {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<JobsView, CommandError> {
-        let (table, view) = (peer.jobs.view(), peer.view());
+        let (table, view) = (peer.jobs().view(), peer.view());
         let living = table
             .records()
-            .filter(|record| record.is_alive() && peer.caller.covers(&record.name));
-        let now_ms = peer.me.clock.wall_ms();
+            .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
+        let now_ms = peer.wall_ms();
         Ok(JobsView {
             jobs: living
                 .map(|record| JobLine::of(&JobSummary::new(record, &view), now_ms))

@@ -17,14 +17,14 @@ use crate::core::access::role::Role;
 use crate::core::check::overlap::Own;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
-use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret};
+use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret, SinkSpec};
 
 /// Refuses a text whose job or databases are not the caller's, and gives it the passwords that are known. `is_change`: it is to be run.
 ///
 /// # Errors
 /// See above; or the text is no job.
-pub async fn check_text(peer: &PeerHandle, text: &mut JobText, is_change: bool) -> Result<(), CommandError> {
-    if peer.caller.may(Role::Admin) && peer.caller.jobs().is_everything() {
+pub(crate) async fn check_text(peer: &PeerHandle, text: &mut JobText, is_change: bool) -> Result<(), CommandError> {
+    if peer.caller().may(Role::Admin) && peer.caller().jobs().is_everything() {
         return Ok(());
     }
     let spec = check_spec(peer, text.clone().parse().await?, is_change).await?;
@@ -36,8 +36,8 @@ pub async fn check_text(peer: &PeerHandle, text: &mut JobText, is_change: bool) 
 ///
 /// # Errors
 /// See above.
-pub async fn check_spec(peer: &PeerHandle, spec: JobSpec, is_change: bool) -> Result<JobSpec, CommandError> {
-    let caller = &peer.caller;
+pub(crate) async fn check_spec(peer: &PeerHandle, spec: JobSpec, is_change: bool) -> Result<JobSpec, CommandError> {
+    let caller = peer.caller();
     check_job(caller, &spec.name)?;
     if caller.may(Role::Admin) {
         return Ok(spec);
@@ -52,10 +52,10 @@ pub async fn check_spec(peer: &PeerHandle, spec: JobSpec, is_change: bool) -> Re
 
 /// The caller's jobs, `first` before the others.
 fn jobs_of(peer: &PeerHandle, first: &JobName) -> Vec<JobSpec> {
-    let table = peer.jobs.view();
+    let table = peer.jobs().view();
     let living = table
         .records()
-        .filter(|record| record.is_alive() && peer.caller.covers(&record.name));
+        .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
     let specs = living.flat_map(|record| record.spec.values());
     let mut known: Vec<JobSpec> = specs
         .filter_map(|entry| serde_json::from_value(entry.spec.clone()).ok())
@@ -115,23 +115,26 @@ fn writes_the_same(spec: &JobSpec, old: &JobSpec) -> bool {
 
 /// Refuses a job that would write where the caller has no say. Asks the source for its tables where the caller is kept to some jobs.
 async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandError> {
-    let caller = &peer.caller;
+    let caller = peer.caller();
     let refuse = |found: String| Err(not_theirs(&spec.name, found, caller));
     if !existing_table(spec).is_default() {
         return refuse("`existing_table` lets it write over rows that are on the target".to_owned());
     }
-    if let Some(records) = spec.sink.as_kafka().map(|sink| &sink.records)
-        && !records
+    let stays_under_prefix = match &spec.sink.kind {
+        SinkSpec::Mysql(_) => true,
+        SinkSpec::Kafka(sink) => sink
+            .records
             .topic_prefixes()
             .iter()
-            .all(|prefix| prefix.contains(&records.topic_prefix))
-    {
+            .all(|prefix| prefix.contains(&sink.records.topic_prefix)),
+    };
+    if !stays_under_prefix {
         return refuse("its `topic` does not begin with `{prefix}`, so a table may lead to the topic of another job".to_owned());
     }
     if caller.jobs().is_everything() {
         return Ok(());
     }
-    let planned = planned_tables(&peer.me, spec).await;
+    let planned = planned_tables(peer.me(), spec).await;
     let named = Own::named(spec);
     let is_known = planned.tables.is_some() || (!named.is_empty() && spec.selection.is_empty());
     if !is_known {
@@ -141,7 +144,7 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
     if let Some(table) = own.iter().find(|table| table.is_merged) {
         return refuse(format!("`merge` lets it write into {} beside other jobs", table.target));
     }
-    let writers = writers_of_cluster(&peer.jobs, spec, &own).await;
+    let writers = writers_of_cluster(peer.jobs(), spec, &own).await;
     match writers.iter().find(|writer| !caller.covers(&JobName(writer.job.clone()))) {
         // The name of that job is not the caller's to know.
         Some(writer) => refuse(format!("another job writes {}", writer.target)),
@@ -151,9 +154,9 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
 
 fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {
     let (source, sink) = (&spec.source.endpoint, &spec.sink);
-    let names = match sink.as_mysql() {
-        Some(sink) => format!("meta_schema {}", sink.meta_schema),
-        None => "this job name and these settings of [sink]".to_owned(),
+    let names = match &sink.kind {
+        SinkSpec::Mysql(sink) => format!("meta_schema {}", sink.meta_schema),
+        SinkSpec::Kafka(_) => "this job name and these settings of [sink]".to_owned(),
     };
     let shown = |database: &DatabaseSpec| format!("{}:{} as {}", database.host, database.port, database.user);
     let found = format!(
@@ -235,7 +238,7 @@ table = "orders"
     }
 
     #[test]
-    fn only_a_version_that_writes_the_same_needs_no_look_at_its_tables() {
+    fn only_a_version_that_writes_the_same_needs_no_inspection_of_its_tables() {
         let old = job(&[]);
         assert!(writes_the_same(
             &job(&[("[[tables]]", "[link]\nrate = \"1 MB/s\"\n[[tables]]")]),

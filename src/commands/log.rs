@@ -30,7 +30,7 @@ impl PeerCommand for LogLevel {
     fn access(&self) -> Access<'_> {
         match self.filter {
             Some(_) => Access::to_change(Role::Admin, AccessScope::Cluster),
-            None => Access::to_look(Role::Viewer, AccessScope::Cluster),
+            None => Access::to_view(Role::Viewer, AccessScope::Cluster),
         }
     }
 
@@ -52,7 +52,7 @@ impl PeerCommand for LogLevel {
             log::set_filter(filter).map_err(refused)?;
         }
         Ok(LogLevelView {
-            peer: peer.me.name.clone(),
+            peer: peer.name().to_owned(),
             filter: log::filter().map_err(refused)?,
         })
     }

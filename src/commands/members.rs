@@ -25,7 +25,7 @@ impl PeerCommand for Members {
     const ROUTES: &'static [Route] = &[Route::get("/v1/members")];
 
     fn access(&self) -> Access<'_> {
-        Access::to_look(Role::Viewer, AccessScope::Cluster)
+        Access::to_view(Role::Viewer, AccessScope::Cluster)
     }
 
     fn to_request(&self) -> HttpRequest {
@@ -38,10 +38,10 @@ impl PeerCommand for Members {
 
     async fn run(self, peer: &PeerHandle) -> Result<MembersView, CommandError> {
         Ok(MembersView {
-            cluster: peer.me.cluster_name.clone(),
-            as_seen_by: peer.me.name.clone(),
+            cluster: peer.me().cluster_name().to_owned(),
+            as_seen_by: peer.name().to_owned(),
             members: peer.view().roster.iter().map(MemberView::from).collect(),
-            revoked: peer.access.revocations.list().names(),
+            revoked: peer.access().revocations.list().names(),
         })
     }
 }

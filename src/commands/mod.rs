@@ -3,55 +3,55 @@
 //! The command line and the shell read the same arguments with clap, and HTTP carries them as the request that the command's file
 //! describes. A new command is a file that implements [`PeerCommand`] and a line in the list below. `listeners` are the ways in.
 
-pub mod access;
-pub mod alerting;
-pub mod alerts;
+pub(crate) mod access;
+pub(crate) mod alerting;
+pub(crate) mod alerts;
 pub mod arguments;
 pub mod audit;
 pub mod check;
 pub mod conflicts;
 pub mod drain;
-pub mod elect;
+pub(crate) mod elect;
 pub mod error;
 pub mod explain;
-pub mod forget;
+pub(crate) mod forget;
 pub mod grants;
-pub mod group;
-pub mod headline;
-pub mod help;
+pub(crate) mod group;
+pub(crate) mod headline;
+pub(crate) mod help;
 pub mod history;
-pub mod holds;
-pub mod http_request;
+pub(crate) mod holds;
+pub(crate) mod http_request;
 pub mod job_change;
 pub mod job_summary;
 pub mod jobs;
-pub mod known_databases;
+pub(crate) mod known_databases;
 pub mod listeners;
-pub mod log;
+pub(crate) mod log;
 pub mod members;
-pub mod moment;
-pub mod move_task;
-pub mod overview;
+pub(crate) mod moment;
+pub(crate) mod move_task;
+pub(crate) mod overview;
 pub mod placement;
 pub mod plan;
-pub mod purge;
-pub mod resync;
-pub mod revert;
-pub mod revoke;
-pub mod series;
-pub mod set;
-pub mod skip;
-pub mod snapshot;
+pub(crate) mod purge;
+pub(crate) mod resync;
+pub(crate) mod revert;
+pub(crate) mod revoke;
+pub(crate) mod series;
+pub(crate) mod set;
+pub(crate) mod skip;
+pub(crate) mod snapshot;
 pub mod status;
-pub mod status_text;
+pub(crate) mod status_text;
 pub mod submit;
-pub mod switch;
+pub(crate) mod switch;
 pub mod target;
-pub mod text;
+pub(crate) mod text;
 pub mod token;
 pub mod verify;
 pub mod version;
-pub mod wait;
+pub(crate) mod wait;
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -179,7 +179,7 @@ impl CommandRunner for PeerHandle {
             if let Some(text) = command.job_text().filter(|_| is_about_text) {
                 known_databases::check_text(&peer, text, is_change).await?;
             }
-            if peer.caller.may(Role::Operator) || !command.may_quote_rows() {
+            if peer.caller().may(Role::Operator) || !command.may_quote_rows() {
                 return command.run(&peer).await;
             }
             command.redacted(command.clone().run(&peer).await?)
@@ -187,21 +187,21 @@ impl CommandRunner for PeerHandle {
     }
 
     fn find_token(&self, token: &str, origin: &str) -> Result<Caller, TokenRefusal> {
-        if self.access.is_outdated() {
+        if self.access().is_outdated() {
             return Err(TokenRefusal::NotYetKnown);
         }
-        let table = self.access.tokens.table();
-        let (name, record) = table.find(token, self.me.clock.wall_ms() / 1000)?;
+        let table = self.access().tokens.table();
+        let (name, record) = table.find(token, self.wall_ms() / 1000)?;
         Ok(Caller::token(name, record.role, record.jobs.clone(), origin))
     }
 
     fn write_audit(&self, entry: AuditEntry, is_stranger: bool) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         let entry = AuditEntry {
-            at: self.me.clock.wall_text(),
-            peer: self.me.name.clone(),
+            at: self.wall_text(),
+            peer: self.name().to_owned(),
             ..entry
         };
-        Box::pin(self.access.audit.write(entry, is_stranger))
+        Box::pin(self.access().audit.write(entry, is_stranger))
     }
 }
 

@@ -7,7 +7,7 @@ use crate::commands::text::UNKNOWN;
 
 /// Returns the minute of a moment, with the day if `now` is another one: `07:22 UTC`, `2026-12-22 07:22 UTC`. Both are RFC 3339 UTC.
 #[must_use]
-pub fn clock_time(at: &str, now: &str) -> String {
+pub(crate) fn clock_time(at: &str, now: &str) -> String {
     let (Some(day), Some(minute)) = (at.get(..10), at.get(11..16)) else {
         return UNKNOWN.to_owned();
     };
@@ -20,7 +20,7 @@ pub fn clock_time(at: &str, now: &str) -> String {
 
 /// Returns since when something is so and for how long: `07:22 UTC (12 min)`.
 #[must_use]
-pub fn since(at: &str, now: &str) -> String {
+pub(crate) fn since(at: &str, now: &str) -> String {
     let span = wall_ms(at).zip(wall_ms(now)).map(|(at, now)| span(now.saturating_sub(at)));
     let span = span.map(|span| format!(" ({span})")).unwrap_or_default();
     format!("{}{span}", clock_time(at, now))
@@ -28,7 +28,7 @@ pub fn since(at: &str, now: &str) -> String {
 
 /// Returns a time in its largest unit: `12 s`, `5 min`, `3 h`, `2 days`.
 #[must_use]
-pub fn span(ms: u64) -> String {
+pub(crate) fn span(ms: u64) -> String {
     let seconds = ms / 1000;
     match seconds {
         0..=119 => format!("{seconds} s"),
@@ -40,7 +40,7 @@ pub fn span(ms: u64) -> String {
 
 /// Reads RFC 3339 UTC as milliseconds since 1970, to the second. `None` if it is none.
 #[must_use]
-pub fn wall_ms(text: &str) -> Option<u64> {
+pub(crate) fn wall_ms(text: &str) -> Option<u64> {
     let part = |from: usize, to: usize| text.get(from..to)?.parse::<u64>().ok();
     let (year, month, day) = (part(0, 4)?, part(5, 7)?, part(8, 10)?);
     let (hour, minute, second) = (part(11, 13)?, part(14, 16)?, part(17, 19)?);

@@ -25,14 +25,14 @@ use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::merge::{Effective, effective};
 use crate::core::job::record::JobRecord;
-use crate::core::job::spec::{ChosenPeer, Task};
+use crate::core::job::spec::{ChosenPeer, SinkSpec, Task};
 use crate::core::placement::ranking::Outcome;
 use crate::core::placement::summary::Placed;
 
 /// How long a hand-over may take: a stop has 5 s, and a takeover as long again.
 const MOVE_TIME_MAX: Duration = Duration::from_secs(20);
 /// Time between two looks at the job table.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Hand a job's sink or source task to another peer
 ///
@@ -147,9 +147,9 @@ impl MoveView {
                 "choose a peer that `peer plan` shows as eligible",
             ));
         }
-        let reached = match (self.task, spec.sink.as_kafka()) {
-            (Task::Sink, Some(_)) => reach_target_through(&own.me, &verdict.peer, &spec).await,
-            _ => RemoteServer::new(own, &spec, self.task)
+        let reached = match (self.task, &spec.sink.kind) {
+            (Task::Sink, SinkSpec::Kafka(_)) => reach_target_through(own.me(), &verdict.peer, &spec).await,
+            (Task::Sink, SinkSpec::Mysql(_)) | (Task::Source, _) => RemoteServer::new(own, &spec, self.task)
                 .inspect_through(&verdict.peer)
                 .await
                 .map(drop),
@@ -170,7 +170,7 @@ impl MoveView {
         }
         let deadline = Instant::now() + MOVE_TIME_MAX;
         while !has_arrived() && Instant::now() < deadline {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         let preferred = has_arrived().then(|| chosen(false));
         next_version(own, &self.name, JobTableChange::Prefer(self.task, preferred.clone())).await?;

@@ -73,7 +73,7 @@ impl PeerCommand for Overview {
     const ROUTES: &'static [Route] = &[OVERVIEW, LAGS, SERIES];
 
     fn access(&self) -> Access<'_> {
-        Access::to_look(Role::Viewer, self.series.as_ref().map_or(AccessScope::Jobs, AccessScope::Job))
+        Access::to_view(Role::Viewer, self.series.as_ref().map_or(AccessScope::Jobs, AccessScope::Job))
     }
 
     fn to_request(&self) -> HttpRequest {
@@ -142,13 +142,13 @@ pub struct OverviewView {
 
 impl OverviewView {
     async fn of(peer: &PeerHandle) -> Result<Self, CommandError> {
-        let (table, view) = (peer.jobs.view(), peer.view());
+        let (table, view) = (peer.jobs().view(), peer.view());
         let policy = table.alert_policy();
         let (muted, alerts) = muted_and_firing(table.incidents(), &policy, peer);
         let alerted = BTreeSet::from_iter(alerts.iter().map(|alert| alert.subject.to_string()));
         let mut jobs = Vec::new();
         for record in table.records() {
-            if record.is_alive() && peer.caller.covers(&record.name) {
+            if record.is_alive() && peer.caller().covers(&record.name) {
                 let mut job = JobOverview::of(&JobSummary::new(record, &view), &policy, peer);
                 job.watch_if(alerted.contains(&record.name.0));
                 jobs.push(job);
@@ -162,11 +162,11 @@ impl OverviewView {
             .filter(|job| job.health != JobHealth::Ok || job.situation <= JobSituation::Paused);
         join_all(notable.take(DETAILED_MAX).map(|job| job.ask_for_detail(peer))).await;
         Ok(Self {
-            now_ms: peer.me.clock.wall_ms(),
+            now_ms: peer.wall_ms(),
             caller: CallerView {
-                name: peer.caller.name().to_owned(),
-                role: peer.caller.role(),
-                jobs: Some(peer.caller.jobs().clone()).filter(|jobs| !jobs.is_everything()),
+                name: peer.caller().name().to_owned(),
+                role: peer.caller().role(),
+                jobs: Some(peer.caller().jobs().clone()).filter(|jobs| !jobs.is_everything()),
             },
             peers: Members.run(peer).await?,
             jobs,
@@ -183,10 +183,10 @@ fn muted_and_firing(
     peer: &PeerHandle,
 ) -> (Vec<Incident>, Vec<Incident>) {
     let mut open =
-        Vec::from_iter(incidents.filter(|incident| incident.is_open() && incident.subject.is_within(peer.caller.jobs())));
+        Vec::from_iter(incidents.filter(|incident| incident.is_open() && incident.subject.is_within(peer.caller().jobs())));
     open.sort_by_key(|incident| incident.rule.priority());
     open.into_iter()
-        .partition(|incident| policy.is_muted(&incident.subject, incident.rule, peer.me.clock.wall_ms()))
+        .partition(|incident| policy.is_muted(&incident.subject, incident.rule, peer.wall_ms()))
 }
 
 /// The threshold of the `lag` rule decides where an operator has set one.
@@ -201,9 +201,9 @@ fn is_late(job: &JobLine, timeline: &Timeline, policy: &AlertPolicy) -> bool {
 
 /// Unlike `audit` this asks no other peer: their entries arrive within a second or two.
 async fn last_changes(peer: &PeerHandle) -> Result<Vec<AuditEntry>, CommandError> {
-    let caller = peer.caller.clone();
+    let caller = peer.caller().clone();
     let is_wanted = move |entry: &AuditEntry| entry.refused.is_empty() && entry.is_for(&caller);
-    let entries = peer.access.audit.newest((CHANGES_MAX, CHANGES_DEPTH), is_wanted).await;
+    let entries = peer.access().audit.newest((CHANGES_MAX, CHANGES_DEPTH), is_wanted).await;
     let entries = entries.map_err(|error| CommandError::new(CommandErrorKind::NotReady, error.fault()))?;
     Ok(entries.into_iter().rev().collect())
 }
@@ -244,8 +244,8 @@ struct JobOverview {
 
 impl JobOverview {
     fn of(seen: &JobSummary<'_>, policy: &AlertPolicy, peer: &PeerHandle) -> Self {
-        let (record, now, now_ms) = (seen.record, peer.me.clock.now(), peer.me.clock.wall_ms());
-        let (line, timeline) = (JobLine::of(seen, now_ms), peer.timelines.of(record));
+        let (record, now, now_ms) = (seen.record, peer.me().clock().now(), peer.wall_ms());
+        let (line, timeline) = (JobLine::of(seen, now_ms), peer.timelines().of(record));
         let cause = FailureView::of(record).map(|failure| ErrorReport {
             text: with_names(&seen.view.roster, &failure.error.text),
             ..failure.error

@@ -93,14 +93,14 @@ impl PeerCommand for Plan {
 
     async fn run(self, peer: &PeerHandle) -> Result<PlanView, CommandError> {
         let spec = self.file.parse().await?;
-        let (table, view) = (peer.jobs.view(), peer.view());
+        let (table, view) = (peer.jobs().view(), peer.view());
         let old = table.get(&spec.name).filter(|record| record.is_alive());
         let old = old.map(AsRef::as_ref);
-        let mut plan = plan_view(&spec, old, &view, table.root(), &peer.me.name);
+        let mut plan = plan_view(&spec, old, &view, table.root(), peer.name());
         let before = old.and_then(|old| spec_with_progress(old, &view));
-        let (mut tables, planned) = tokio::join!(planned_tables(&peer.me, &spec), async {
+        let (mut tables, planned) = tokio::join!(planned_tables(peer.me(), &spec), async {
             match &before {
-                Some(before) => Some(planned_tables(&peer.me, before).await),
+                Some(before) => Some(planned_tables(peer.me(), before).await),
                 None => None,
             }
         });
@@ -122,7 +122,7 @@ impl PeerCommand for Plan {
         let begins = old.is_none_or(|old| update_recheck(old, &json, &view) == Recheck::Everything);
         let mut plan = plan.with_tables(tables).with_other_jobs(others, begins);
         // The check reads rows, which a viewer may not.
-        if let Some(old) = old.filter(|_| plan.result == PlanResult::Update && peer.caller.may(Role::Operator))
+        if let Some(old) = old.filter(|_| plan.result == PlanResult::Update && peer.caller().may(Role::Operator))
             && let Err(refusal) = check_update(peer, old, &spec).await
         {
             (plan.result, plan.faults) = (PlanResult::Refused, refusal.faults.0);

@@ -75,7 +75,7 @@ impl PeerCommand for Purge {
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
         refuse_during_switch(&*living_job(peer, &self.job)?)?;
-        if let Some(other) = paired_with(&peer.jobs.view(), &self.job).find(|other| other.holds.is_empty()) {
+        if let Some(other) = paired_with(&peer.jobs().view(), &self.job).find(|other| other.holds.is_empty()) {
             return Err(CommandError::exists(pair::still_needed(&self.job, &other.name)));
         }
         if self.target {

@@ -105,13 +105,13 @@ impl PeerCommand for Resync {
         let record = living_job(peer, &self.job)?;
         let spec = readable_spec(&record)?;
         let mut faults = unknown(&spec, &self.tables);
-        let own = job_tables(&peer.me, &spec).await;
+        let own = job_tables(peer.me(), &spec).await;
         let asked = self
             .tables
             .iter()
             .filter_map(|table| choose_one(&spec.tables, &spec.selection, table));
         let asked: Vec<Own> = asked.map(|chosen| Own::of(&chosen, None)).collect();
-        let writers = writers_of_cluster(&peer.jobs, &spec, &asked).await;
+        let writers = writers_of_cluster(peer.jobs(), &spec, &asked).await;
         faults.extend(shared_tables(&spec, &asked, &own, &writers));
         if !faults.is_empty() {
             return Err(CommandError::invalid(Faults(faults)));
@@ -123,7 +123,7 @@ impl PeerCommand for Resync {
 /// The tables that an update from `before` to `next` would copy again although others write into them too. `tables` are those of `next`.
 pub(super) async fn shared_copied_again(peer: &PeerHandle, before: &JobScope, next: &JobSpec, tables: &[Own]) -> Vec<Fault> {
     let again = copied_again(before, next, tables);
-    shared_tables(next, &again, tables, &writers_of_cluster(&peer.jobs, next, &again).await)
+    shared_tables(next, &again, tables, &writers_of_cluster(peer.jobs(), next, &again).await)
 }
 
 fn copied_again(before: &JobScope, next: &JobSpec, tables: &[Own]) -> Vec<Own> {

@@ -60,21 +60,21 @@ impl PeerCommand for RevokePeer {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<RevocationView, CommandError> {
-        let (roster, mut list) = (peer.view().roster, peer.access.revocations.list());
+        let (roster, mut list) = (peer.view().roster, peer.access().revocations.list());
         let named: Vec<&Member> = roster.iter().filter(|member| member.name == self.peer).collect();
         self.check(&roster, list.has_name(&self.peer))?;
         if self.undo {
             list.undo(&self.peer);
         } else {
             let nodes = named.iter().map(|member| member.id.clone()).collect();
-            let mut names = peer.me.endpoint.revocations().key_names(&nodes);
+            let mut names = peer.me().endpoint().revocations().key_names(&nodes);
             names.insert(self.peer.clone());
             for name in names {
                 list.revoke(peer.new_id(), &name, nodes.clone());
             }
         }
-        let stored = peer.access.revocations.merge(list).await;
-        let mut reached = peer.access.exchange_with_all().await;
+        let stored = peer.access().revocations.merge(list).await;
+        let mut reached = peer.access().exchange_with_all().await;
         stored.map_err(|error| CommandError::failed(error.fault()))?;
         reached.silent.retain(|name| *name != self.peer);
         Ok(RevocationView {

@@ -33,9 +33,9 @@ pub struct SeriesView {
 impl SeriesView {
     pub(super) fn of(peer: &PeerHandle, job: &JobName) -> Result<Self, CommandError> {
         let record = living_job(peer, job)?;
-        let timeline = peer.timelines.of(&record);
+        let timeline = peer.timelines().of(&record);
         Ok(Self {
-            now_ms: peer.me.clock.wall_ms(),
+            now_ms: peer.wall_ms(),
             step_ms: STEP.as_secs() * 1000,
             lag_ms: timeline.lags_ms(),
             rows_per_s: timeline.rows_per_s(),
@@ -64,14 +64,14 @@ pub struct LagsView {
 
 impl LagsView {
     pub(super) fn of(peer: &PeerHandle) -> Self {
-        let table = peer.jobs.view();
+        let table = peer.jobs().view();
         let living = table
             .records()
-            .filter(|record| record.is_alive() && peer.caller.covers(&record.name));
+            .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
         let lags = living.map(|record| {
             (
                 record.name.0.clone(),
-                peaks(&peer.timelines.of(record).lags_ms(), STEPS_PER_MINUTE),
+                peaks(&peer.timelines().of(record).lags_ms(), STEPS_PER_MINUTE),
             )
         });
         Self { lag_ms: lags.collect() }

@@ -8,7 +8,7 @@ use crate::actors::job_table::writer::JobTableChange;
 use crate::commands::PeerCommand;
 use crate::commands::access::{Access, AccessScope};
 use crate::commands::arguments::job_name;
-use crate::commands::conflicts::look_at_target;
+use crate::commands::conflicts::inspect_target;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::job_change::{ChangeView, change_job, living_job};
@@ -84,7 +84,7 @@ impl PeerCommand for SkipTransaction {
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
         let record = living_job(peer, &self.job)?;
-        if look_at_target(peer, &record).await?.executed.contains(&self.gtid) {
+        if inspect_target(peer, &record).await?.executed.contains(&self.gtid) {
             return Err(CommandError::exists(Fault::new(
                 "PEER1732",
                 format!("transaction {}", self.gtid),

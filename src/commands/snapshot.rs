@@ -22,12 +22,11 @@ use crate::commands::text::{put_names, put_wrapped, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
-use crate::core::ownership::first_sync::FirstSync;
 use crate::core::snapshot::{ClusterSnapshot, RestoreOutcome, SnapshotOrigin};
 
 const SAVE: Route = Route::post("/v1/snapshot");
 /// The one request whose body may be larger than a job.
-pub const RESTORE: Route = Route::post("/v1/snapshot/restore");
+pub(crate) const RESTORE: Route = Route::post("/v1/snapshot/restore");
 
 /// Back up or restore the cluster's jobs and tokens
 #[derive(Clone, Debug, PartialEq, Args)]
@@ -151,15 +150,9 @@ impl PeerCommand for SnapshotCommand {
 
     async fn run(self, peer: &PeerHandle) -> Result<SnapshotAnswer, CommandError> {
         // A peer that has just joined does not know yet what the cluster has, or has purged.
-        let synced = peer
-            .me
-            .first_sync
-            .clone()
-            .wait_for(|sync| *sync != FirstSync::Awaited)
-            .await
-            .map(drop);
+        let synced = peer.me().await_first_sync().await;
         synced.map_err(|_| CommandError::not_ready("this peer", "it is shutting down"))?;
-        peer.access.exchange_with_all().await;
+        peer.access().exchange_with_all().await;
         match &self.action {
             SnapshotAction::Restore(restore) => restore.run(peer).await.map(SnapshotAnswer::Restored),
             _ => Ok(SnapshotAnswer::Saved {
@@ -171,16 +164,16 @@ impl PeerCommand for SnapshotCommand {
 
 fn take(peer: &PeerHandle, has_passwords: bool) -> ClusterSnapshot {
     let origin = SnapshotOrigin {
-        cluster_id: peer.me.cluster_id.clone(),
-        at: peer.me.clock.wall_text(),
+        cluster_id: peer.me().cluster_id().clone(),
+        at: peer.wall_text(),
         peers: peer.view().roster.iter().map(|member| member.id.clone()).collect(),
     };
-    let records = peer.jobs.view().records().map(|record| (**record).clone()).collect();
+    let records = peer.jobs().view().records().map(|record| (**record).clone()).collect();
     let mut snapshot = ClusterSnapshot::new(
         origin,
         records,
-        (*peer.access.tokens.table()).clone(),
-        peer.access.revocations.list(),
+        (*peer.access().tokens.table()).clone(),
+        peer.access().revocations.list(),
     );
     if !has_passwords {
         snapshot.remove_passwords();
@@ -191,19 +184,19 @@ fn take(peer: &PeerHandle, has_passwords: bool) -> ClusterSnapshot {
 impl RestoreSnapshot {
     async fn run(&self, peer: &PeerHandle) -> Result<RestoreView, CommandError> {
         let snapshot = block_in_place(|| ClusterSnapshot::decode(&self.text)).map_err(CommandError::invalid)?;
-        let revocations = &peer.access.revocations;
+        let revocations = &peer.access().revocations;
         snapshot
-            .check_for(&peer.me.cluster_id, &peer.me.name, revocations.list())
+            .check_for(peer.me().cluster_id(), peer.name(), revocations.list())
             .map_err(CommandError::invalid)?;
         // Revoked peers are shut out before there are jobs for them to read.
         let stored = revocations.merge(snapshot.revocations().clone()).await;
         stored.map_err(|error| CommandError::failed(error.fault()))?;
         let tokens = self.restore_tokens(peer, &snapshot).await?;
-        peer.access.exchange_with_all().await;
+        peer.access().exchange_with_all().await;
         let mut records = BTreeMap::new();
         for saved in snapshot.records() {
             let changed = peer
-                .jobs
+                .jobs()
                 .change(&saved.name, JobTableChange::Restore(Box::new(saved.clone())))
                 .await;
             let (record, is_new) = changed.map_err(|error| table_error(&saved.name, error))?;
@@ -223,7 +216,7 @@ impl RestoreSnapshot {
     async fn restore_tokens(&self, peer: &PeerHandle, snapshot: &ClusterSnapshot) -> Result<BTreeSet<String>, CommandError> {
         let (view, mut names) = (peer.view(), BTreeSet::new());
         if self.tokens && !snapshot.origin().peers.iter().any(|id| view.is_live(id)) {
-            let stored = peer.access.tokens.change(|table| {
+            let stored = peer.access().tokens.change(|table| {
                 names = table.restore(snapshot.tokens())?;
                 Ok(true)
             });

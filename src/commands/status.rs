@@ -29,7 +29,7 @@ use crate::core::ids::JobName;
 use crate::core::job::merge::Effective;
 use crate::core::job::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
 use crate::core::job::register::Register;
-use crate::core::job::spec::Task;
+use crate::core::job::spec::{SinkSpec, Task};
 use crate::core::job::stages::JobStages;
 use crate::core::job::status::{
     Activity, CopyHeld, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkStatus, SourceStatus, TableProgress,
@@ -59,7 +59,7 @@ impl PeerCommand for Status {
     const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}")];
 
     fn access(&self) -> Access<'_> {
-        Access::to_look(Role::Viewer, AccessScope::Job(&self.job))
+        Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
     }
 
     fn to_request(&self) -> HttpRequest {
@@ -75,19 +75,19 @@ impl PeerCommand for Status {
         let view = peer.view();
         let seen = JobSummary::new(&record, &view);
         let asked = seen.report_from();
-        let reports = join_all(asked.iter().map(|owner| peer.reports.ask(&record.name, owner)));
+        let reports = join_all(asked.iter().map(|owner| peer.reports().ask(&record.name, owner)));
         let of_source = async {
             match binlog_watch::watcher(&record, &view).filter(|source| !asked.contains(source)) {
-                Some(source) => peer.reports.ask(&record.name, &source).await,
+                Some(source) => peer.reports().ask(&record.name, &source).await,
                 None => None,
             }
         };
-        let (reports, of_source, placement) = tokio::join!(reports, of_source, peer.reports.placement(&record.name));
+        let (reports, of_source, placement) = tokio::join!(reports, of_source, peer.reports().placement(&record.name));
         let mut report = TaskReport::merged(reports.into_iter().flatten());
         // Of its own sinks, which may have run long ago, that peer is not asked.
         let of_source = of_source.unwrap_or_default();
         (report.source, report.binlog) = (report.source.or(of_source.source), of_source.binlog.or(report.binlog));
-        let clock = &peer.me.clock;
+        let clock = peer.me().clock();
         Ok(StatusView::of(
             &seen,
             report,
@@ -204,11 +204,11 @@ impl StatusView {
             let read = report.source.as_ref().and_then(|source| source.server.clone());
             let all: Vec<String> = spec.source.servers().iter().map(address).collect();
             view.source.endpoint = Some(read.unwrap_or_else(|| all.join(" or ")));
-            let kind = spec
-                .sink
-                .as_kafka()
-                .map(|sink| format!(" (Kafka, {})", sink.records.format.as_str()));
-            view.sink.endpoint = Some(address(spec.sink.endpoint()) + &kind.unwrap_or_default());
+            let kind = match &spec.sink.kind {
+                SinkSpec::Mysql(_) => String::new(),
+                SinkSpec::Kafka(sink) => format!(" (Kafka, {})", sink.records.format.as_str()),
+            };
+            view.sink.endpoint = Some(address(spec.sink.endpoint()) + &kind);
         }
         view.sink.peer = seen.sink_peer();
         view.source.peer = seen.source_peer();

@@ -69,7 +69,7 @@ fn screen(view: &StatusView, width: u16) -> String {
             put_wrapped(line, "placed", &words, width);
         }
     }
-    if !is_looking_for_peers(view) {
+    if !is_searching_for_peers(view) {
         return text;
     }
     for change in &view.explanations {
@@ -83,7 +83,7 @@ fn screen(view: &StatusView, width: u16) -> String {
 }
 
 /// It may be for want of a peer that the job does not run.
-fn is_looking_for_peers(view: &StatusView) -> bool {
+fn is_searching_for_peers(view: &StatusView) -> bool {
     view.state == JobPhase::Unplaced || (view.state == JobPhase::Starting && view.retries.is_empty())
 }
 

@@ -142,7 +142,7 @@ impl PeerCommand for Submit {
         let json = json_of(&spec);
         check_references(peer, &json)?;
         let instance = peer.new_instance();
-        let known = peer.jobs.view().get(&spec.name).cloned();
+        let known = peer.jobs().view().get(&spec.name).cloned();
         let old = known.clone().filter(|record| record.is_alive());
         if let Some(old) = old.as_deref().filter(|_| self.update) {
             refuse_update(peer, old, &json).await?;
@@ -158,7 +158,7 @@ impl PeerCommand for Submit {
             update: self.update,
             expect_version: self.expect_version,
         };
-        let changed = peer.jobs.change(&spec.name, change).await;
+        let changed = peer.jobs().change(&spec.name, change).await;
         let (mut record, is_changed) = changed.map_err(|error| exists_or(&spec, old.as_deref(), error))?;
         let result = match (is_changed, &old) {
             (false, _) => SubmitResult::Unchanged,
@@ -167,7 +167,7 @@ impl PeerCommand for Submit {
         };
         if adopted_epoch.is_some() && old.is_some() {
             // It failed because of that progress.
-            let restarted = peer.jobs.change(&spec.name, JobTableChange::Restart).await;
+            let restarted = peer.jobs().change(&spec.name, JobTableChange::Restart).await;
             (record, _) = restarted.map_err(|error| table_error(&spec.name, error))?;
         }
         Ok(SubmitView {
@@ -212,7 +212,7 @@ pub(super) fn json_of(spec: &JobSpec) -> Value {
 pub(super) fn check_references(peer: &PeerHandle, new: &Value) -> Result<(), CommandError> {
     let fault = JobSpec::deserialize(new)
         .ok()
-        .and_then(|spec| reference_fault(&peer.jobs, &spec));
+        .and_then(|spec| reference_fault(peer.jobs(), &spec));
     fault.map_or(Ok(()), |fault| Err(CommandError::invalid(fault)))
 }
 
@@ -225,7 +225,7 @@ pub(super) async fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Valu
     if let (Some(before), Ok(new)) = (spec_with_progress(old, &peer.view()), JobSpec::deserialize(new))
         && (&before.tables, &before.selection) != (&new.tables, &new.selection)
     {
-        let tables = job_tables(&peer.me, &new).await;
+        let tables = job_tables(peer.me(), &new).await;
         faults.extend(shared_copied_again(peer, &before.scope(), &new, &tables).await);
     }
     if faults.is_empty() {
@@ -277,7 +277,7 @@ fn exists_or(spec: &JobSpec, old: Option<&JobRecord>, error: JobTableError) -> C
 
 /// Makes the next version of a job that is there.
 pub(super) async fn next_version(peer: &PeerHandle, name: &JobName, change: JobTableChange) -> Result<SubmitView, CommandError> {
-    let changed = peer.jobs.change(name, change).await;
+    let changed = peer.jobs().change(name, change).await;
     let (record, is_changed) = changed.map_err(|error| table_error(name, error))?;
     let result = if is_changed {
         SubmitResult::Updated
@@ -325,7 +325,7 @@ pub enum SubmitResult {
 impl SubmitView {
     /// Sends a written version to the other peers and reports how many have it.
     async fn broadcast(peer: &PeerHandle, record: &Arc<JobRecord>, result: SubmitResult) -> Self {
-        let seen_by = peer.jobs.broadcast(record).await;
+        let seen_by = peer.jobs().broadcast(record).await;
         let peers = peer.view().live_count();
         Self {
             name: record.name.0.clone(),

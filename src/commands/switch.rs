@@ -85,7 +85,7 @@ impl PeerCommand for Switch {
     fn access(&self) -> Access<'_> {
         let job = AccessScope::Job(&self.job);
         match self {
-            Self { show: true, .. } => Access::to_look(Role::Operator, job),
+            Self { show: true, .. } => Access::to_view(Role::Operator, job),
             Self { abort: true, .. } => Access::to_change(Role::Operator, job),
             Self { check: true, .. } | Self { dry_run: true, .. } => Access::to_ask(Role::Admin, job),
             _ => Access::to_change(Role::Admin, job),
@@ -189,7 +189,7 @@ impl Switch {
             ..
         } = self;
         if !no_way_back {
-            check_job(&peer.caller, &back)?;
+            check_job(peer.caller(), &back)?;
         }
         let options = CutoverOptions {
             timeout_ms: self.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT),

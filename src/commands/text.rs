@@ -8,17 +8,17 @@ use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
 
 /// Columns that every terminal has.
-pub const WIDTH_DEFAULT: u16 = 80;
+pub(crate) const WIDTH_DEFAULT: u16 = 80;
 /// Width of the labels on the left.
-pub const LABEL_WIDTH: usize = 10;
+pub(crate) const LABEL_WIDTH: usize = 10;
 /// Lines of one kind that are shown; the rest is in the JSON.
-pub const LIST_MAX: usize = 10;
+pub(crate) const LIST_MAX: usize = 10;
 /// What stands for something unknown.
-pub const UNKNOWN: &str = "-";
+pub(crate) const UNKNOWN: &str = "-";
 
 /// Returns the text, or what stands for an unknown one.
 #[must_use]
-pub fn or_unknown(text: Option<&str>) -> String {
+pub(crate) fn or_unknown(text: Option<&str>) -> String {
     match text {
         Some(text) if !text.is_empty() => text.to_owned(),
         _ => UNKNOWN.to_owned(),
@@ -26,12 +26,12 @@ pub fn or_unknown(text: Option<&str>) -> String {
 }
 
 /// Adds a line with a label.
-pub fn put(text: &mut String, label: &str, words: &str) {
+pub(crate) fn put(text: &mut String, label: &str, words: &str) {
     let _ = writeln!(text, "{label:<LABEL_WIDTH$}{words}");
 }
 
 /// Adds words that may need several lines: they break between words, and the next lines stand below the first one's words.
-pub fn put_wrapped(text: &mut String, label: &str, words: &str, width: u16) {
+pub(crate) fn put_wrapped(text: &mut String, label: &str, words: &str, width: u16) {
     let room = usize::from(width).saturating_sub(LABEL_WIDTH).max(20);
     let mut label = label;
     for row in wrapped(words, room) {
@@ -40,14 +40,14 @@ pub fn put_wrapped(text: &mut String, label: &str, words: &str, width: u16) {
 }
 
 /// Adds a labelled list of names, or `none`.
-pub fn put_names<'a>(text: &mut String, label: &str, names: impl IntoIterator<Item = &'a String>, width: u16) {
+pub(crate) fn put_names<'a>(text: &mut String, label: &str, names: impl IntoIterator<Item = &'a String>, width: u16) {
     let list = Vec::from_iter(names.into_iter().map(String::as_str)).join(", ");
     put_wrapped(text, label, if list.is_empty() { "none" } else { &list }, width);
 }
 
 /// Breaks a text into rows of at most `room` characters, as far as its words allow. Returns at least one row.
 #[must_use]
-pub fn wrapped(text: &str, room: usize) -> Vec<String> {
+pub(crate) fn wrapped(text: &str, room: usize) -> Vec<String> {
     let mut rows = vec![String::new()];
     for word in text.split_whitespace() {
         let row = rows.last_mut().expect("one row at least");
@@ -65,7 +65,7 @@ pub fn wrapped(text: &str, room: usize) -> Vec<String> {
 
 /// Lays out `rows` below `header` within `width` columns; long cells break over lines. Ends with a line end.
 #[must_use]
-pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>, width: u16) -> String {
+pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>, width: u16) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING);
     table.set_content_arrangement(ContentArrangement::Dynamic);
@@ -82,25 +82,25 @@ pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>, width
 
 /// `950`, `12.3k`, `4.56M`, `7.8G`.
 #[must_use]
-pub fn count(number: u64) -> String {
+pub(crate) fn count(number: u64) -> String {
     scaled(number as f64, 1000.0, &["", "k", "M", "G", "T"])
 }
 
 /// `512 B`, `256 KiB`, `1.5 MiB`.
 #[must_use]
-pub fn bytes(number: u64) -> String {
+pub(crate) fn bytes(number: u64) -> String {
     scaled(number as f64, 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB"])
 }
 
 /// `0 rows/s`, `12.3k rows/s`.
 #[must_use]
-pub fn rate(rows_per_s: f64) -> String {
+pub(crate) fn rate(rows_per_s: f64) -> String {
     format!("{} rows/s", scaled(rows_per_s.max(0.0), 1000.0, &["", "k", "M", "G", "T"]))
 }
 
 /// `12 ms`, `1.2 s`, `3 min 5 s`, `2 h 10 min`, `3 d 4 h`.
 #[must_use]
-pub fn duration_ms(ms: u64) -> String {
+pub(crate) fn duration_ms(ms: u64) -> String {
     let seconds = ms / 1000;
     match seconds {
         0 => format!("{ms} ms"),

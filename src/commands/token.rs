@@ -112,7 +112,7 @@ impl PeerCommand for TokenCommand {
 
     fn access(&self) -> Access<'_> {
         match self.action {
-            TokenAction::List => Access::to_look(Role::Admin, AccessScope::Cluster),
+            TokenAction::List => Access::to_view(Role::Admin, AccessScope::Cluster),
             TokenAction::Add(_) | TokenAction::Remove { .. } => Access::to_change(Role::Admin, AccessScope::Cluster),
         }
     }
@@ -161,9 +161,9 @@ impl PeerCommand for TokenCommand {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<TokensView, CommandError> {
-        let (tokens, at) = (&peer.access.tokens, peer.me.clock.wall_text());
-        let author = format!("{}@{}", peer.caller.name(), peer.me.name);
-        let now = peer.me.clock.wall_ms() / 1000;
+        let (tokens, at) = (&peer.access().tokens, peer.wall_text());
+        let author = peer.author_name(peer.caller());
+        let now = peer.wall_ms() / 1000;
         let (name, token) = match self.action {
             TokenAction::List => {
                 let table = tokens.table();
@@ -195,7 +195,7 @@ impl PeerCommand for TokenCommand {
                 (name, None)
             }
         };
-        let reached = peer.access.exchange_with_all().await;
+        let reached = peer.access().exchange_with_all().await;
         let table = tokens.table();
         let record = table.living().find(|(living, _)| *living == name);
         Ok(TokensView {

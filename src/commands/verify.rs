@@ -162,7 +162,7 @@ impl PeerCommand for Verify {
         {
             require_way_back(peer, &record)?;
         }
-        let asked = peer.verifications.ask(peer, &record, order).await;
+        let asked = peer.verifications().ask(peer, &record, order).await;
         Ok(VerifyView {
             name: self.job.0,
             report: asked.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))?,
@@ -174,7 +174,7 @@ impl PeerCommand for Verify {
 fn require_way_back(peer: &PeerHandle, record: &JobRecord) -> Result<(), CommandError> {
     /// Below this lag a change arrives while its row is still looked at.
     const LAG_MS_MAX: u64 = 1_000;
-    let (table, view) = (peer.jobs.view(), peer.view());
+    let (table, view) = (peer.jobs().view(), peer.view());
     let Some(spec) = JobSummary::new(record, &view).spec().filter(|spec| spec.has_loop_guard()) else {
         return Ok(());
     };
@@ -183,7 +183,7 @@ fn require_way_back(peer: &PeerHandle, record: &JobRecord) -> Result<(), Command
         let reads_target = other
             .spec()
             .is_some_and(|other| other.has_loop_guard() && address(&other.source.endpoint) == target);
-        let lag_ms = other.lag_ms(peer.me.clock.wall_ms());
+        let lag_ms = other.lag_ms(peer.wall_ms());
         reads_target && (other.phase() != JobPhase::Streaming || lag_ms.is_none_or(|ms| ms > LAG_MS_MAX))
     };
     let Some(late) = table.records().map(|other| JobSummary::new(other, &view)).find(is_late) else {

@@ -21,7 +21,7 @@ impl PeerCommand for Version {
     const ROUTES: &'static [Route] = &[Route::get("/v1/version")];
 
     fn access(&self) -> Access<'_> {
-        Access::to_look(Role::Viewer, AccessScope::Cluster)
+        Access::to_view(Role::Viewer, AccessScope::Cluster)
     }
 
     fn to_request(&self) -> HttpRequest {
@@ -34,9 +34,9 @@ impl PeerCommand for Version {
 
     async fn run(self, peer: &PeerHandle) -> Result<VersionView, CommandError> {
         Ok(VersionView {
-            name: Some(peer.me.name.clone()),
-            id: Some(peer.me.node.0.clone()),
-            cluster: Some(peer.me.cluster_name.clone()),
+            name: Some(peer.name().to_owned()),
+            id: Some(peer.node().0.clone()),
+            cluster: Some(peer.me().cluster_name().to_owned()),
             ..VersionView::of_this_program()
         })
     }

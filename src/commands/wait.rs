@@ -25,7 +25,7 @@ use crate::core::stream::gtid_set::GtidSet;
 /// The longest wait within one request.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Time between two looks at the job: half of that between two reports of its sink.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Wait until the target has these transactions
 ///
@@ -69,7 +69,7 @@ impl PeerCommand for WaitForGtids {
     const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/wait")];
 
     fn access(&self) -> Access<'_> {
-        Access::to_look(Role::Viewer, AccessScope::Job(&self.job))
+        Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
     }
 
     fn to_request(&self) -> HttpRequest {
@@ -97,7 +97,7 @@ impl PeerCommand for WaitForGtids {
             if !view.is_pending() || Instant::now() >= deadline {
                 return Ok(view);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }

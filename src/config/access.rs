@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::core::access::role::Role;
 
 /// Name of the Unix socket in `data_dir`.
-pub const SOCKET_NAME: &str = "peer.sock";
+pub(crate) const SOCKET_NAME: &str = "peer.sock";
 
 /// The section. Every value is valid, which does not mean that group and files exist.
 #[derive(Clone, Debug, PartialEq, Eq)]

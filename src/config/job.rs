@@ -162,7 +162,11 @@ fn needed_features(spec: &JobSpec) -> Vec<Constraint> {
             "reverse_job",
             spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_some()),
         ),
-        ("kafka", spec.sink.as_kafka().is_some()),
+        match &spec.sink.kind {
+            // Every version writes to MySQL.
+            SinkSpec::Mysql(_) => ("mysql", false),
+            SinkSpec::Kafka(_) => ("kafka", true),
+        },
         ("groups", spec.groups().next().is_some()),
         ("relay", spec.source.relay_bytes.is_some()),
     ];

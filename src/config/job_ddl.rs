@@ -88,7 +88,7 @@ mod tests {
             (DdlKind::DropColumn, DdlAction::Skip),
             (DdlKind::Truncate, DdlAction::Apply),
         ] {
-            assert_eq!(job.sink.mysql().on_ddl.action(kind), action, "{kind:?}");
+            assert_eq!(job.sink.as_mysql().expect("MySQL").on_ddl.action(kind), action, "{kind:?}");
         }
         assert_eq!(job.selection.skip.len(), 1);
     }

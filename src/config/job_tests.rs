@@ -183,7 +183,7 @@ fn how_tables_are_copied_is_stored_only_when_it_is_said() {
         SMALL.replace("[sink]", "[sink]\nexisting_table = \"merge\"") + "[source.snapshot]\nparallel = 8\nchunk_rows = 500\n";
     let spec = parse_job(&text).expect("valid");
     assert_eq!((spec.source.snapshot.parallel, spec.source.snapshot.chunk_rows), (8, 500));
-    assert_eq!(spec.sink.mysql().existing_table, ExistingTable::Merge);
+    assert_eq!(spec.sink.as_mysql().expect("MySQL").existing_table, ExistingTable::Merge);
     let stored = serde_json::to_value(parse_job(SMALL).expect("valid")).expect("writes");
     assert!(stored["source"].get("snapshot").is_none() && stored["sink"].get("existing_table").is_none());
     let found = faults(&format!("{SMALL}[source.snapshot]\nparallel = 17\n"));
@@ -415,8 +415,10 @@ proptest::proptest! {
 
 #[test]
 fn definition_changes_have_a_policy_as_a_whole_or_by_kind() {
-    let on_ddl =
-        |line: &str| parse_job(&SMALL.replace("[sink]", &format!("[sink]\n{line}"))).map(|job| job.sink.mysql().on_ddl.clone());
+    let on_ddl = |line: &str| {
+        let parsed = parse_job(&SMALL.replace("[sink]", &format!("[sink]\n{line}")));
+        parsed.map(|job| job.sink.as_mysql().expect("MySQL").on_ddl.clone())
+    };
     let all = on_ddl("on_ddl = \"pause\"").expect("reads");
     assert_eq!(all.action(DdlKind::Truncate), DdlAction::Pause);
     let some = on_ddl("on_ddl = { drop-column = \"pause\", drop-table = \"skip\" }").expect("reads");

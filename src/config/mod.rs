@@ -1,6 +1,6 @@
 //! Layer 1: what the files say, checked, as valid values.
 
-pub mod access;
+pub(crate) mod access;
 pub mod cluster;
 pub(crate) mod cluster_rules;
 mod document;
@@ -16,6 +16,6 @@ mod job_policy;
 pub mod job_set;
 mod job_tables;
 mod job_verify;
-pub mod link_limits;
-pub mod receivers;
-pub mod secrets;
+pub(crate) mod link_limits;
+pub(crate) mod receivers;
+pub(crate) mod secrets;

@@ -18,7 +18,7 @@ use crate::core::alert::rule::AlertRule;
 use crate::core::size::{TIME_FORM, parse_time_ms};
 
 /// Stands for the content of `secret_file` in a URL, a header or a body.
-pub const SECRET_PLACEHOLDER: &str = "{{secret}}";
+pub(crate) const SECRET_PLACEHOLDER: &str = "{{secret}}";
 /// The default time between reminders, which is that of Prometheus Alertmanager.
 const REMIND_MS: u64 = 4 * 3_600_000;
 

@@ -422,7 +422,7 @@ pub(crate) fn fingerprint(text: &str) -> Option<String> {
 }
 
 /// Reads a file that holds nothing but a password. It is refused if everybody can read it, or if others than its owner can change it.
-pub fn read_password_file(path: &Path) -> Result<String, SecretError> {
+pub(crate) fn read_password_file(path: &Path) -> Result<String, SecretError> {
     let found = fs::metadata(path).map_err(|error| unusable(path, &error.to_string(), "check the path, its owner and mode"))?;
     if !found.is_file() {
         return Err(unusable(
@@ -500,7 +500,7 @@ fn is_for(endpoints: &[String], endpoint: &str) -> bool {
 
 /// True for what may name a secret.
 #[must_use]
-pub fn is_name(name: &str) -> bool {
+pub(crate) fn is_name(name: &str) -> bool {
     name.len() <= 64
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
@@ -508,7 +508,7 @@ pub fn is_name(name: &str) -> bool {
 
 /// The one way to write an endpoint: lower case, an IPv6 address in brackets.
 #[must_use]
-pub fn endpoint(host: &str, port: u16) -> String {
+pub(crate) fn endpoint(host: &str, port: u16) -> String {
     match host.trim_start_matches('[').trim_end_matches(']').parse::<Ipv6Addr>() {
         Ok(address) => format!("[{address}]:{port}"),
         Err(_) => format!("{}:{port}", host.to_ascii_lowercase()),
@@ -517,7 +517,7 @@ pub fn endpoint(host: &str, port: u16) -> String {
 
 /// Reads `HOST:PORT`; `None` if it is something else.
 #[must_use]
-pub fn parse_endpoint(text: &str) -> Option<String> {
+pub(crate) fn parse_endpoint(text: &str) -> Option<String> {
     let (host, port) = text.trim().rsplit_once(':')?;
     let is_bare_v6 = host.contains(':') && !host.starts_with('[');
     let is_host = !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || matches!(c, '/' | '*' | '?'));
@@ -528,7 +528,7 @@ pub fn parse_endpoint(text: &str) -> Option<String> {
 /// What is wrong with a password that a job of an earlier version reads from anywhere, with the lines that replace it; `None` for
 /// the forms of today.
 #[must_use]
-pub fn outdated(secret: &Secret, endpoint: &str) -> Option<SecretError> {
+pub(crate) fn outdated(secret: &Secret, endpoint: &str) -> Option<SecretError> {
     let (found, word, set) = match secret {
         Secret::Text(_) | Secret::Named(_) => return None,
         Secret::Env(name) => (

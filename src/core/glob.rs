@@ -2,7 +2,7 @@
 
 /// Matches `*` (any run) and `?` (any one character) against the whole text.
 #[must_use]
-pub fn matches_glob(glob: &str, text: &str) -> bool {
+pub(crate) fn matches_glob(glob: &str, text: &str) -> bool {
     let (glob, text): (Vec<char>, Vec<char>) = (glob.chars().collect(), text.chars().collect());
     let (mut g, mut t) = (0, 0);
     let mut retry: Option<(usize, usize)> = None;

@@ -6,7 +6,7 @@
 const CHARS_MAX: usize = 64;
 
 /// Returns the known name that is nearest to `word`, if it is near enough to be meant: one slip in a short word, two in a longer one.
-pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     let length = word.chars().count();
     if length > CHARS_MAX {

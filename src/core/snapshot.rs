@@ -19,13 +19,13 @@ use crate::core::job::spec::Secret;
 use crate::core::stable_hash::hex256;
 
 /// The largest file. A job with its history takes some kilobytes, so this is room for thousands.
-pub const SNAPSHOT_BYTES_MAX: usize = 32 << 20;
+pub(crate) const SNAPSHOT_BYTES_MAX: usize = 32 << 20;
 /// Begins the first line, which ends with the checksum of everything after it.
 const HEADER: &str = "peer-snapshot 1 sha256:";
 
 /// Where and when a snapshot was taken.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct SnapshotOrigin {
+pub(crate) struct SnapshotOrigin {
     /// The targets know a job's position by this id.
     pub cluster_id: ClusterId,
     /// The wall clock, RFC 3339 UTC.
@@ -36,7 +36,7 @@ pub struct SnapshotOrigin {
 
 /// Jobs, groups, alert settings, tokens and revocations, as one peer had them.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub struct ClusterSnapshot {
+pub(crate) struct ClusterSnapshot {
     origin: SnapshotOrigin,
     records: Vec<JobRecord>,
     tokens: TokenTable,
@@ -48,7 +48,12 @@ pub struct ClusterSnapshot {
 impl ClusterSnapshot {
     /// Takes a snapshot. It leaves out what would be wrong later: incidents, and the last known positions.
     #[must_use]
-    pub fn new(origin: SnapshotOrigin, mut records: Vec<JobRecord>, tokens: TokenTable, revocations: RevocationList) -> Self {
+    pub(crate) fn new(
+        origin: SnapshotOrigin,
+        mut records: Vec<JobRecord>,
+        tokens: TokenTable,
+        revocations: RevocationList,
+    ) -> Self {
         records.retain(|record| Incident::of(record).is_none());
         for claim in records.iter_mut().filter_map(|record| record.claim.as_mut()) {
             claim.last = None;
@@ -63,7 +68,7 @@ impl ClusterSnapshot {
     }
 
     /// Replaces each password by the name of a secret, and drops the earlier versions that have one.
-    pub fn remove_passwords(&mut self) {
+    pub(crate) fn remove_passwords(&mut self) {
         for record in &mut self.records {
             record.past.retain_mut(|past| passwords(&mut past.spec).is_empty());
             let sections = record.spec.values_mut().filter_map(|entry| entry.spec.as_object_mut());
@@ -80,7 +85,7 @@ impl ClusterSnapshot {
 
     /// Returns the text of its file.
     #[must_use]
-    pub fn encode(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         let body = serde_json::to_string(self).expect("it has only text keys") + "\n";
         format!("{HEADER}{}\n{body}", hex256(body.as_bytes()))
     }
@@ -89,7 +94,7 @@ impl ClusterSnapshot {
     ///
     /// # Errors
     /// It is damaged, too large, or no snapshot of this format.
-    pub fn decode(text: &str) -> Result<Self, Fault> {
+    pub(crate) fn decode(text: &str) -> Result<Self, Fault> {
         let unfit = |found: &str| refusal(found, "a file as `peer snapshot save` wrote it", "use another snapshot");
         if text.len() > SNAPSHOT_BYTES_MAX {
             return Err(unfit(&format!("more than {SNAPSHOT_BYTES_MAX} bytes")));
@@ -112,7 +117,7 @@ impl ClusterSnapshot {
     ///
     /// # Errors
     /// The snapshot is of another cluster, or would revoke that peer.
-    pub fn check_for(&self, cluster: &ClusterId, peer: &str, mut revocations: RevocationList) -> Result<(), Fault> {
+    pub(crate) fn check_for(&self, cluster: &ClusterId, peer: &str, mut revocations: RevocationList) -> Result<(), Fault> {
         if *cluster != self.origin.cluster_id {
             return Err(refusal(
                 &format!("it is of cluster {}", self.origin.cluster_id.0),
@@ -134,31 +139,31 @@ impl ClusterSnapshot {
 
     /// Returns where and when it was taken.
     #[must_use]
-    pub fn origin(&self) -> &SnapshotOrigin {
+    pub(crate) fn origin(&self) -> &SnapshotOrigin {
         &self.origin
     }
 
     /// Returns the records of the job table, tombstones included.
     #[must_use]
-    pub fn records(&self) -> &[JobRecord] {
+    pub(crate) fn records(&self) -> &[JobRecord] {
         &self.records
     }
 
     /// Returns the tokens, of which only digests are kept.
     #[must_use]
-    pub fn tokens(&self) -> &TokenTable {
+    pub(crate) fn tokens(&self) -> &TokenTable {
         &self.tokens
     }
 
     /// Returns the revoked peers.
     #[must_use]
-    pub fn revocations(&self) -> &RevocationList {
+    pub(crate) fn revocations(&self) -> &RevocationList {
         &self.revocations
     }
 
     /// Returns the names of the secrets that stand in for passwords.
     #[must_use]
-    pub fn secrets(&self) -> &BTreeSet<String> {
+    pub(crate) fn secrets(&self) -> &BTreeSet<String> {
         &self.secrets
     }
 }
@@ -166,7 +171,7 @@ impl ClusterSnapshot {
 /// What a restore did with one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum RestoreOutcome {
+pub(crate) enum RestoreOutcome {
     /// A group, alert settings, a tombstone or a job that was switched before the snapshot is back.
     Restored,
     /// The job is back, and waits for `resume`.
@@ -184,7 +189,7 @@ pub enum RestoreOutcome {
 impl RestoreOutcome {
     /// Returns what becomes of a saved record; `current` is `None` if the cluster does not know its name.
     #[must_use]
-    pub fn of(saved: &JobRecord, current: Option<&JobRecord>) -> Self {
+    pub(crate) fn of(saved: &JobRecord, current: Option<&JobRecord>) -> Self {
         match current {
             Some(current) if saved.is_alive() && current.incarnation > saved.incarnation => Self::Purged,
             Some(current) if Cutover::has_retired(current) => Self::Switched,
@@ -198,7 +203,7 @@ impl RestoreOutcome {
 
 /// Ends a cut-over that was under way. A peer would otherwise go on with it, and make a source read-only days later.
 #[must_use]
-pub fn without_running_cutover(mut record: JobRecord) -> JobRecord {
+pub(crate) fn without_running_cutover(mut record: JobRecord) -> JobRecord {
     let Some(mut cutover) = running_cutover(&record) else {
         return record;
     };

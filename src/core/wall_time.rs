@@ -7,7 +7,7 @@ const SECONDS_MAX: u64 = 253_402_300_799;
 
 /// Returns milliseconds since 1970 as RFC 3339 in UTC.
 #[must_use]
-pub fn rfc3339(wall_ms: u64) -> String {
+pub(crate) fn rfc3339(wall_ms: u64) -> String {
     let at =
         OffsetDateTime::from_unix_timestamp((wall_ms / 1000).min(SECONDS_MAX).cast_signed()).expect("it is within the calendar");
     let (hour, minute, second) = at.to_hms();

@@ -12,7 +12,7 @@ use crate::mysql;
 use crate::mysql::source::binlog::reader::BinlogReader;
 
 /// Reads the changes of one source in their order, from a position on.
-pub trait ChangeReader {
+pub(crate) trait ChangeReader {
     /// Waits for the next piece of the stream. Cancel-safe: a dropped call loses nothing. After an error the reader is of no use, and a new one
     /// begins behind what was applied.
     fn next(&mut self) -> impl Future<Output = Result<ReaderEvent, SourceError>> + Send;

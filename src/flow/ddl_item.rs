@@ -23,7 +23,7 @@ const WAITS_MAX: u32 = 6;
 ///
 /// # Errors
 /// The source cannot be asked, is another server, or has the table in a form that cannot be replicated.
-pub async fn complete(ddl: &mut Ddl, spec: &JobSpec, source_uuid: &str) -> Result<(), Error> {
+pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, source_uuid: &str) -> Result<(), Error> {
     let is_to_look_up = |step: &DdlStep| matches!(step, DdlStep::Replace { by: None, .. });
     let indexed = ddl.indexed_table().cloned();
     if !ddl.steps.iter().any(is_to_look_up) && ddl.schemas.is_empty() && indexed.is_none() {
@@ -64,7 +64,7 @@ pub(super) async fn session_behind(ddl: &Ddl, spec: &JobSpec, source_uuid: &str)
 ///
 /// # Errors
 /// They are not visible after a minute.
-pub async fn wait_until_visible(session: &mut Session, gtids: &str) -> Result<(), Error> {
+pub(crate) async fn wait_until_visible(session: &mut Session, gtids: &str) -> Result<(), Error> {
     let sql = format!("SELECT WAIT_FOR_EXECUTED_GTID_SET('{gtids}', 10)");
     for _ in 0..WAITS_MAX {
         if session.first::<Option<i64>>(&sql).await?.flatten() == Some(0) {

@@ -20,7 +20,7 @@ use crate::mysql::source::schema::tables;
 
 /// The stream that a schema change ends.
 #[derive(Debug)]
-pub struct DdlResolver<'a> {
+pub(crate) struct DdlResolver<'a> {
     /// The job.
     pub spec: &'a JobSpec,
     /// Its tables before the change.
@@ -36,7 +36,7 @@ impl DdlResolver<'_> {
     ///
     /// # Errors
     /// The source cannot be asked, or a table no longer fits the job's rules.
-    pub async fn resolve(&self, ddl: &mut Ddl) -> Result<(), Error> {
+    pub(crate) async fn resolve(&self, ddl: &mut Ddl) -> Result<(), Error> {
         if let Some(table) = swapped_by_gh_ost(ddl).filter(|table| self.before(table).is_some()) {
             ddl.steps = vec![DdlStep::Execute { table }];
         }

@@ -20,7 +20,7 @@ const PART_BYTES_MIN: usize = 64 * 1024;
 
 /// The channel, and what came out of it and was not sent yet.
 #[derive(Debug)]
-pub struct Inbox {
+pub(crate) struct Inbox {
     channel: ByteReceiver<Outgoing>,
     pieces: VecDeque<Piece>,
     /// Bytes of rows in one part of a transaction.
@@ -29,7 +29,7 @@ pub struct Inbox {
 
 /// One thing to send.
 #[derive(Debug)]
-pub enum Piece {
+pub(crate) enum Piece {
     /// An item, or a part of a large transaction.
     Item {
         /// The item.
@@ -48,7 +48,7 @@ pub enum Piece {
 impl Inbox {
     /// The inbox of this channel.
     #[must_use]
-    pub fn new(channel: ByteReceiver<Outgoing>, link: &LinkSpec) -> Self {
+    pub(crate) fn new(channel: ByteReceiver<Outgoing>, link: &LinkSpec) -> Self {
         Self {
             channel,
             pieces: VecDeque::new(),
@@ -57,18 +57,18 @@ impl Inbox {
     }
 
     /// Takes the piece at the front; `None` if `wait` or `front` has not put one there.
-    pub fn pop(&mut self) -> Option<Piece> {
+    pub(crate) fn pop(&mut self) -> Option<Piece> {
         self.pieces.pop_front()
     }
 
     /// Bytes that wait in the channel.
     #[must_use]
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.channel.depth().bytes
     }
 
     /// Waits until something is at the front. Returns false if nothing will come any more.
-    pub async fn wait(&mut self) -> bool {
+    pub(crate) async fn wait(&mut self) -> bool {
         if !self.pieces.is_empty() {
             return true;
         }
@@ -80,7 +80,7 @@ impl Inbox {
     }
 
     /// What is at the front. `None` if nothing waits.
-    pub fn front(&mut self) -> Option<&Piece> {
+    pub(crate) fn front(&mut self) -> Option<&Piece> {
         if self.pieces.is_empty()
             && let Some(outgoing) = self.channel.try_recv()
         {
@@ -117,7 +117,7 @@ impl Inbox {
     }
 
     /// Takes items from the front, up to `bytes_max` of them together or a single one.
-    pub fn collect(&mut self, bytes_max: usize) -> (Vec<Item>, Vec<Charge>) {
+    pub(crate) fn collect(&mut self, bytes_max: usize) -> (Vec<Item>, Vec<Charge>) {
         let (mut items, mut charges, mut total) = (Vec::new(), Vec::new(), 0);
         while let Some(Piece::Item { bytes, .. }) = self.front()
             && (items.is_empty() || total + bytes <= bytes_max)

@@ -319,10 +319,10 @@ impl MergeStage {
 
 /// Waits until the other tables are looked up; for ever if there are none. Cancel safe.
 async fn looked_up(lookup: &mut Option<BoxFuture<'static, Result<ScopeLookup, Error>>>) -> Result<ScopeLookup, Error> {
-    let Some(looking) = lookup else {
+    let Some(running_lookup) = lookup else {
         return std::future::pending().await;
     };
-    let found = looking.await;
+    let found = running_lookup.await;
     *lookup = None;
     found
 }

@@ -18,7 +18,7 @@ use crate::mysql::source::binlog::xid::Xid;
 use crate::mysql::source::chunks::chunk_reader::binlog_end;
 
 /// How long prepared transactions are given to end by themselves: those of applications last milliseconds (guess).
-pub const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 /// Time between two checks. It must be longer than the delay between an XA PREPARE entering the executed set and XA RECOVER
 /// showing it, which is one write to disk.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// `Waiting` for one that does not end and is not found; or they cannot be listed.
-pub async fn settle(session: &mut Session) -> Result<(Option<BinlogPosition>, GtidSet), Error> {
+pub(crate) async fn settle(session: &mut Session) -> Result<(Option<BinlogPosition>, GtidSet), Error> {
     let deadline = Instant::now() + PATIENCE;
     let mut open = open(session).await?;
     if open.is_empty() && !is_xa_used(session).await? {
@@ -52,7 +52,7 @@ pub async fn settle(session: &mut Session) -> Result<(Option<BinlogPosition>, Gt
 ///
 /// # Errors
 /// As `settle`.
-pub async fn await_none(session: &mut Session) -> Result<GtidSet, Error> {
+pub(crate) async fn await_none(session: &mut Session) -> Result<GtidSet, Error> {
     let deadline = Instant::now() + PATIENCE;
     let mut open = open(session).await?;
     while !open.is_empty() {
@@ -70,7 +70,7 @@ pub async fn await_none(session: &mut Session) -> Result<GtidSet, Error> {
 ///
 /// # Errors
 /// They cannot be listed.
-pub async fn open(session: &mut Session) -> Result<Vec<Xid>, Error> {
+pub(crate) async fn open(session: &mut Session) -> Result<Vec<Xid>, Error> {
     if is_xa_used(session).await? {
         sleep(CHECK_EVERY).await;
     }
@@ -102,7 +102,7 @@ async fn list(session: &mut Session) -> Result<Vec<Xid>, Error> {
 ///
 /// # Errors
 /// `Waiting`: the binlog no longer has them.
-pub async fn known(session: &mut Session, open: &[Xid]) -> Result<GtidSet, Error> {
+pub(crate) async fn known(session: &mut Session, open: &[Xid]) -> Result<GtidSet, Error> {
     if let Some(found) = prepared_search::find(session, open).await? {
         return Ok(found);
     }

@@ -16,7 +16,7 @@ use crate::core::disposition::Disposition;
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::ErrorReport;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableName;
 use crate::flow::error::FlowError;
 use crate::flow::sink::{OwnershipStore, Sink};
 use crate::flow::sink_flow::{SinkArgs, SourcePeer};
@@ -37,10 +37,10 @@ const EXAMINE_LIMIT: Duration = Duration::from_secs(30);
 ///
 /// # Errors
 /// `Refused` with all faults of the target, or what the source's peer reported.
-pub async fn of_new_job<S: Sink>(args: &SinkArgs) -> Result<(), FlowError> {
+pub(crate) async fn of_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) -> Result<(), FlowError> {
     refuse_circular(args).await?;
-    refuse(&S::examine(&args.spec).await?, Severity::Fail)?;
-    let fence = S::ownership(&args.spec.sink.kind).inspect(&args.job).await;
+    refuse(&S::examine(target, &args.spec).await?, Severity::Fail)?;
+    let fence = S::ownership(target).inspect(&args.job).await;
     if fence.map_err(Into::into)?.is_some() {
         return Ok(());
     }
@@ -88,7 +88,7 @@ async fn ask(args: &SinkArgs, peer: &SourcePeer) -> Result<Option<ErrorReport>, 
 ///
 /// # Errors
 /// As `source`, and when the database cannot be reached from here.
-pub async fn examine_source(spec: &JobSpec) -> Result<(), FlowError> {
+pub(crate) async fn examine_source(spec: &JobSpec) -> Result<(), FlowError> {
     let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
     let examined = source(&mut session, spec).await;
     session.close().await;
@@ -96,8 +96,8 @@ pub async fn examine_source(spec: &JobSpec) -> Result<(), FlowError> {
 }
 
 /// The tables of a job as its source has them, from a peer that may run it. Changes nothing.
-pub async fn plan_tables(spec: &JobSpec) -> TablesPlan {
-    let looking = async {
+pub(crate) async fn plan_tables(spec: &JobSpec) -> TablesPlan {
+    let inspection = async {
         let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
         let found = match tables::mapped(&mut session, spec).await? {
             Ok(tables) => {
@@ -110,17 +110,14 @@ pub async fn plan_tables(spec: &JobSpec) -> TablesPlan {
         session.close().await;
         Ok::<_, Error>(found)
     };
-    let records = spec.sink.as_kafka().map(|sink| &sink.records);
-    let topic_of =
-        |table: &TableSchema| records.map(|records| records.topic.render(&records.topic_prefix, &table.on_target().name));
-    match looking.await {
+    match inspection.await {
         Ok(Ok((tables, estimates))) => TablesPlan {
             tables: Some(
                 tables
                     .iter()
                     .zip(estimates)
                     .map(|(table, rows)| TablePlan {
-                        topic: topic_of(table),
+                        topic: spec.sink.topic_of(table),
                         ..TablePlan::of(table, rows)
                     })
                     .collect(),
@@ -137,13 +134,13 @@ pub async fn plan_tables(spec: &JobSpec) -> TablesPlan {
 ///
 /// # Errors
 /// `Refused` with all faults.
-pub async fn source(session: &mut Session, spec: &JobSpec) -> Result<(), FlowError> {
+pub(crate) async fn source(session: &mut Session, spec: &JobSpec) -> Result<(), FlowError> {
     refuse(&preflight::examine_source(session, spec).await?, Severity::Fail)
 }
 
 /// Turns a privilege error of the target into a list of all missing privileges. Since a statement did fail, the list includes
 /// those that are otherwise only a warning.
-pub async fn with_missing_rights<S: Sink>(error: FlowError, spec: &JobSpec) -> FlowError {
+pub(crate) async fn with_missing_rights<S: Sink>(error: FlowError, target: &S::Spec, spec: &JobSpec) -> FlowError {
     let (error, has_run) = match error {
         FlowError::FirstStart(error) => (*error, false),
         other => (other, true),
@@ -151,7 +148,8 @@ pub async fn with_missing_rights<S: Sink>(error: FlowError, spec: &JobSpec) -> F
     if !matches!(&error, FlowError::Database(error) if error.is_missing_right()) {
         return error.judged(has_run);
     }
-    match S::examine(spec).await.and_then(|findings| refuse(&findings, Severity::Warn)) {
+    let examined = S::examine(target, spec).await;
+    match examined.and_then(|findings| refuse(&findings, Severity::Warn)) {
         Err(FlowError::Refused(faults)) => FlowError::Refused(faults),
         _ => error,
     }

@@ -23,7 +23,7 @@ const EVENT_BYTES_AT_ONCE: u64 = 256 << 10;
 const EVENT_BYTES: u64 = 64;
 
 /// Between a reader and the merge stage.
-pub struct Pump {
+pub(crate) struct Pump {
     series: ReaderSeries,
     spill: XaSpill,
     out: ByteSender<Vec<ReaderEvent>>,
@@ -37,7 +37,7 @@ pub struct Pump {
 impl Pump {
     /// A pump that holds nothing yet.
     #[must_use]
-    pub fn new(series: ReaderSeries, spill: SpillFolder, out: ByteSender<Vec<ReaderEvent>>) -> Self {
+    pub(crate) fn new(series: ReaderSeries, spill: SpillFolder, out: ByteSender<Vec<ReaderEvent>>) -> Self {
         Self {
             series,
             spill: XaSpill::new(spill),
@@ -52,7 +52,7 @@ impl Pump {
     ///
     /// # Errors
     /// The reader failed: what it read before was handed over. Or the merge stage is gone.
-    pub async fn run(&mut self, reader: &mut impl ChangeReader) -> Result<(), FlowError> {
+    pub(crate) async fn run(&mut self, reader: &mut impl ChangeReader) -> Result<(), FlowError> {
         loop {
             let mut next = Some(reader.next().await);
             while let Some(event) = next {
@@ -78,7 +78,7 @@ impl Pump {
 
     /// The end of the queue that the pump fed.
     #[must_use]
-    pub fn into_out(self) -> ByteSender<Vec<ReaderEvent>> {
+    pub(crate) fn into_out(self) -> ByteSender<Vec<ReaderEvent>> {
         self.out
     }
 

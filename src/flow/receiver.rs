@@ -39,7 +39,7 @@ const ACK_EVERY: Duration = Duration::from_millis(50);
 
 /// How often the lag is checked to decide whether the copy must wait. The lag is measured once a second, and this is a quarter of
 /// that.
-const LOOK_AT_COPY_EVERY: Duration = Duration::from_millis(250);
+const COPY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How often the queue in front of the sink is sampled. That gives twenty samples in the period over which waits are reported.
 const SAMPLE_QUEUE_EVERY: Duration = Duration::from_millis(250);
@@ -229,14 +229,14 @@ async fn acknowledge(
     let at_once = ACK_BYTES.min(window.bytes / 4);
     let (mut granted, mut durable_seq) = (0, 0);
     let (mut sent_rate, mut is_copy_held) = (None, false);
-    let mut looks = tokio::time::interval(LOOK_AT_COPY_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = tokio::time::interval(COPY_POLL_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut sent_at = Instant::now();
     let is_applier_gone = |_| FlowError::StageEnded(crate::flow::byte_channel::ChannelClosed);
     loop {
         tokio::select! {
             changed = consumed.changed() => changed.map_err(is_applier_gone)?,
-            _ = looks.tick() => {
+            _ = polls.tick() => {
                 let is_held = meter.copy_held().is_some();
                 if std::mem::replace(&mut is_copy_held, is_held) != is_held {
                     acks.send(&SinkToSource::HoldCopy { is_held }).await?;

@@ -30,7 +30,7 @@ const EVENTS_AHEAD: usize = 4;
 /// Returns `applied` plus all transactions that follow it in the relay log without a gap. Segments of other servers do not count,
 /// because a binlog position is valid only on its own server.
 #[must_use]
-pub fn reach(log: &RelayLog, server_uuid: &str, applied: &GtidSet) -> GtidSet {
+pub(crate) fn reach(log: &RelayLog, server_uuid: &str, applied: &GtidSet) -> GtidSet {
     let mut reached = applied.clone();
     for segment in block_in_place(|| log.segments()) {
         if follows(&segment, server_uuid, &reached) {
@@ -48,7 +48,7 @@ fn follows(segment: &RelaySegment, server_uuid: &str, received: &GtidSet) -> boo
 ///
 /// # Errors
 /// The source or the disk failed. What was committed of the segment stays.
-pub async fn record(
+pub(crate) async fn record(
     log: &RelayLog,
     bytes_max: u64,
     database: &DatabaseSpec,

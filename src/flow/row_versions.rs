@@ -14,7 +14,7 @@ use crate::store::spill_map::SpillMap;
 
 /// Versions in two generations, so that old ones are forgotten all at once and never searched for.
 #[derive(Debug)]
-pub struct RowVersions {
+pub(crate) struct RowVersions {
     folder: SpillFolder,
     /// The newer generation first, each with the transactions that wrote into it.
     generations: [(SpillMap, GtidSet); 2],
@@ -23,7 +23,7 @@ pub struct RowVersions {
 impl RowVersions {
     /// Knows no row yet.
     #[must_use]
-    pub fn new(folder: SpillFolder) -> Self {
+    pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {
             generations: [(); 2].map(|()| (SpillMap::new(folder.clone()), GtidSet::default())),
             folder,
@@ -31,21 +31,21 @@ impl RowVersions {
     }
 
     /// Notes the newest version of a row. It may wait for the disk.
-    pub fn put(&mut self, table: SchemaId, key: &Key, version: &RowVersion) -> Result<(), FlowError> {
+    pub(crate) fn put(&mut self, table: SchemaId, key: &Key, version: &RowVersion) -> Result<(), FlowError> {
         let (map, gtids) = &mut self.generations[0];
         gtids.add(&version.gtid);
         Ok(map.insert(encode_key(table, key), encode(version))?)
     }
 
     /// Returns the newest version of a row; `None` if none is known.
-    pub fn get(&self, table: SchemaId, key: &Key) -> Result<Option<RowVersion>, FlowError> {
+    pub(crate) fn get(&self, table: SchemaId, key: &Key) -> Result<Option<RowVersion>, FlowError> {
         let key = encode_key(table, key);
         let found = self.generations.iter().find_map(|(map, _)| map.get(&key).transpose());
         Ok(found.transpose()?.map(|bytes| decode(bytes.into())))
     }
 
     /// Forgets the older generation if the other site has all of it.
-    pub fn forget(&mut self, acknowledged: &GtidSet) {
+    pub(crate) fn forget(&mut self, acknowledged: &GtidSet) {
         if self.generations[1].1.is_subset_of(acknowledged) {
             self.generations[1] = (SpillMap::new(self.folder.clone()), GtidSet::default());
             self.generations.swap(0, 1);

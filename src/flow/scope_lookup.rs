@@ -58,7 +58,7 @@ impl ScopeLookup {
             concerned: ConcernedTables::default(),
             made_at: Instant::now(),
         };
-        lookup.look().await?;
+        lookup.find_tables().await?;
         lookup.made_at = Instant::now();
         Ok(lookup)
     }
@@ -76,7 +76,7 @@ impl ScopeLookup {
     /// As `begin`.
     pub async fn end(mut self, merged: &Position) -> Result<ScopeChange, Error> {
         wait_until_visible(&mut self.session, &merged.to_string()).await?;
-        let read = self.look().await?;
+        let read = self.find_tables().await?;
         let names: Vec<TableName> = read.tables.iter().map(|table| table.name.clone()).collect();
         let estimates = inspect::row_estimates(&mut self.session, &names).await?;
         self.session.close().await;
@@ -93,7 +93,7 @@ impl ScopeLookup {
     }
 
     /// Finds the tables that are concerned now, and returns the definitions of those that are copied. What was read before is not read again.
-    async fn look(&mut self) -> Result<Definitions, Error> {
+    async fn find_tables(&mut self) -> Result<Definitions, Error> {
         let chosen = tables::chosen(&mut self.session, &self.spec).await?.map_err(tables::first)?;
         let found: Vec<TableName> = chosen.into_iter().map(|chosen| chosen.name).collect();
         let concerned = ConcernedTables::of(&self.before, &self.spec.scope(), &self.known, &found);

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::core::apply::conflict::TargetLook;
+use crate::core::apply::conflict::TargetInspection;
 use crate::core::check::finding::Finding;
 use crate::core::ids::{ClusterId, Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
 use crate::core::job::skip::Skips;
-use crate::core::job::spec::{JobSpec, SinkSpec, StartPoint};
+use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
 use crate::core::stream::progress::Progress;
 use crate::core::table::schema::SchemaId;
@@ -31,27 +31,30 @@ pub type ItemReceiver = ByteReceiver<Arrived>;
 /// The owner of a job in its target. While it is the newest one nobody else can commit there, and its progress is committed in the same
 /// transaction as the rows, so that a crash loses nothing and repeats nothing.
 pub trait Sink: Sized + Send {
+    /// The settings that a job has for this kind of sink.
+    type Spec: Send + Sync;
+
     /// The fences and the progress of jobs in a target, as others see them.
     type Ownership: OwnershipStore;
 
     /// Those in the target of this sink.
-    fn ownership(spec: &SinkSpec) -> Self::Ownership;
+    fn ownership(spec: &Self::Spec) -> Self::Ownership;
 
     /// Looks for what the target lacks for this job. Changes nothing.
-    fn examine(spec: &JobSpec) -> impl Future<Output = Result<Vec<Finding>, FlowError>> + Send;
+    fn examine(spec: &Self::Spec, job: &JobSpec) -> impl Future<Output = Result<Vec<Finding>, FlowError>> + Send;
 
     /// Completes when the target cannot be reached from this peer, whatever the sink is waiting for at that time.
-    fn unreachable(spec: &SinkSpec) -> impl Future<Output = FlowError> + Send;
+    fn unreachable(spec: &Self::Spec) -> impl Future<Output = FlowError> + Send;
 
     /// Finds out, as long as the flow runs, whose locks in the target keep the job waiting, and reports that to `meter`. Only for people who
     /// look at the job; a kind of sink without locks has nothing to do here.
-    fn watch_locks(spec: &SinkSpec, job: &JobId, meter: &SinkMeter) -> impl Future<Output = Infallible> + Send {
+    fn watch_locks(spec: &Self::Spec, job: &JobId, meter: &SinkMeter) -> impl Future<Output = Infallible> + Send {
         let _ = (spec, job, meter);
         std::future::pending()
     }
 
     /// Takes the job over: the fence with a new epoch, then the progress that earlier owners left.
-    fn acquire(spec: &SinkSpec, request: AcquireRequest) -> impl Future<Output = Result<Self, FlowError>> + Send;
+    fn acquire(spec: &Self::Spec, request: AcquireRequest) -> impl Future<Output = Result<Self, FlowError>> + Send;
 
     /// The epoch of this owner.
     fn epoch(&self) -> Epoch;
@@ -103,7 +106,7 @@ pub trait OwnershipStore: Send + Sync {
     fn inspect(&self, job: &JobId) -> impl Future<Output = Result<Option<FenceRow>, Self::Error>> + Send;
 
     /// How far a job is, and which rows did not fit.
-    fn inspect_progress(&self, job: &JobId) -> impl Future<Output = Result<TargetLook, Self::Error>> + Send;
+    fn inspect_progress(&self, job: &JobId) -> impl Future<Output = Result<TargetInspection, Self::Error>> + Send;
 
     /// Earlier incarnations of the job that this cluster left in the target, each with its instance. Their purge did not reach it, so an
     /// owner that does not know of the purge may still write.

@@ -120,7 +120,7 @@ pub struct SinkArgs {
     pub instance: JobInstanceId,
     /// The largest epoch seen in any claim.
     pub epoch_seen: Epoch,
-    /// How far behind the target is as the flow starts, as far as earlier sinks of the job told.
+    /// How far behind the target is as the flow starts, as earlier sinks of the job published it; `None` if none did.
     pub lag_before: Option<Duration>,
     /// How often an operator asked for a restart. A further restart approves a schema change at which the job paused.
     pub restarts: u64,
@@ -164,18 +164,19 @@ impl fmt::Debug for SinkArgs {
 }
 
 /// Runs until `stop` (Ok: what is being committed is finished, the fence released) or an error that no new source heals.
-pub async fn run<S: Sink>(args: SinkArgs, stop: CancellationToken) -> Result<(), FlowError> {
+/// `target` is the sink of `args.spec`, in the type of its kind.
+pub async fn run<S: Sink>(args: SinkArgs, target: S::Spec, stop: CancellationToken) -> Result<(), FlowError> {
     let meter = Arc::new(SinkMeter::new(args.lag_before, args.verify_feed.clone()));
     let ended = CancellationToken::new();
     let task = task_label(&args.job.name);
     let owning = async {
         let outcome = tokio::select! {
-            outcome = prepared::<S>(&args, &meter, &stop) => outcome,
+            outcome = prepared::<S>(&args, &target, &meter, &stop) => outcome,
             () = time_out(&stop) => Err(FlowError::StopTimedOut { limit: STOP_LIMIT }),
             // No answer can arrive any more. The outcome of commits in flight is unknown; the next owner reads it from the
             // target.
-            error = S::unreachable(&args.spec.sink.kind) => Err(error),
-            never = S::watch_locks(&args.spec.sink.kind, &args.job, &meter) => match never {},
+            error = S::unreachable(&target) => Err(error),
+            never = S::watch_locks(&target, &args.job, &meter) => match never {},
         };
         ended.cancel();
         outcome
@@ -190,14 +191,19 @@ async fn time_out(stop: &CancellationToken) {
 }
 
 /// Checks that the databases have what the job needs, then owns the target.
-async fn prepared<S: Sink>(args: &SinkArgs, meter: &Arc<SinkMeter>, stop: &CancellationToken) -> Result<(), FlowError> {
+async fn prepared<S: Sink>(
+    args: &SinkArgs,
+    target: &S::Spec,
+    meter: &Arc<SinkMeter>,
+    stop: &CancellationToken,
+) -> Result<(), FlowError> {
     tables::compile_patterns(&args.spec.selection).await?;
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
-        checked = prerequisites::of_new_job::<S>(args) => checked.map_err(|error| error.judged(was_owned(args)))?,
+        checked = prerequisites::of_new_job::<S>(args, target) => checked.map_err(|error| error.judged(was_owned(args)))?,
     }
-    match own::<S>(args, meter, stop).await {
-        Err(error) => Err(prerequisites::with_missing_rights::<S>(error, &args.spec).await),
+    match own::<S>(args, target, meter, stop).await {
+        Err(error) => Err(prerequisites::with_missing_rights::<S>(error, target, &args.spec).await),
         ended => ended,
     }
 }
@@ -208,16 +214,21 @@ fn was_owned(args: &SinkArgs) -> bool {
 }
 
 /// Takes the target over, as often as its connections are lost, and follows sources while it is ours.
-async fn own<S: Sink>(args: &SinkArgs, meter: &Arc<SinkMeter>, stop: &CancellationToken) -> Result<(), FlowError> {
+async fn own<S: Sink>(
+    args: &SinkArgs,
+    target: &S::Spec,
+    meter: &Arc<SinkMeter>,
+    stop: &CancellationToken,
+) -> Result<(), FlowError> {
     let mut idle = 0;
     let mut last: Option<(Epoch, Seq)> = None;
     loop {
         if let Some((epoch, _)) = last {
-            expect_fence::<S>(args, epoch).await?;
+            expect_fence::<S>(args, target, epoch).await?;
         }
         let is_first = last.is_none();
         let has_run = !is_first || was_owned(args);
-        let acquired = S::acquire(&args.spec.sink.kind, request(args)).await;
+        let acquired = S::acquire(target, request(args)).await;
         let mut sink = acquired.map_err(|error| error.judged(has_run))?;
         let (epoch, seq) = (sink.epoch(), sink.progress().seq);
         idle = if last.is_some_and(|(_, before)| before == seq) {
@@ -309,11 +320,8 @@ fn request(args: &SinkArgs) -> AcquireRequest {
 
 /// Checks whether the connections were killed by a new owner. That must not be retried like a fault, or two owners would take the
 /// job from each other for ever.
-async fn expect_fence<S: Sink>(args: &SinkArgs, held: Epoch) -> Result<(), FlowError> {
-    let fence = S::ownership(&args.spec.sink.kind)
-        .inspect(&args.job)
-        .await
-        .map_err(Into::into)?;
+async fn expect_fence<S: Sink>(args: &SinkArgs, target: &S::Spec, held: Epoch) -> Result<(), FlowError> {
+    let fence = S::ownership(target).inspect(&args.job).await.map_err(Into::into)?;
     match fence.map(|fence| fence.epoch) {
         Some(found) if found == held => Ok(()),
         found => Err(mysql::error::Error::FenceLost { held, found }.into()),

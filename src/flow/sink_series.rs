@@ -12,12 +12,12 @@ use crate::telemetry::metrics::{
 
 /// The label of a job's sink task in the metrics.
 #[must_use]
-pub fn task_label(job: &JobName) -> String {
+pub(crate) fn task_label(job: &JobName) -> String {
     format!("{job}/sink")
 }
 
 /// The metrics of one task.
-pub struct SinkSeries {
+pub(crate) struct SinkSeries {
     bytes: metrics::Counter,
     transactions: metrics::Counter,
     groups: metrics::Counter,
@@ -40,7 +40,7 @@ pub struct SinkSeries {
 impl SinkSeries {
     /// Those of this task.
     #[must_use]
-    pub fn of(task: &str) -> Self {
+    pub(crate) fn of(task: &str) -> Self {
         Self {
             bytes: RECEIVER_BYTES.of(task),
             transactions: APPLIER_TRANSACTIONS.of(task),
@@ -63,7 +63,7 @@ impl SinkSeries {
     }
 
     /// Counts what is new since the last call.
-    pub fn follow(&mut self, status: &SinkStatus) {
+    pub(crate) fn follow(&mut self, status: &SinkStatus) {
         let totals = status.totals;
         self.bytes.increment(totals.bytes_wire - self.last.bytes_wire);
         self.transactions.increment(totals.transactions - self.last.transactions);

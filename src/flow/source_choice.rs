@@ -29,7 +29,7 @@ const GOOD_AFTER: Duration = Duration::from_secs(10);
 
 /// Failures of the last minute; bounded by the shortest pause.
 #[derive(Debug, Default)]
-pub struct SourceChoice {
+pub(crate) struct SourceChoice {
     failures: Vec<Failure>,
     chosen_at: Option<Instant>,
     crashes: Crashes,
@@ -58,24 +58,24 @@ impl SourceChoice {
     ///
     /// # Errors
     /// Why there is none.
-    pub fn choose(&mut self, choose: &ChooseSource) -> Result<SourcePeer, String> {
+    pub(crate) fn choose(&mut self, choose: &ChooseSource) -> Result<SourcePeer, String> {
         self.chosen_at = Some(Instant::now());
         let avoid = self.avoided();
         let peer = choose(&avoid).or_else(|reason| if avoid.is_empty() { Err(reason) } else { choose(&[]) })?;
-        self.crashes.look(&peer);
+        self.crashes.observe(&peer);
         Ok(peer)
     }
 
     /// Returns how many peers seem to have crashed on the source task, and how much longer no peer is asked to run it; `None` if
     /// there is no such wait.
     #[must_use]
-    pub fn held(&self) -> Option<(u32, Duration)> {
+    pub(crate) fn held(&self) -> Option<(u32, Duration)> {
         let left = self.crashes.held_until?.saturating_duration_since(Instant::now());
         (!left.is_zero()).then_some((self.crashes.deaths, left))
     }
 
     /// The source failed; `has_served` if something that came from it was committed.
-    pub fn failed(&mut self, peer: &SourcePeer, error: &FlowError, has_served: bool) {
+    pub(crate) fn failed(&mut self, peer: &SourcePeer, error: &FlowError, has_served: bool) {
         let node = &peer.id;
         let is_new = self.chosen_at.is_some_and(|at| at.elapsed() < DEATH_AFTER_MAX);
         // A peer that says what is wrong is alive.
@@ -103,7 +103,7 @@ impl SourceChoice {
 
     /// Returns how long to wait before this peer is asked. Only a peer that has failed gets a pause.
     #[must_use]
-    pub fn pause(&self, node: &NodeId) -> Duration {
+    pub(crate) fn pause(&self, node: &NodeId) -> Duration {
         self.last_failure(node)
             .map_or(Duration::ZERO, |last| last.pause.saturating_sub(last.at.elapsed()))
     }
@@ -136,7 +136,7 @@ impl Crashes {
         }
     }
 
-    fn look(&mut self, peer: &SourcePeer) {
+    fn observe(&mut self, peer: &SourcePeer) {
         let has_died = |(node, generation): &(NodeId, Generation)| *node == peer.id && *generation < peer.generation;
         if let Some(at) = self.suspects.iter().position(has_died) {
             self.suspects.remove(at);

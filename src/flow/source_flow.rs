@@ -321,7 +321,7 @@ impl SourceStages {
             spec: self.spec.clone(),
             source_uuid: start.source_uuid,
             copy_from: start.copy_from,
-            lookahead: self.spec.sink.as_kafka().map(|_| {
+            lookahead: (!self.spec.sink.executes_ddl()).then(|| {
                 ReaderOptions::of_job(
                     &self.cluster_id,
                     &self.job,

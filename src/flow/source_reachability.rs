@@ -18,19 +18,19 @@ const ASK_EVERY: Duration = Duration::from_secs(10);
 
 /// Tries in a row that ended on a dead path.
 #[derive(Debug, Default)]
-pub struct SourceReachability {
+pub(crate) struct SourceReachability {
     failures: u32,
     asked_at: Option<Instant>,
 }
 
 impl SourceReachability {
     /// A source was left in good order, or answered.
-    pub fn reached(&mut self) {
+    pub(crate) fn reached(&mut self) {
         self.failures = 0;
     }
 
     /// A try of a source failed.
-    pub fn failed(&mut self, error: &FlowError) {
+    pub(crate) fn failed(&mut self, error: &FlowError) {
         match error {
             FlowError::Link(_) | FlowError::Silent { .. } => self.failures = self.failures.saturating_add(1),
             _ => self.reached(),
@@ -38,7 +38,7 @@ impl SourceReachability {
     }
 
     /// Records that, as far as this peer sees, no peer is eligible to run the source.
-    pub fn nobody(&mut self) {
+    pub(crate) fn nobody(&mut self) {
         self.failures = self.failures.saturating_add(1);
     }
 
@@ -46,7 +46,7 @@ impl SourceReachability {
     ///
     /// # Errors
     /// Another peer does, and should run the sink.
-    pub async fn relocate(&mut self, better_placed: &BetterPlaced) -> Result<(), FlowError> {
+    pub(crate) async fn relocate(&mut self, better_placed: &BetterPlaced) -> Result<(), FlowError> {
         let is_early = self.asked_at.is_some_and(|at| at.elapsed() < ASK_EVERY);
         if self.failures < FAILURES_MIN || is_early {
             return Ok(());

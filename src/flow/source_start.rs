@@ -42,7 +42,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// Where to begin, and the items to send first.
 #[derive(Debug)]
-pub struct Start {
+pub(crate) struct Start {
     /// The server.
     pub source_uuid: String,
     /// All tables; `SchemaId` n is element n.
@@ -67,7 +67,7 @@ pub struct Start {
 
 /// Where transactions may be found that the server lacks.
 #[derive(Debug)]
-pub struct SourceHistory {
+pub(crate) struct SourceHistory {
     /// Another server may take its place.
     pub may_fail_over: bool,
     /// This peer's relay log; `None` if the job has none.
@@ -78,7 +78,7 @@ pub struct SourceHistory {
 ///
 /// # Errors
 /// The server lacks transactions, tables or binlogs the job needs, or cannot be reached.
-pub async fn prepare(
+pub(crate) async fn prepare(
     session: &mut Session,
     spec: &JobSpec,
     mut progress: Progress,
@@ -110,7 +110,12 @@ pub async fn prepare(
 ///
 /// # Errors
 /// There is such a job, or the server cannot be asked.
-pub async fn check_circular(session: &mut Session, spec: &JobSpec, start: &Start, guarded: &[String]) -> Result<(), Error> {
+pub(crate) async fn check_circular(
+    session: &mut Session,
+    spec: &JobSpec,
+    start: &Start,
+    guarded: &[String],
+) -> Result<(), Error> {
     let Start { tables, target_uuid, .. } = start;
     let deadline = Instant::now() + STOP_PATIENCE;
     let (names, own): (Vec<TableName>, Vec<Own>) = tables.iter().map(|table| (table.name.clone(), Own::of_table(table))).unzip();
@@ -304,7 +309,7 @@ fn table_items(tables: &[TableSchema]) -> Vec<Item> {
 
 /// The number of the table at this place in the list.
 #[must_use]
-pub fn schema_id(at: usize) -> SchemaId {
+pub(crate) fn schema_id(at: usize) -> SchemaId {
     SchemaId(u32::try_from(at).expect("a job has fewer than 2^32 tables"))
 }
 

@@ -8,7 +8,7 @@ use crate::wire::batch::change_bytes;
 
 /// The parts of a transaction in order, each with at most `bytes_max` bytes of changes or with a single change.
 #[must_use]
-pub fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
+pub(crate) fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
     let changes = std::mem::take(&mut part.changes);
     let mut pieces: Vec<Vec<Change>> = Vec::new();
     let mut piece_bytes = usize::MAX;

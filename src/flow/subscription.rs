@@ -30,7 +30,7 @@ const ITEMS_MAX: usize = 16 * 1024;
 
 /// How a subscription ended without a fault of the target.
 #[derive(Debug)]
-pub enum SubscriptionEnd {
+pub(crate) enum SubscriptionEnd {
     /// It was asked to stop.
     Stopped,
     /// A schema change, or a change of the job's tables, is committed: subscribe again.
@@ -42,7 +42,7 @@ pub enum SubscriptionEnd {
 }
 
 /// Subscribes at `peer` from the sink's progress. An error is one of the target.
-pub async fn run<S: Sink>(
+pub(crate) async fn run<S: Sink>(
     args: &SinkArgs,
     sink: &mut S,
     meter: &Arc<SinkMeter>,

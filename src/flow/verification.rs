@@ -49,9 +49,9 @@ const LARGE_PART_ROWS: u64 = 4 * PART_ROWS;
 /// A part with this many times more rows on the target than on the source is not compared row by row.
 const GROWTH_MAX: u64 = 4;
 /// How often rows that keep changing are compared before the comparison gives up on them.
-const LOOKS_MAX: u32 = 15;
+const RECHECKS_MAX: u32 = 15;
 /// Pause between two such tries. It is long enough for a busy row to have changed again.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const RECHECK_PAUSE: Duration = Duration::from_millis(50);
 /// How often it is asked how far the target is.
 const APPLIED_EVERY: Duration = Duration::from_millis(10);
 /// If the target takes longer than this to catch up, all ranges are compared after one wait instead of a few after each (a
@@ -63,7 +63,7 @@ const APPLIED_PATIENCE: Duration = Duration::from_secs(600);
 /// task reports each second.
 const PREPARED_AFTER: Duration = Duration::from_secs(3);
 /// How often a part with far more rows on the target is compared again, since rows may be inserted all the time.
-const GROWTH_LOOKS: u32 = 5;
+const GROWTH_RECHECKS: u32 = 5;
 /// The server knows no such column, or no such table.
 const DEFINITION_GONE: [u16; 2] = [1054, 1146];
 /// A table without a key has one range.
@@ -80,18 +80,18 @@ const TRIES_MAX: u32 = 20;
 const TRY_PAUSE: Duration = Duration::from_secs(3);
 
 /// Asks the source's side about one table.
-pub type AskSource =
+pub(crate) type AskSource =
     Arc<dyn Fn(Arc<TableSchema>, RowsQuestion) -> BoxFuture<'static, Result<RowsAnswer, FlowError>> + Send + Sync>;
 
 /// Returns which transactions of the source are applied; `None` if the job does not run on this peer.
-pub type AppliedNow = Arc<dyn Fn() -> Option<Applied> + Send + Sync>;
+pub(crate) type AppliedNow = Arc<dyn Fn() -> Option<Applied> + Send + Sync>;
 
 /// Returns whether the job has copied a table again, or does so now, since the comparison began: the rows of both sides need not be equal meanwhile.
-pub type IsCopiedAgain = Arc<dyn Fn(TableName) -> BoxFuture<'static, Result<bool, FlowError>> + Send + Sync>;
+pub(crate) type IsCopiedAgain = Arc<dyn Fn(TableName) -> BoxFuture<'static, Result<bool, FlowError>> + Send + Sync>;
 
 /// A row that differs.
 #[derive(Clone, Debug)]
-pub struct WrongRow {
+pub(crate) struct WrongRow {
     /// Which one it is.
     pub identity: RowIdentity,
     /// The row as the target has it. `None` if it is not there.
@@ -104,7 +104,7 @@ pub struct WrongRow {
 
 /// By what a row is found again.
 #[derive(Clone, Debug)]
-pub enum RowIdentity {
+pub(crate) enum RowIdentity {
     /// By its key.
     Key(Key),
     /// By its columns, in a table without a key.
@@ -120,7 +120,7 @@ pub enum RowIdentity {
 
 /// What is known of a row that differs, and what came of its repair.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RowOutcome {
+pub(crate) struct RowOutcome {
     /// The columns that differ, of a row that is on both sides.
     pub columns: Vec<ColumnDifference>,
     /// What makes the row right, as SQL, or why it was not written. `None` if nobody asked for it.
@@ -130,11 +130,11 @@ pub struct RowOutcome {
 }
 
 /// Says how rows of one table differ, and does with them what was asked for. Returns what came of each, in their order.
-pub type SettleRows =
+pub(crate) type SettleRows =
     Arc<dyn Fn(Arc<TableSchema>, Vec<WrongRow>, Repair) -> BoxFuture<'static, Result<Vec<RowOutcome>, FlowError>> + Send + Sync>;
 
 /// What a verification needs.
-pub struct VerifyArgs {
+pub(crate) struct VerifyArgs {
     /// The tables, in the order of the report. Those that it shows as done or left out are skipped.
     pub tables: Vec<Arc<TableSchema>>,
     /// Where the target is.
@@ -157,7 +157,7 @@ pub struct VerifyArgs {
 ///
 /// # Errors
 /// A database or the source's side does not answer, or the job has ended. The report tells how far it came.
-pub async fn run(args: VerifyArgs) -> Result<(), FlowError> {
+pub(crate) async fn run(args: VerifyArgs) -> Result<(), FlowError> {
     for at in 0..args.tables.len() {
         let result = args.report.borrow().tables[at].clone();
         if result.is_done || result.left_out.is_some() {
@@ -198,7 +198,7 @@ pub async fn run(args: VerifyArgs) -> Result<(), FlowError> {
 ///
 /// # Errors
 /// As `run`.
-pub async fn compare_keys(args: &VerifyArgs, at: usize, keys: Vec<Key>) -> Result<(), FlowError> {
+pub(crate) async fn compare_keys(args: &VerifyArgs, at: usize, keys: Vec<Key>) -> Result<(), FlowError> {
     let mut comparison = TableComparison::open(args, at).await?;
     comparison
         .compare_rows(in_batches(keys).into_iter().map(RowsQuestion::Keys).collect())
@@ -213,7 +213,7 @@ struct OpenRange {
     high: Option<Key>,
     part_rows: u64,
     /// How often it had far more rows on the target than the source's side counted.
-    looks: u32,
+    rechecks: u32,
 }
 
 struct TableComparison<'a> {
@@ -293,7 +293,7 @@ impl<'a> TableComparison<'a> {
                             low: low.clone(),
                             high: range.high.clone(),
                             part_rows: LARGE_PART_ROWS,
-                            looks: 0,
+                            rechecks: 0,
                         });
                     }
                 }
@@ -382,12 +382,12 @@ impl<'a> TableComparison<'a> {
                 let has_grown = found.rows > GROWTH_MAX * range.part_rows;
                 if !has_grown && range.part_rows == PART_ROWS {
                     parts.small.push(RowsQuestion::Rows { low: before, high });
-                } else if !has_grown || range.looks < GROWTH_LOOKS {
+                } else if !has_grown || range.rechecks < GROWTH_RECHECKS {
                     parts.large.push(OpenRange {
                         low: before,
                         high,
                         part_rows: PART_ROWS,
-                        looks: range.looks + u32::from(has_grown),
+                        rechecks: range.rechecks + u32::from(has_grown),
                     });
                 } else {
                     self.refuse_copied_again().await?;
@@ -412,16 +412,16 @@ impl<'a> TableComparison<'a> {
         for (range, source) in ranges.iter().zip(source) {
             suspects.add(&source.rows, &self.target.digester().answer(range).await?.rows);
         }
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..RECHECKS_MAX {
             if suspects.is_settled() {
                 break;
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(RECHECK_PAUSE).await;
             let (source, executed) = self.source_rows(&suspects).await?;
-            suspects.look_at_source(&source);
+            suspects.observe_source(&source);
             self.await_applied(&executed).await?;
             let target = self.target_rows(&suspects).await?;
-            suspects.look_at_target(&target);
+            suspects.observe_target(&target);
         }
         self.note(|result| result.unsettled += suspects.open());
         let mut differences = suspects.into_differences();
@@ -726,7 +726,7 @@ enum Side {
 ///
 /// # Errors
 /// They are no hex.
-pub fn rows_of(contents: &[String]) -> Result<Vec<Row>, FlowError> {
+pub(crate) fn rows_of(contents: &[String]) -> Result<Vec<Row>, FlowError> {
     let row = |hex: &String| HEXLOWER.decode(hex.as_bytes()).map(|bytes| Row(bytes.into()));
     let rows = contents.iter().map(row).collect::<Result<_, _>>();
     rows.map_err(|error| FlowError::out_of_order(error.to_string(), "rows in hex"))
@@ -760,7 +760,7 @@ fn in_batches(keys: Vec<Key>) -> Vec<Vec<Key>> {
 
 /// `id=7, name='x'`.
 #[must_use]
-pub fn key_text(table: &TableSchema, key: &Key) -> String {
+pub(crate) fn key_text(table: &TableSchema, key: &Key) -> String {
     let columns = table.key.iter().flat_map(|key| &key.columns).map(|at| &table.columns[*at]);
     let one = |(column, bytes): (&Column, &Vec<u8>)| {
         let text = match Value::decode(&column.kind, bytes) {

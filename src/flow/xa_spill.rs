@@ -29,7 +29,7 @@ const DISK_BYTES_MAX: u64 = 64 << 30;
 
 /// What waits.
 #[derive(Debug)]
-pub struct XaSpill {
+pub(crate) struct XaSpill {
     folder: SpillFolder,
     held: HashMap<Gtid, HeldRows>,
     memory_bytes: u64,
@@ -50,7 +50,7 @@ struct HeldRows {
 impl XaSpill {
     /// Nothing waits.
     #[must_use]
-    pub fn new(folder: SpillFolder) -> Self {
+    pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {
             folder,
             held: HashMap::new(),
@@ -62,7 +62,7 @@ impl XaSpill {
     }
 
     /// Takes the next changes of transaction `gtid`.
-    pub async fn put(&mut self, gtid: &Gtid, changes: Vec<Change>) -> Result<(), FlowError> {
+    pub(crate) async fn put(&mut self, gtid: &Gtid, changes: Vec<Change>) -> Result<(), FlowError> {
         let bytes = changes.iter().map(weight).sum::<u64>();
         let held = self.held.entry(gtid.clone()).or_default();
         held.memory.push_back(changes);
@@ -75,7 +75,7 @@ impl XaSpill {
     }
 
     /// All changes of the transaction were put, and may wait for long now.
-    pub async fn prepared(&mut self, gtid: &Gtid) -> Result<(), FlowError> {
+    pub(crate) async fn prepared(&mut self, gtid: &Gtid) -> Result<(), FlowError> {
         if self.memory_bytes > MEMORY_BYTES {
             self.write(gtid).await?;
         }
@@ -83,7 +83,7 @@ impl XaSpill {
     }
 
     /// Forgets a transaction that ended without its rows.
-    pub fn forget(&mut self, gtid: &Gtid) {
+    pub(crate) fn forget(&mut self, gtid: &Gtid) {
         if let Some(held) = self.held.remove(gtid) {
             self.memory_bytes -= held.memory_bytes;
             self.disk_bytes -= held.file_bytes;
@@ -91,7 +91,7 @@ impl XaSpill {
     }
 
     /// The rows of a transaction, to be read now.
-    pub async fn take(&mut self, gtid: &Gtid) -> Result<Replay, FlowError> {
+    pub(crate) async fn take(&mut self, gtid: &Gtid) -> Result<Replay, FlowError> {
         let Some(mut held) = self.held.remove(gtid) else {
             return Ok(Replay::default());
         };
@@ -150,7 +150,7 @@ impl XaSpill {
 
 /// Rows that are on their way back.
 #[derive(Debug, Default)]
-pub struct Replay {
+pub(crate) struct Replay {
     file: Option<(File, SpillFolder)>,
     /// Bytes of the file that were not read.
     left: u64,
@@ -159,7 +159,7 @@ pub struct Replay {
 
 impl Replay {
     /// The next of them, in the order they were put. `None` if these were all.
-    pub async fn next(&mut self) -> Result<Option<Vec<Change>>, FlowError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<Change>>, FlowError> {
         match &mut self.file {
             Some((file, folder)) if self.left > 0 => {
                 let (block, bytes) = read_block(file, self.left)
@@ -189,6 +189,7 @@ async fn read_block(file: &mut File, left: u64) -> std::io::Result<(Bytes, u64)>
     Ok((block.into(), 4 + length))
 }
 
+/// The memory of a change, with its slot in the vector that holds it. For very small rows the slots are most of what is held.
 fn weight(change: &Change) -> u64 {
     change.memory_bytes() + size_of::<Change>() as u64
 }

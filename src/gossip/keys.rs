@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Generation, JobName, NodeId};
 use crate::core::job::spec::Task;
+use crate::core::job::task_report::TaskBrief;
 use crate::core::member::TaskCounts;
 use crate::gossip::error::GossipError;
 
@@ -90,14 +91,14 @@ pub enum Leaving {
 }
 
 /// One running task as its peer publishes it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskFact {
     /// The job.
     pub job: JobName,
     /// Which task of it.
     pub kind: Task,
-    /// Small JSON of the task actor; gossip does not look into it.
-    pub state: String,
+    /// The state of the task, which travels as JSON. `None` if another version wrote it in a form that this one cannot read.
+    pub brief: Option<TaskBrief>,
 }
 
 /// What a peer changes about itself while it runs.
@@ -195,7 +196,10 @@ impl Fact {
             }
             Self::AccessRoot(hash) => (ACCESS.to_owned(), hash.clone()),
             Self::Tasks(counts) => (TASKS.to_owned(), format!("{} {}", counts.source, counts.sink)),
-            Self::Task(task) => (task_key(&task.job, task.kind), task.state.clone()),
+            Self::Task(task) => {
+                let json = serde_json::to_string(&task.brief).expect("a brief has only text keys");
+                (task_key(&task.job, task.kind), json)
+            }
         }
     }
 }
@@ -290,10 +294,10 @@ pub fn decode(pairs: &BTreeMap<String, String>) -> Option<PublishedFacts> {
         admin: text(ADMIN)?,
         http: text(HTTP)?,
     };
-    let task = |(key, state): (&String, &String)| {
+    let task = |(key, json): (&String, &String)| {
         let (job, kind) = task_of(key)?;
-        let state = state.clone();
-        Some(TaskFact { job, kind, state })
+        let brief = serde_json::from_str(json).ok();
+        Some(TaskFact { job, kind, brief })
     };
     Some(PublishedFacts {
         profile,
@@ -328,6 +332,7 @@ fn counts_of(value: &str) -> TaskCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::ids::Epoch;
 
     fn profile() -> Profile {
         Profile {
@@ -346,7 +351,10 @@ mod tests {
         TaskFact {
             job: JobName(job.into()),
             kind,
-            state: r#"{"epoch":4}"#.into(),
+            brief: Some(TaskBrief {
+                epoch: Epoch(4),
+                ..TaskBrief::default()
+            }),
         }
     }
 
@@ -417,6 +425,28 @@ mod tests {
             (0, TaskCounts::default(), 0)
         );
         assert_eq!(facts.leaving, Some(Leaving::ForGood));
+    }
+
+    #[test]
+    fn a_brief_travels_as_plain_json() {
+        let (key, value) = Fact::Task(task("orders", Task::Sink)).encode();
+        assert_eq!(key, "task.orders.sink");
+        assert_eq!(
+            value,
+            r#"{"inc":0,"epoch":4,"phase":"starting","lag_ms":null,"rows_per_s":0,"error":null}"#
+        );
+    }
+
+    #[test]
+    fn a_task_whose_brief_is_unreadable_is_still_listed() {
+        let mut pairs = profile().encode();
+        pairs.extend([Fact::Capacity(1).encode()]);
+        pairs.insert("task.orders.sink".into(), r#"{"phase":"future"}"#.into());
+        let listed = TaskFact {
+            brief: None,
+            ..task("orders", Task::Sink)
+        };
+        assert_eq!(decode(&pairs).expect("the profile is whole").tasks, [listed]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub struct Late {
 }
 
 /// Reports late ticks until cancelled.
-pub async fn watch_lateness(report: watch::Sender<Late>, cancel: CancellationToken) {
+pub(crate) async fn watch_lateness(report: watch::Sender<Late>, cancel: CancellationToken) {
     let mut ticks = interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut last = Instant::now();

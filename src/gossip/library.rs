@@ -129,9 +129,9 @@ impl Library {
             Err(error) => return RunEnd::Failed(error.to_string()),
         };
         let mut ended = pin!(handle.termination_watcher());
-        let mut looks = interval(self.config.interval / 2);
+        let mut polls = interval(self.config.interval / 2);
         let mut calls = interval(CALL_PERIOD);
-        for ticks in [&mut looks, &mut calls] {
+        for ticks in [&mut polls, &mut calls] {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
         let own = Arc::clone(&self.own);
@@ -150,9 +150,9 @@ impl Library {
                     let pairs = own.pairs();
                     handle.with_chitchat(|chitchat| publish(chitchat, &pairs)).await;
                     // This peer's roster entry decides what runs here, so it is updated at once instead of at the next tick.
-                    self.look(&handle).await;
+                    self.poll_members(&handle).await;
                 }
-                _ = looks.tick() => self.look(&handle).await,
+                _ = polls.tick() => self.poll_members(&handle).await,
                 _ = calls.tick() => self.call(&handle, &resolved.borrow()),
                 Ok(()) = resolved.changed() => self.call(&handle, &resolved.borrow_and_update()),
             }
@@ -181,10 +181,10 @@ impl Library {
         }
     }
 
-    async fn look(&mut self, handle: &ChitchatHandle) {
+    async fn poll_members(&mut self, handle: &ChitchatHandle) {
         let now = self.started.elapsed();
         let tracker = &mut self.tracker;
-        handle.with_chitchat(|chitchat| look_at(tracker, chitchat, now)).await;
+        handle.with_chitchat(|chitchat| update_tracker(tracker, chitchat, now)).await;
         let view = tracker.view(now);
         // The roster is published last, so that a task woken by it finds facts that are at least as new.
         replace(&self.published.heartbeats, tracker.heartbeats());
@@ -221,7 +221,7 @@ fn publish(chitchat: &mut Chitchat, pairs: &BTreeMap<String, String>) {
     }
 }
 
-fn look_at(tracker: &mut Tracker, chitchat: &Chitchat, now: Duration) {
+fn update_tracker(tracker: &mut Tracker, chitchat: &Chitchat, now: Duration) {
     let live: std::collections::HashSet<&ChitchatId> = chitchat.live_nodes().collect();
     let all: Vec<GossipEntry> = chitchat
         .node_states()
@@ -235,7 +235,7 @@ fn look_at(tracker: &mut Tracker, chitchat: &Chitchat, now: Duration) {
             is_live: live.contains(id),
         })
         .collect();
-    tracker.look(now, all, |seen| {
+    tracker.observe(now, all, |seen| {
         let id = ChitchatId::new(seen.id.0.as_str(), seen.generation, seen.address);
         let pairs = chitchat.node_state(&id).into_iter().flat_map(|state| state.key_values());
         pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()

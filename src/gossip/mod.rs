@@ -1,16 +1,16 @@
 //! Layer 2: membership and the exchange of the job table.
 
-pub mod attributes;
-pub mod error;
+pub(crate) mod attributes;
+pub(crate) mod error;
 pub mod keys;
-pub mod lateness;
+pub(crate) mod lateness;
 mod library;
 pub mod membership;
-pub mod seeds;
-pub mod socket;
+pub(crate) mod seeds;
+pub(crate) mod socket;
 pub mod table_exchange;
 pub mod table_sync;
-pub mod view;
+pub(crate) mod view;
 
 pub use error::GossipError;
 pub use keys::{Fact, Leaving, TaskFact};

@@ -20,7 +20,7 @@ const PER_NAME_MAX: usize = 16;
 
 /// Returns the seeds that are addresses and those that are names.
 #[must_use]
-pub fn parse(seeds: &[String]) -> (Vec<SocketAddr>, Vec<String>) {
+pub(crate) fn parse(seeds: &[String]) -> (Vec<SocketAddr>, Vec<String>) {
     let mut addresses = Vec::new();
     let mut names = Vec::new();
     for seed in seeds {
@@ -33,7 +33,7 @@ pub fn parse(seeds: &[String]) -> (Vec<SocketAddr>, Vec<String>) {
 }
 
 /// Resolves `names` until cancelled and publishes their addresses when they change.
-pub async fn resolve(names: Vec<String>, resolved: watch::Sender<Vec<SocketAddr>>, cancel: CancellationToken) {
+pub(crate) async fn resolve(names: Vec<String>, resolved: watch::Sender<Vec<SocketAddr>>, cancel: CancellationToken) {
     if names.is_empty() {
         return cancel.cancelled().await;
     }

@@ -45,7 +45,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The library's transport over our endpoint. Clones share queues and tasks.
 #[derive(Clone)]
-pub struct Carrier {
+pub(crate) struct Carrier {
     shared: Arc<Shared>,
 }
 
@@ -76,7 +76,7 @@ struct Packet {
 impl Carrier {
     /// Returns a carrier over `endpoint` whose tasks end with `cancel`.
     #[must_use]
-    pub fn new(endpoint: Endpoint, cancel: CancellationToken) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, cancel: CancellationToken) -> Self {
         let (inbound, received) = mpsc::channel(INBOUND_PACKETS_MAX);
         let own = endpoint.advertise_addr();
         let shared = Shared {
@@ -96,7 +96,7 @@ impl Carrier {
     }
 
     /// Reads a stream that another peer opened, until it ends or the carrier does.
-    pub fn feed(&self, incoming: IncomingStream) {
+    pub(crate) fn feed(&self, incoming: IncomingStream) {
         if incoming.peer == *self.shared.endpoint.node_id() {
             return;
         }
@@ -113,7 +113,7 @@ impl Carrier {
     }
 
     /// Waits until all tasks have ended; call it after the cancel.
-    pub async fn ended(&self) {
+    pub(crate) async fn ended(&self) {
         self.shared.tasks.close();
         self.shared.tasks.wait().await;
     }
@@ -121,7 +121,9 @@ impl Carrier {
 
 impl Shared {
     fn outbound_queues(&self) -> MutexGuard<'_, HashMap<SocketAddr, OutboundQueue>> {
-        self.outbound_queues.lock().expect("no code panics while it holds the lanes")
+        self.outbound_queues
+            .lock()
+            .expect("no code panics while it holds the outbound queues")
     }
 
     /// Registers the cancellation token of a new reader. If the peer has too many readers, the oldest is cancelled.

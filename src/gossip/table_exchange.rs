@@ -23,11 +23,11 @@ use crate::gossip::view::PeerFacts;
 use crate::transport::endpoint::Endpoint;
 
 /// How often it looks at its own table's hash and for new peers.
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Mean time between two comparisons with peers already compared with.
 const ROUND_PERIOD_MS: u64 = 5_000;
-/// Replaces `LOOK_PERIOD` until the first comparison, because a job may be waiting for that.
-const FIRST_LOOK_PERIOD: Duration = Duration::from_millis(50);
+/// Replaces `POLL_INTERVAL` until the first comparison, because a job may be waiting for that.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a peer that has just started waits for the others before it looks for owners on the targets instead. This is as long
 /// as a vanished owner is protected, and twice as long as joining takes.
 const FIRST_SYNC_MAX: Duration = PROTECTION;
@@ -86,7 +86,7 @@ async fn begin(
                 Err(_) => tracing::debug!(peer = %peer.id, "job tables not compared in time"),
             }
         }
-        sleep(FIRST_LOOK_PERIOD).await;
+        sleep(FIRST_POLL_INTERVAL).await;
     }
 }
 
@@ -107,13 +107,13 @@ pub async fn run(
     let mut rounds = Rounds::new(endpoint.node_id().clone());
     let mut failures = Failures::default();
     let facts = membership.facts();
-    let mut looks = interval(LOOK_PERIOD);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = interval(POLL_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut next_round = Instant::now() + rounds.pause();
     loop {
         tokio::select! {
             () = cancel.cancelled() => return,
-            _ = looks.tick() => {}
+            _ = polls.tick() => {}
         }
         let root = table.root_hash();
         if let Err(error) = membership.set(&Fact::TableRoot(root.clone())) {

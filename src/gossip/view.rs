@@ -27,7 +27,7 @@ const _: () = assert!(SUSPECT_INTERVALS < DEAD_INTERVALS);
 
 /// One entry of the gossip library at one look.
 #[derive(Clone, Debug)]
-pub struct GossipEntry {
+pub(crate) struct GossipEntry {
     /// The peer.
     pub id: NodeId,
     /// Its generation, see [`library_generation`].
@@ -73,7 +73,7 @@ impl PeerFacts {
 
 /// Everything read at one look. Own entry first, then in the order of ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct View {
+pub(crate) struct View {
     /// For people and placement.
     pub roster: Vec<Member>,
     /// For the table exchange and the tasks; the same peers in the same order.
@@ -83,7 +83,7 @@ pub struct View {
 /// Returns the generation of one run of the library, made of the store's generation and the number of library restarts since. The
 /// library takes a larger value for a newer run of the same peer, so it must grow even when only the library restarts.
 #[must_use]
-pub fn library_generation(generation: Generation, restarts: u16) -> u64 {
+pub(crate) fn library_generation(generation: Generation, restarts: u16) -> u64 {
     generation.0 << 16 | u64::from(restarts)
 }
 
@@ -93,7 +93,7 @@ fn generation_of(library_generation: u64) -> Generation {
 
 /// Follows all entries from look to look.
 #[derive(Debug)]
-pub struct Tracker {
+pub(crate) struct Tracker {
     own: NodeId,
     interval: Duration,
     entries: BTreeMap<(NodeId, u64), Entry>,
@@ -121,7 +121,7 @@ struct Entry {
 impl Tracker {
     /// Returns a tracker that knows nobody. `interval` is the gossip interval.
     #[must_use]
-    pub fn new(own: NodeId, interval: Duration) -> Self {
+    pub(crate) fn new(own: NodeId, interval: Duration) -> Self {
         Self {
             own,
             interval,
@@ -130,8 +130,8 @@ impl Tracker {
         }
     }
 
-    /// Takes all entries of one look at time `now`. `pairs` is asked only for entries that changed.
-    pub fn look(
+    /// Takes all entries of one poll at time `now`. `pairs` is asked only for entries that changed.
+    pub(crate) fn observe(
         &mut self,
         now: Duration,
         all: impl IntoIterator<Item = GossipEntry>,
@@ -179,7 +179,7 @@ impl Tracker {
 
     /// Returns the view at time `now`.
     #[must_use]
-    pub fn view(&self, now: Duration) -> View {
+    pub(crate) fn view(&self, now: Duration) -> View {
         let mut newest: BTreeMap<&NodeId, (u64, &Entry)> = BTreeMap::new();
         for ((id, generation), entry) in &self.entries {
             if entry.published.is_some() && !entry.is_forgotten && (*id == self.own || !self.is_rumour(entry, now)) {
@@ -203,7 +203,7 @@ impl Tracker {
 
     /// Returns how many heartbeats came from each peer; grows.
     #[must_use]
-    pub fn heartbeats(&self) -> BTreeMap<NodeId, u64> {
+    pub(crate) fn heartbeats(&self) -> BTreeMap<NodeId, u64> {
         let mut heartbeats = BTreeMap::new();
         for ((id, _), entry) in &self.entries {
             *heartbeats.entry(id.clone()).or_default() += entry.heartbeats;
@@ -214,7 +214,7 @@ impl Tracker {
 
     /// Returns the addresses of peers that are not live, longest silent first: gossip calls them so that a partition heals.
     #[must_use]
-    pub fn silent_addresses(&self) -> Vec<SocketAddr> {
+    pub(crate) fn silent_addresses(&self) -> Vec<SocketAddr> {
         let mut silent: Vec<&Entry> = self.entries.values().filter(|entry| !entry.is_live).collect();
         silent.sort_by_key(|entry| entry.last_heartbeat);
         silent.into_iter().map(|entry| entry.address).collect()
@@ -387,9 +387,9 @@ mod tests {
     }
 
     /// One look at second `at`; the name of a peer is its id without digits.
-    fn look(tracker: &mut Tracker, at: u64, all: &[GossipEntry]) -> Vec<(String, u64, MemberState)> {
+    fn observe(tracker: &mut Tracker, at: u64, all: &[GossipEntry]) -> Vec<(String, u64, MemberState)> {
         let now = Duration::from_secs(at);
-        tracker.look(now, all.to_vec(), |seen| {
+        tracker.observe(now, all.to_vec(), |seen| {
             pairs(seen.id.0.trim_end_matches(|c: char| c.is_ascii_digit()))
         });
         let roster = tracker.view(now).roster;
@@ -409,7 +409,7 @@ mod tests {
             (5, 3, false, Suspect),
             (6, 4, true, Alive),
         ] {
-            let found = look(&mut tracker, at, &[seen("a", 7, heartbeat, is_live), own.clone()]);
+            let found = observe(&mut tracker, at, &[seen("a", 7, heartbeat, is_live), own.clone()]);
             assert_eq!(found, [("own".into(), 1, Alive), ("a".into(), 7, state)], "at second {at}");
         }
         assert_eq!(tracker.heartbeats(), [(NodeId("a".into()), 3)].into());
@@ -418,24 +418,24 @@ mod tests {
     #[test]
     fn a_restart_shows_one_entry_with_the_newest_generation() {
         let mut tracker = tracker();
-        look(&mut tracker, 0, &[seen("a", 1, 5, true)]);
+        observe(&mut tracker, 0, &[seen("a", 1, 5, true)]);
         let both = [seen("a", 1, 5, false), seen("a", 2, 1, false)];
         assert_eq!(
-            look(&mut tracker, 1, &both),
+            observe(&mut tracker, 1, &both),
             [("a".into(), 1, MemberState::Suspect)],
             "the new one may be an echo"
         );
         let both = [seen("a", 1, 5, false), seen("a", 2, 2, true)];
-        assert_eq!(look(&mut tracker, 2, &both), [("a".into(), 2, MemberState::Alive)]);
+        assert_eq!(observe(&mut tracker, 2, &both), [("a".into(), 2, MemberState::Alive)]);
     }
 
     #[test]
     fn a_dead_peer_is_hidden_behind_a_live_one_of_its_name() {
         let mut tracker = tracker();
-        look(&mut tracker, 0, &[seen("a1", 1, 1, true)]);
-        let found = look(&mut tracker, 9, &[seen("a1", 1, 1, false), seen("a2", 1, 1, true)]);
+        observe(&mut tracker, 0, &[seen("a1", 1, 1, true)]);
+        let found = observe(&mut tracker, 9, &[seen("a1", 1, 1, false), seen("a2", 1, 1, true)]);
         assert_eq!(found, [("a2".into(), 1, MemberState::Alive)]);
-        let found = look(&mut tracker, 10, &[seen("a1", 1, 2, true), seen("a2", 1, 2, true)]);
+        let found = observe(&mut tracker, 10, &[seen("a1", 1, 2, true), seen("a2", 1, 2, true)]);
         assert_eq!(found.len(), 2, "two live peers of one name are both shown");
     }
 
@@ -443,9 +443,9 @@ mod tests {
     fn a_peer_nobody_ever_heard_alive_is_shown_only_after_its_time_to_prove_it() {
         let mut tracker = tracker();
         let echo = [seen("gone", 1, 9, false)];
-        assert_eq!(look(&mut tracker, 0, &echo), []);
-        assert_eq!(look(&mut tracker, 2, &echo), []);
-        assert_eq!(look(&mut tracker, 3, &echo), [("gone".into(), 1, MemberState::Dead)]);
+        assert_eq!(observe(&mut tracker, 0, &echo), []);
+        assert_eq!(observe(&mut tracker, 2, &echo), []);
+        assert_eq!(observe(&mut tracker, 3, &echo), [("gone".into(), 1, MemberState::Dead)]);
     }
 
     #[test]
@@ -453,7 +453,7 @@ mod tests {
         let mut tracker = tracker();
         let mut published = pairs("a");
         published.extend([Fact::Leaving(Leaving::Restart).encode()]);
-        tracker.look(Duration::ZERO, [seen("a", 1, 1, true)], |_| published.clone());
+        tracker.observe(Duration::ZERO, [seen("a", 1, 1, true)], |_| published.clone());
         let view = tracker.view(Duration::ZERO);
         assert_eq!(view.roster[0].state, MemberState::Left);
         assert_eq!(view.facts[0].leaving, Some(Leaving::Restart));
@@ -464,7 +464,7 @@ mod tests {
         let mut tracker = tracker();
         let mut published = pairs("a");
         published.extend([Fact::Reach(["db:3306".to_owned()].into()).encode()]);
-        tracker.look(Duration::ZERO, [seen("a", 1, 1, true)], |_| published.clone());
+        tracker.observe(Duration::ZERO, [seen("a", 1, 1, true)], |_| published.clone());
         let attributes = tracker.view(Duration::ZERO).roster[0].attributes();
         assert_eq!(attributes.get("attr.reach.db:3306").map(String::as_str), Some("true"));
     }
@@ -472,16 +472,16 @@ mod tests {
     #[test]
     fn a_silent_peer_is_kept_for_a_day_after_the_library_forgot_it() {
         let mut tracker = tracker();
-        look(&mut tracker, 0, &[seen("a", 1, 1, true)]);
-        assert_eq!(look(&mut tracker, 80_000, &[]), [("a".into(), 1, MemberState::Dead)]);
+        observe(&mut tracker, 0, &[seen("a", 1, 1, true)]);
+        assert_eq!(observe(&mut tracker, 80_000, &[]), [("a".into(), 1, MemberState::Dead)]);
         assert_eq!(tracker.silent_addresses().len(), 1);
-        assert_eq!(look(&mut tracker, 90_000, &[]), []);
+        assert_eq!(observe(&mut tracker, 90_000, &[]), []);
     }
 
     #[test]
     fn a_forgotten_peer_is_off_the_list_until_it_answers() {
         let mut tracker = tracker();
-        let mut looked = |at, heartbeat, is_live, ordered_at: u64| {
+        let mut is_listed = |at, heartbeat, is_live, ordered_at: u64| {
             let facts = move |entry: &GossipEntry| {
                 let mut facts = pairs(&entry.id.0);
                 if ordered_at > 0 && entry.id.0 == "b" {
@@ -492,17 +492,17 @@ mod tests {
             };
             let mut other = seen("b", 1, heartbeat, true);
             other.version = ordered_at + 1;
-            tracker.look(Duration::from_secs(at), [seen("a", 3, heartbeat, is_live), other], facts);
+            tracker.observe(Duration::from_secs(at), [seen("a", 3, heartbeat, is_live), other], facts);
             let roster = tracker.view(Duration::from_secs(at)).roster;
             roster.iter().any(|member| member.id.0 == "a")
         };
-        assert!(looked(0, 1, true, 0));
-        assert!(looked(9, 1, false, 0), "dead, and on the list");
-        assert!(!looked(10, 1, false, 1), "forgotten by another peer");
-        assert!(!looked(11, 1, false, 1));
-        assert!(looked(12, 2, true, 1), "it lives");
-        assert!(looked(30, 2, false, 1), "and died again, which is news");
-        assert!(!looked(31, 2, false, 2), "and can be forgotten again");
+        assert!(is_listed(0, 1, true, 0));
+        assert!(is_listed(9, 1, false, 0), "dead, and on the list");
+        assert!(!is_listed(10, 1, false, 1), "forgotten by another peer");
+        assert!(!is_listed(11, 1, false, 1));
+        assert!(is_listed(12, 2, true, 1), "it lives");
+        assert!(is_listed(30, 2, false, 1), "and died again, which is news");
+        assert!(!is_listed(31, 2, false, 2), "and can be forgotten again");
     }
 
     #[test]
@@ -519,7 +519,7 @@ mod tests {
         };
         for (at, heartbeat) in [(0, 1), (1, 2), (2, 3)] {
             let at = Duration::from_secs(at);
-            tracker.look(at, [seen("a", 3, heartbeat, true), seen("b", 1, heartbeat, true)], facts);
+            tracker.observe(at, [seen("a", 3, heartbeat, true), seen("b", 1, heartbeat, true)], facts);
             let roster = tracker.view(at).roster;
             assert!(!roster.iter().any(|member| member.id.0 == "a"), "{at:?}: {roster:?}");
         }

@@ -89,7 +89,7 @@ enum Unfinished {
 
 impl<'a> KafkaApplier<'a> {
     /// Prepares for a stream that begins at the owner's progress.
-    pub async fn open(
+    pub(crate) async fn open(
         client: &'a KafkaClient,
         sink: &'a KafkaSink,
         owner: &'a mut KafkaOwner,
@@ -119,7 +119,11 @@ impl<'a> KafkaApplier<'a> {
     }
 
     /// Applies items until they end or `stop`, and leaves no transaction open. Returns `None` if the job has ended with its copy.
-    pub async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<Option<StreamEnd>, KafkaError> {
+    pub(crate) async fn run(
+        mut self,
+        mut items: ItemReceiver,
+        stop: &CancellationToken,
+    ) -> Result<Option<StreamEnd>, KafkaError> {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let end = loop {

@@ -25,7 +25,7 @@ use crate::mysql::preflight::{check_secret, is_loopback};
 const RISK: &str = "PEER1511";
 
 /// Returns all findings about the cluster.
-pub async fn check(sink: &KafkaSink, question: &CheckQuestion) -> Vec<Finding> {
+pub(crate) async fn check(sink: &KafkaSink, question: &CheckQuestion) -> Vec<Finding> {
     let mut check = ClusterCheck {
         sink,
         question,

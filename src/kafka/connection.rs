@@ -18,7 +18,7 @@ use crate::mysql::credentials::{Credentials, credentials_of};
 ///
 /// # Errors
 /// The secret is not for these brokers, or none of them accepts the connection.
-pub async fn connect(sink: &KafkaSink) -> Result<KafkaClient, KafkaError> {
+pub(crate) async fn connect(sink: &KafkaSink) -> Result<KafkaClient, KafkaError> {
     let DatabaseSpec { user, tls, tls_ca, .. } = &sink.endpoint;
     let settings = ClientSettings {
         brokers: sink.brokers().iter().map(address).collect(),

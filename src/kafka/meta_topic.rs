@@ -52,7 +52,7 @@ pub(super) struct MetaWriter {
 impl MetaWriter {
     /// Takes the job's transactional id, which ends the owner's open transaction and all its later ones, and only then reads the topic.
     /// `seen` is what `read` gave before.
-    pub async fn take_over(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<Self, KafkaError> {
+    pub(crate) async fn take_over(client: &KafkaClient, sink: &KafkaSink, seen: &MetaContent) -> Result<Self, KafkaError> {
         let (mut producer, topic) = (start_producer(client, sink, seen).await?, sink.meta_topic.as_str().into());
         // A leader that was replaced and does not know it yet answers with an old end. Only a record of this producer proves a read complete.
         let mark = Bytes::from(serde_json::json!([sink.transactional_id(), rand::random::<u64>()]).to_string());
@@ -72,17 +72,17 @@ impl MetaWriter {
     }
 
     /// Returns what is committed.
-    pub fn content(&self) -> &MetaContent {
+    pub(crate) fn content(&self) -> &MetaContent {
         &self.content
     }
 
     /// Returns the producer, for the records that the next commit includes.
-    pub fn producer(&mut self) -> &mut KafkaProducer {
+    pub(crate) fn producer(&mut self) -> &mut KafkaProducer {
         &mut self.producer
     }
 
     /// Adds these records to the open transaction and commits it.
-    pub async fn commit(&mut self, records: Vec<MetaRecord>) -> Result<(), KafkaError> {
+    pub(crate) async fn commit(&mut self, records: Vec<MetaRecord>) -> Result<(), KafkaError> {
         for (key, value) in records.clone() {
             self.producer
                 .send(&self.topic, 0, Some(key.into()), value, Vec::new())

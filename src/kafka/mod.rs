@@ -3,13 +3,13 @@
 //! `target` is what the flow drives, and `applier` turns one stream into transactions. `client` alone names the client library.
 
 mod applier;
-pub mod check;
+pub(crate) mod check;
 pub mod client;
-pub mod connection;
-pub mod error;
+pub(crate) mod connection;
+pub(crate) mod error;
 mod meta_topic;
 mod owner;
-pub mod ownership;
+pub(crate) mod ownership;
 mod publisher;
-pub mod target;
+pub(crate) mod target;
 mod topics;

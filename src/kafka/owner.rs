@@ -31,7 +31,7 @@ pub(super) struct KafkaOwner {
 
 impl KafkaOwner {
     /// Takes the job over (docs/algorithms/kafka.md#takeover).
-    pub async fn acquire(client: &KafkaClient, sink: &KafkaSink, request: AcquireRequest) -> Result<Self, KafkaError> {
+    pub(crate) async fn acquire(client: &KafkaClient, sink: &KafkaSink, request: AcquireRequest) -> Result<Self, KafkaError> {
         // A peer that may not have the job must not end its owner either.
         let seen = meta_topic::read(client, sink).await?;
         FenceRecord::acquired(seen.fence()?.as_ref(), &request, now_ms())?;
@@ -58,17 +58,17 @@ impl KafkaOwner {
         })
     }
 
-    pub fn fence(&self) -> &FenceRecord {
+    pub(crate) fn fence(&self) -> &FenceRecord {
         &self.fence
     }
 
     /// Returns what is committed.
-    pub fn progress(&self) -> &Progress {
+    pub(crate) fn progress(&self) -> &Progress {
         &self.progress
     }
 
     /// Returns how many changes of each table are committed of a transaction that was split; nothing for all others.
-    pub fn committed_changes(&self, gtid: &Gtid) -> &[(TableName, u64)] {
+    pub(crate) fn committed_changes(&self, gtid: &Gtid) -> &[(TableName, u64)] {
         if self.split.is_empty() {
             return &[];
         }
@@ -76,17 +76,21 @@ impl KafkaOwner {
     }
 
     /// Returns how many partitions each topic had when the job first wrote to it.
-    pub fn partitions(&self) -> BTreeMap<String, u32> {
+    pub(crate) fn partitions(&self) -> BTreeMap<String, u32> {
         self.writer.content().partitions()
     }
 
     /// Returns the producer, for the records that the next commit includes.
-    pub fn producer(&mut self) -> &mut KafkaProducer {
+    pub(crate) fn producer(&mut self) -> &mut KafkaProducer {
         self.writer.producer()
     }
 
     /// Commits that these source transactions are written, the last of which ends at `position`.
-    pub async fn commit_transactions(&mut self, gtids: &GtidSet, position: Option<BinlogPosition>) -> Result<(), KafkaError> {
+    pub(crate) async fn commit_transactions(
+        &mut self,
+        gtids: &GtidSet,
+        position: Option<BinlogPosition>,
+    ) -> Result<(), KafkaError> {
         self.progress.executed.union(gtids);
         if let Some(position) = position {
             self.progress.position = position;
@@ -97,13 +101,13 @@ impl KafkaOwner {
     }
 
     /// Commits that so many changes of each table are written of a transaction that goes on.
-    pub async fn commit_part(&mut self, gtid: &Gtid, changes: Vec<(TableName, u64)>) -> Result<(), KafkaError> {
+    pub(crate) async fn commit_part(&mut self, gtid: &Gtid, changes: Vec<(TableName, u64)>) -> Result<(), KafkaError> {
         self.split.insert(gtid.to_string(), changes);
         self.commit(Vec::new()).await
     }
 
     /// Commits how far the copy of a table is.
-    pub async fn commit_copy(&mut self, row: &CopyRow) -> Result<(), KafkaError> {
+    pub(crate) async fn commit_copy(&mut self, row: &CopyRow) -> Result<(), KafkaError> {
         if let Some(known) = self.progress.copy.iter_mut().find(|known| known.table == row.table) {
             known.clone_from(row);
         }
@@ -111,21 +115,21 @@ impl KafkaOwner {
     }
 
     /// Commits progress with other tables or definitions, whose topics have so many partitions.
-    pub async fn commit_tables(&mut self, next: Progress, partitions: BTreeMap<String, u32>) -> Result<(), KafkaError> {
+    pub(crate) async fn commit_tables(&mut self, next: Progress, partitions: BTreeMap<String, u32>) -> Result<(), KafkaError> {
         let records = self.writer.content().table_records(&next, partitions);
         self.progress = next;
         self.commit(records).await
     }
 
     /// Commits which peer runs the next source task, and returns the number of that task.
-    pub async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, KafkaError> {
+    pub(crate) async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, KafkaError> {
         let src_epoch = self.fence.record_source(source.clone());
         self.writer.commit(vec![fence_record(&self.fence)]).await?;
         Ok(src_epoch)
     }
 
     /// Aborts the open transaction, if there is one.
-    pub async fn abort(&mut self) -> Result<(), KafkaError> {
+    pub(crate) async fn abort(&mut self) -> Result<(), KafkaError> {
         if self.producer().is_open() {
             self.producer().abort().await?;
         }
@@ -133,7 +137,7 @@ impl KafkaOwner {
     }
 
     /// Gives the job up. What is not committed is aborted.
-    pub async fn release(mut self) -> Result<(), KafkaError> {
+    pub(crate) async fn release(mut self) -> Result<(), KafkaError> {
         self.abort().await?;
         self.writer.commit(vec![fence_record(&self.fence.released())]).await
     }

@@ -3,7 +3,7 @@
 //! Called by placement, and for `stop --fence`, `submit --adopt` and `purge`. Each call connects anew. Whoever changes something ends the owner
 //! first, and no topic is ever deleted.
 
-use crate::core::apply::conflict::TargetLook;
+use crate::core::apply::conflict::TargetInspection;
 use crate::core::ids::{JobId, JobInstanceId};
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::kafka::fence::{FenceRecord, FenceRefusal};
@@ -19,14 +19,14 @@ type FenceChange<'a> = &'a (dyn Fn(&FenceRecord) -> Result<Option<FenceRecord>, 
 
 /// The meta topic of one job.
 #[derive(Clone, Debug)]
-pub struct KafkaOwnership {
+pub(crate) struct KafkaOwnership {
     sink: Box<KafkaSink>,
 }
 
 impl KafkaOwnership {
     /// The meta topic of this sink.
     #[must_use]
-    pub fn of(sink: &KafkaSink) -> Self {
+    pub(crate) fn of(sink: &KafkaSink) -> Self {
         Self {
             sink: Box::new(sink.clone()),
         }
@@ -83,12 +83,12 @@ impl OwnershipStore for KafkaOwnership {
             .map(|(fence, _)| fence.row(now_ms())))
     }
 
-    async fn inspect_progress(&self, job: &JobId) -> Result<TargetLook, KafkaError> {
+    async fn inspect_progress(&self, job: &JobId) -> Result<TargetInspection, KafkaError> {
         let own = self.read(job).await?.filter(|(fence, _)| fence.job() == *job);
         let (progress, _) = own.map(|(_, content)| content).unwrap_or_default().progress()?;
-        Ok(TargetLook {
+        Ok(TargetInspection {
             executed: progress.executed.gtids().clone(),
-            ..TargetLook::default()
+            ..TargetInspection::default()
         })
     }
 

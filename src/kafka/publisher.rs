@@ -31,7 +31,7 @@ pub(super) struct Publisher {
 
 impl Publisher {
     /// Creates the topics that these tables of the source lack. `SchemaId` n is the n-th of them; `written` is as for `topics::ensure`.
-    pub async fn open(
+    pub(crate) async fn open(
         client: &KafkaClient,
         sink: &KafkaSink,
         tables: &[TableSchema],
@@ -54,7 +54,7 @@ impl Publisher {
     }
 
     /// Returns the partition count of each topic.
-    pub fn partitions(&self) -> BTreeMap<String, u32> {
+    pub(crate) fn partitions(&self) -> BTreeMap<String, u32> {
         self.topics
             .iter()
             .map(|(name, partitions)| (name.to_string(), *partitions))
@@ -62,7 +62,7 @@ impl Publisher {
     }
 
     /// Lets `encode` add records to those that wait for `send`.
-    pub fn encode(
+    pub(crate) fn encode(
         &mut self,
         encode: impl FnOnce(&mut Encoder, &mut Vec<Record>) -> Result<(), FormatError>,
     ) -> Result<(), FormatError> {
@@ -70,12 +70,12 @@ impl Publisher {
     }
 
     /// Forgets the records that wait.
-    pub fn discard(&mut self) {
+    pub(crate) fn discard(&mut self) {
         self.records.clear();
     }
 
     /// Adds the records that wait to the open transaction, and returns their bytes. It waits while the producer's buffer is full.
-    pub async fn send(&mut self, producer: &mut KafkaProducer) -> Result<u64, KafkaError> {
+    pub(crate) async fn send(&mut self, producer: &mut KafkaProducer) -> Result<u64, KafkaError> {
         let mut bytes = 0;
         for record in self.records.drain(..) {
             bytes += record.bytes() as u64;

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::check::finding::Finding;
 use crate::core::ids::{Epoch, NodeId, SourceEpoch};
 use crate::core::job::kafka_sink::KafkaSink;
-use crate::core::job::spec::{JobSpec, SinkSpec};
+use crate::core::job::spec::JobSpec;
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::stream::progress::Progress;
 use crate::flow::error::FlowError;
@@ -29,31 +29,32 @@ const FENCED_PAUSE: Duration = Duration::from_secs(3);
 
 /// The job's cluster, while this peer owns the job.
 #[derive(Debug)]
-pub struct KafkaTarget {
+pub(crate) struct KafkaTarget {
     sink: KafkaSink,
     client: KafkaClient,
     owner: KafkaOwner,
 }
 
 impl Sink for KafkaTarget {
+    type Spec = KafkaSink;
     type Ownership = KafkaOwnership;
 
-    fn ownership(spec: &SinkSpec) -> KafkaOwnership {
-        KafkaOwnership::of(kafka_of(spec))
+    fn ownership(spec: &KafkaSink) -> KafkaOwnership {
+        KafkaOwnership::of(spec)
     }
 
     /// Topics depend on the source's tables, so they are looked at when those are known, before anything is written to them.
-    async fn examine(_: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+    async fn examine(_: &KafkaSink, _: &JobSpec) -> Result<Vec<Finding>, FlowError> {
         Ok(Vec::new())
     }
 
     /// Every request has a time limit, and an idle owner commits too, so a lost cluster shows as an error of `apply`.
-    async fn unreachable(_: &SinkSpec) -> FlowError {
+    async fn unreachable(_: &KafkaSink) -> FlowError {
         std::future::pending().await
     }
 
-    async fn acquire(spec: &SinkSpec, request: AcquireRequest) -> Result<Self, FlowError> {
-        let sink = kafka_of(spec).clone();
+    async fn acquire(spec: &KafkaSink, request: AcquireRequest) -> Result<Self, FlowError> {
+        let sink = spec.clone();
         let client = connect(&sink).await?;
         let owner = pause_if_fenced(KafkaOwner::acquire(&client, &sink, request).await).await?;
         Ok(Self { sink, client, owner })
@@ -107,10 +108,6 @@ impl Sink for KafkaTarget {
     async fn close(self) {
         self.client.close().await;
     }
-}
-
-fn kafka_of(spec: &SinkSpec) -> &KafkaSink {
-    spec.as_kafka().expect("only jobs into Kafka reach the Kafka sink")
 }
 
 async fn pause_if_fenced<T>(outcome: Result<T, KafkaError>) -> Result<T, FlowError> {

@@ -33,21 +33,21 @@ pub(super) struct NeededTopic<'a> {
 
 impl<'a> NeededTopic<'a> {
     /// The job's meta topic.
-    pub fn meta(sink: &'a KafkaSink) -> Self {
+    pub(crate) fn meta(sink: &'a KafkaSink) -> Self {
         Self { sink, used: None }
     }
 
     /// The topics that the format writes to.
-    pub fn of_format(sink: &'a KafkaSink, topics: &'a [TopicUse]) -> Vec<Self> {
+    pub(crate) fn of_format(sink: &'a KafkaSink, topics: &'a [TopicUse]) -> Vec<Self> {
         topics.iter().map(|used| Self { sink, used: Some(used) }).collect()
     }
 
-    pub fn name(&self) -> &'a str {
+    pub(crate) fn name(&self) -> &'a str {
         self.used.map_or(&self.sink.meta_topic, |used| &used.name)
     }
 
     /// Returns how it is created. Topics of schema changes and heartbeats take only the replication settings: compaction would drop their history.
-    pub fn spec(&self) -> NewTopicSpec {
+    pub(crate) fn spec(&self) -> NewTopicSpec {
         let settings = &self.sink.topics;
         let has_rows = self.used.is_some_and(|used| !used.needs_one_partition);
         let mut config = settings.config.clone();
@@ -86,7 +86,7 @@ impl<'a> NeededTopic<'a> {
     }
 
     /// Refuses the topic as it was `found`, or as it would be created if it was not.
-    pub fn accept(&self, found: Option<&TopicFacts>) -> Result<(), KafkaError> {
+    pub(crate) fn accept(&self, found: Option<&TopicFacts>) -> Result<(), KafkaError> {
         let NewTopicSpec {
             name,
             partitions,

@@ -13,7 +13,7 @@ use crate::mysql::tls;
 static STORE: OnceLock<SecretStore> = OnceLock::new();
 
 /// Names the place of this process's secrets. Later calls change nothing.
-pub fn keep_in(store: SecretStore) {
+pub(crate) fn keep_in(store: SecretStore) {
     drop(STORE.set(store));
 }
 

@@ -18,7 +18,12 @@ const NO_SUCH_TABLE: Option<u16> = Some(1146);
 ///
 /// # Errors
 /// The server is not reached or refuses, or a transaction of the last leader still holds its token.
-pub async fn apply(database: &DatabaseSpec, schema: &str, election: &str, step: &CandidateStep) -> Result<ElectionQueue, Error> {
+pub(crate) async fn apply(
+    database: &DatabaseSpec,
+    schema: &str,
+    election: &str,
+    step: &CandidateStep,
+) -> Result<ElectionQueue, Error> {
     let mut session = Session::connect(database).await?;
     session
         .execute(format!("{SETTINGS}; USE {}", quote::identifier(schema)))

@@ -41,12 +41,12 @@ impl Error {
                 "put the text of {path} itself into the job, ca = \"\"\"-----BEGIN CERTIFICATE-----…\"\"\", or pin the server's certificate: `peer check` prints the line"
             ),
             Self::Unexpected { .. } | Self::BadRow { .. } => "this is a bug or an unsupported server: report it with the version of the server".into(),
-            Self::FenceLost { .. } => "nothing: another peer owns the task".into(),
+            Self::FenceLost { .. } => "No action needed: another peer owns the task.".into(),
             Self::FencedOut { .. } => {
-                "nothing: this peer hears of the stop when it reaches the others; if all have heard and `peer resume` does not start the job, run `peer stop JOB --fence` and `peer resume JOB` once more"
+                "No action needed: this peer learns of the stop when it reaches the others. If all peers know of it and `peer resume` does not start the job, run `peer stop JOB --fence` and `peer resume JOB` once more."
                     .into()
             }
-            Self::WrongPredecessor { .. } => "nothing: progress is read again; if it stays, the target was restored while the job ran".into(),
+            Self::WrongPredecessor { .. } => "No action needed: the progress will be read again. If this persists, the target was restored while the job ran.".into(),
             Self::RowMismatch { row, .. } if row.kind == ConflictKind::Concurrent => {
                 "`peer conflicts JOB` shows both rows; if `on_conflict` is `pause`, set it for both jobs and resume them. No policy resolves a change that cascades or lacks columns: see docs/two-way.md".into()
             }
@@ -101,7 +101,7 @@ fn mismatch_fix(gtid: &str) -> String {
 /// What lets the server take what it refused: SQL for the target where there is some, ` -- ` and words behind it. `table` is the one it
 /// was about, if that is known; the server's text names columns and constraints.
 #[must_use]
-pub fn way_out(code: u16, message: &str, table: Option<&TableName>) -> String {
+pub(crate) fn way_out(code: u16, message: &str, table: Option<&TableName>) -> String {
     let table = table.map_or_else(|| "the table".to_owned(), quote::table);
     let named = quoted(message).unwrap_or("…");
     let constraint = message
@@ -123,11 +123,11 @@ pub fn way_out(code: u16, message: &str, table: Option<&TableName>) -> String {
         3118 | 3955 => "the account is locked: unlock it with ALTER USER … ACCOUNT UNLOCK".into(),
         1044 | 1142 | 1143 | 1227 | 1370 => "grant the account the privilege the text names".into(),
         1049 => "create the database, or correct its name in the job".into(),
-        1040 | 1203 => "raise max_connections, or wait: it is tried again".into(),
+        1040 | 1203 => "raise max_connections, or wait: it will be retried".into(),
         1129 | 1130 => "allow this peer's host for the account; the task moves to a peer that is let in".into(),
         1205 | 1213 => "No action needed: it will be retried. If this persists, find who holds the locks on the target.".into(),
         1290 | 1836 => "the server is read only: point the endpoint at the writable one, or wait for the switch to end".into(),
-        1021 | 1114 => "make room on the server's disk: it is tried again".into(),
+        1021 | 1114 => "make room on the server's disk: it will be retried".into(),
         1153 | 1301 | 3068 => "SET PERSIST max_allowed_packet = 1073741824 -- on the target".into(),
         1220 => "the binary log has an event larger than max_allowed_packet: SET PERSIST max_allowed_packet = 1073741824 -- on the source".into(),
         1236 => "the source's binary log no longer holds what comes next: it was purged, reset or restored. Purge the job and submit it anew, which \

@@ -22,7 +22,7 @@ struct Line {
 
 /// The grants of the session's account.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Grants {
+pub(crate) struct Grants {
     account: String,
     lines: Vec<Line>,
 }
@@ -32,7 +32,7 @@ impl Grants {
     ///
     /// # Errors
     /// The query failed.
-    pub async fn read(session: &mut Session) -> Result<Self, Error> {
+    pub(crate) async fn read(session: &mut Session) -> Result<Self, Error> {
         let who = session
             .first::<(String, String)>("SELECT CURRENT_ROLE(), CURRENT_USER()")
             .await?;
@@ -62,25 +62,25 @@ impl Grants {
 
     /// The account as GRANT names it, `'user'@'host'`.
     #[must_use]
-    pub fn account(&self) -> &str {
+    pub(crate) fn account(&self) -> &str {
         &self.account
     }
 
     /// The privilege is granted on everything.
     #[must_use]
-    pub fn has_global(&self, privilege: &str) -> bool {
+    pub(crate) fn has_global(&self, privilege: &str) -> bool {
         self.grants(privilege, |object| object == "*.*")
     }
 
     /// This administrative privilege is granted, or SUPER, which includes it.
     #[must_use]
-    pub fn has_or_super(&self, privilege: &str) -> bool {
+    pub(crate) fn has_or_super(&self, privilege: &str) -> bool {
         self.has_global(privilege) || self.has_global("SUPER")
     }
 
     /// The privilege is granted on all of this schema.
     #[must_use]
-    pub fn has(&self, privilege: &str, schema: &str) -> bool {
+    pub(crate) fn has(&self, privilege: &str, schema: &str) -> bool {
         let revoked = format!("{}.*", quoted_name(schema));
         let is_revoked = self
             .lines
@@ -95,7 +95,7 @@ impl Grants {
 
     /// All of a schema as GRANT must name it, so that the new right joins those that the account has there.
     #[must_use]
-    pub fn scope(&self, schema: &str) -> String {
+    pub(crate) fn scope(&self, schema: &str) -> String {
         let exact = || format!("{}.*", quoted_name(&schema_pattern(schema)));
         self.schema_entry(schema).map_or_else(exact, str::to_owned)
     }
@@ -112,14 +112,14 @@ impl Grants {
 
     /// The privilege is granted on this table.
     #[must_use]
-    pub fn has_on_table(&self, privilege: &str, table: &TableName) -> bool {
+    pub(crate) fn has_on_table(&self, privilege: &str, table: &TableName) -> bool {
         let name = format!("{}.{}", quoted_name(&table.schema), quoted_name(&table.table));
         self.has(privilege, &table.schema) || self.grants(privilege, |object| object == name)
     }
 
     /// Something is granted on single tables of this schema.
     #[must_use]
-    pub fn has_any_on_tables(&self, schema: &str) -> bool {
+    pub(crate) fn has_any_on_tables(&self, schema: &str) -> bool {
         let of_schema = format!("{}.`", quoted_name(schema));
         self.lines
             .iter()
@@ -128,7 +128,7 @@ impl Grants {
 
     /// The privilege is granted on a scope as GRANT names it, `*.*` or `` `pattern`.* ``.
     #[must_use]
-    pub fn has_scope(&self, privilege: &str, scope: &str) -> bool {
+    pub(crate) fn has_scope(&self, privilege: &str, scope: &str) -> bool {
         let pattern = scope
             .strip_suffix(".*")
             .and_then(|name| name.strip_prefix('`')?.strip_suffix('`'));
@@ -139,7 +139,7 @@ impl Grants {
 
     /// The statements that grant all these privileges on the schemas of tables for which one is missing; `None` if none is.
     #[must_use]
-    pub fn lacking(&self, privileges: &[&str], tables: &[TableName]) -> Option<String> {
+    pub(crate) fn lacking(&self, privileges: &[&str], tables: &[TableName]) -> Option<String> {
         let lacks = |table: &&TableName| privileges.iter().any(|privilege| !self.has_on_table(privilege, table));
         let schemas: BTreeSet<&str> = tables.iter().filter(lacks).map(|table| table.schema.as_str()).collect();
         let grant = |schema: &&str| {

@@ -18,7 +18,7 @@ type Primaries = BTreeMap<String, (String, u16)>;
 static PRIMARIES: LazyLock<watch::Sender<Primaries>> = LazyLock::new(watch::Sender::default);
 
 /// Replaces all groups of this process.
-pub fn publish(groups: impl Iterator<Item = DatabaseGroup>) {
+pub(crate) fn publish(groups: impl Iterator<Item = DatabaseGroup>) {
     let new: Primaries = groups
         .filter_map(|group| Some((group.name.clone(), group.primary_address()?.clone())))
         .collect();
@@ -29,7 +29,7 @@ pub fn publish(groups: impl Iterator<Item = DatabaseGroup>) {
 ///
 /// # Errors
 /// [`Error::Unreachable`] if this peer does not know the group.
-pub fn resolve(spec: &DatabaseSpec) -> Result<DatabaseSpec, Error> {
+pub(crate) fn resolve(spec: &DatabaseSpec) -> Result<DatabaseSpec, Error> {
     let Some(group) = spec.group() else { return Ok(spec.clone()) };
     let primary = PRIMARIES.borrow().get(group).map(|primary| spec.at(primary));
     primary.ok_or_else(|| Error::Unreachable {
@@ -40,7 +40,7 @@ pub fn resolve(spec: &DatabaseSpec) -> Result<DatabaseSpec, Error> {
 
 /// Returns the job with the present primaries in place of its groups, to compare it with jobs that name the same servers by their addresses.
 #[must_use]
-pub fn with_primaries(mut job: JobSpec) -> JobSpec {
+pub(crate) fn with_primaries(mut job: JobSpec) -> JobSpec {
     for database in [&mut job.source.endpoint, job.sink.endpoint_mut()] {
         if let Ok(primary) = resolve(database) {
             *database = primary;
@@ -50,7 +50,7 @@ pub fn with_primaries(mut job: JobSpec) -> JobSpec {
 }
 
 /// Returns when `spec` no longer resolves to `current`, which is never unless it names a group.
-pub async fn switched(spec: &DatabaseSpec, current: &DatabaseSpec) {
+pub(crate) async fn switched(spec: &DatabaseSpec, current: &DatabaseSpec) {
     let mut primaries = PRIMARIES.subscribe();
     while resolve(spec).is_ok_and(|now| now == *current) {
         primaries.changed().await.expect("the sender is never dropped");

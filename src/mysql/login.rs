@@ -26,7 +26,7 @@ const COLLATION: u8 = 45;
 /// When an idle connection is probed.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 /// Longest wait for a certificate.
-const LOOK_LIMIT: Duration = Duration::from_secs(5);
+const INSPECTION_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Whether the server is known to be the one that the job means.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -157,7 +157,7 @@ pub async fn shown_certificate(host: &str, port: u16) -> Result<Option<String>, 
         tls_ca: None,
         tls_certificate: None,
     };
-    let looking = async {
+    let inspection = async {
         let server = Greeted::connect(&spec).await?;
         let mut packets = server.packets;
         let greeting: HandshakePacket<'_> = ParseBuf(&server.greeting)
@@ -177,9 +177,9 @@ pub async fn shown_certificate(host: &str, port: u16) -> Result<Option<String>, 
     };
     let late = Error::Unreachable {
         address: format!("{host}:{port}"),
-        reason: format!("no answer within {} s", LOOK_LIMIT.as_secs()),
+        reason: format!("no answer within {} s", INSPECTION_TIME_MAX.as_secs()),
     };
-    timeout(LOOK_LIMIT, looking).await.unwrap_or(Err(late))
+    timeout(INSPECTION_TIME_MAX, inspection).await.unwrap_or(Err(late))
 }
 
 /// Follows the server until it is satisfied; returns its last packet.

@@ -3,14 +3,14 @@
 //! `mysql::sink::meta` makes such schemas. A source leaves them out, and `mysql::preflight` reads in them what other jobs write.
 
 /// Comment of the table `fence` by which a meta schema is known.
-pub const FENCE_COMMENT: &str = "peer-meta v1";
+pub(crate) const FENCE_COMMENT: &str = "peer-meta v1";
 
 /// Marks the schema of empty tables (`mysql::sink::shadow`), which may hold one of any other name.
-pub const MARK: &str = "peer_meta_mark";
+pub(crate) const MARK: &str = "peer_meta_mark";
 
 /// Tables of `information_schema` by which a schema of peer's is known.
-pub const MARKS: &str = "TABLE_NAME IN ('fence', 'peer_meta_mark') AND TABLE_COMMENT LIKE 'peer-meta v%'";
+pub(crate) const MARKS: &str = "TABLE_NAME IN ('fence', 'peer_meta_mark') AND TABLE_COMMENT LIKE 'peer-meta v%'";
 
 /// `SCHEMA.TABLE` of the target for a row of `shape`.
-pub const TARGET_NAME: &str = "CONCAT_WS('.', COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.schema')), schema_name), \
+pub(crate) const TARGET_NAME: &str = "CONCAT_WS('.', COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.schema')), schema_name), \
     COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.table')), table_name))";

@@ -8,7 +8,7 @@ use crate::core::table::schema::TableName;
 
 /// A name in backticks: `` a`b `` becomes `` `a``b` ``.
 #[must_use]
-pub fn identifier(name: &str) -> String {
+pub(crate) fn identifier(name: &str) -> String {
     let mut quoted = String::with_capacity(name.len() + 2);
     quoted.push('`');
     for character in name.chars() {
@@ -23,26 +23,26 @@ pub fn identifier(name: &str) -> String {
 
 /// `` `schema`.`table` ``.
 #[must_use]
-pub fn table(name: &TableName) -> String {
+pub(crate) fn table(name: &TableName) -> String {
     qualified(&name.schema, &name.table)
 }
 
 /// `` `schema`.`name` ``.
 #[must_use]
-pub fn qualified(schema: &str, name: &str) -> String {
+pub(crate) fn qualified(schema: &str, name: &str) -> String {
     format!("{}.{}", identifier(schema), identifier(name))
 }
 
 /// `` `schema`.`table`.`column` ``.
 #[must_use]
-pub fn column(table_name: &TableName, name: &str) -> String {
+pub(crate) fn column(table_name: &TableName, name: &str) -> String {
     format!("{}.{}", table(table_name), identifier(name))
 }
 
 /// Text as a literal that no sql_mode can read differently: `'` doubled, and hex where a backslash or a control
 /// character occurs (NO_BACKSLASH_ESCAPES changes what `\` means).
 #[must_use]
-pub fn text(value: &str) -> String {
+pub(crate) fn text(value: &str) -> String {
     if value.chars().any(|character| character == '\\' || character.is_control()) {
         let mut quoted = String::with_capacity(value.len() * 2 + 12);
         quoted.push_str("_utf8mb4 ");
@@ -54,14 +54,14 @@ pub fn text(value: &str) -> String {
 
 /// `x'…'`.
 #[must_use]
-pub fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     let mut sql = String::new();
     push_hex(&mut sql, bytes);
     sql
 }
 
 /// Appends `x'…'`.
-pub fn push_hex(sql: &mut String, bytes: &[u8]) {
+pub(crate) fn push_hex(sql: &mut String, bytes: &[u8]) {
     sql.reserve(bytes.len() * 2 + 3);
     sql.push_str("x'");
     HEXLOWER.encode_append(bytes, sql);

@@ -15,7 +15,7 @@ use crate::transport::https::HttpsCertificate;
 use crate::transport::key::{ClusterKey, KeyError};
 
 /// How often the files of a certificate are read again. It is renewed weeks before the old one ends.
-const LOOK_PERIOD: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The files that are named, or a certificate of the cluster's CA for the names and addresses under which this peer may be asked.
 pub(super) fn of(config: &Config, key: &ClusterKey) -> Result<Arc<HttpsCertificate>, KeyError> {
@@ -35,7 +35,7 @@ pub(super) fn of(config: &Config, key: &ClusterKey) -> Result<Arc<HttpsCertifica
 pub(super) async fn renew(certificate: Arc<HttpsCertificate>, health: watch::Sender<PeerHealth>, stop: CancellationToken) {
     let report_end = || health.send_modify(|health| health.certificate_end_ms = certificate.end_ms());
     report_end();
-    while stop.run_until_cancelled(sleep(LOOK_PERIOD)).await.is_some() {
+    while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
         match certificate.read_again() {
             Ok(true) => info!("the renewed certificate is shown from now on"),
             Ok(false) => {}

@@ -21,7 +21,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 const ROUND_DELAY: Duration = Duration::from_millis(300);
 
 /// Returns once one seed answered or the time is up; fails only when a member refused this peer.
-pub async fn await_member(endpoint: &Endpoint, seeds: &[String]) -> Result<(), TransportError> {
+pub(crate) async fn await_member(endpoint: &Endpoint, seeds: &[String]) -> Result<(), TransportError> {
     let deadline = Instant::now() + WAIT_MAX;
     loop {
         for seed in seeds {

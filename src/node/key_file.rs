@@ -17,7 +17,7 @@ use crate::transport::https::HttpsCertificate;
 use crate::transport::key::{ClusterKey, KeyError};
 
 /// Time between two looks. A changed file must look the same twice: the first may show half a copy.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the endpoint's certificates as the file has them until stopped; `key` is what it was bound with.
 pub(super) async fn watch(
@@ -29,7 +29,7 @@ pub(super) async fn watch(
 ) {
     publish(&key, &me);
     let (mut before, mut judged, mut is_unreadable) = (Vec::new(), Vec::new(), false);
-    while stop.run_until_cancelled(sleep(LOOK_PERIOD)).await.is_some() {
+    while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
         let now = match tokio::fs::read(&path).await {
             Ok(now) => now,
             Err(error) => {
@@ -81,15 +81,15 @@ fn take_up(
     if next.is_same_file(key) {
         return Ok(None);
     }
-    if next.cluster_id() != me.cluster_id {
+    if next.cluster_id() != *me.cluster_id() {
         return Err(KeyError::OtherCluster {
             path: path.to_owned(),
             found: next.cluster_id(),
-            own: me.cluster_id.clone(),
+            own: me.cluster_id().clone(),
         });
     }
-    next.check_owner(&me.name)?;
-    me.endpoint.take_up(&next)?;
+    next.check_owner(me.name())?;
+    me.endpoint().take_up(&next)?;
     certificate.take_up(&next)?;
     Ok(Some(next))
 }

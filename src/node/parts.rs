@@ -27,11 +27,10 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::broadcast;
 use crate::actors::job_table::table::{JobTable, JobTableArgs};
 use crate::actors::peer::{Peer, PeerArgs, PeerMsg};
-use crate::actors::peer_context::PeerContext;
+use crate::actors::peer_context::{PeerContext, PeerContextArgs};
 use crate::actors::placement::reach::Reaching;
 use crate::actors::ports::Ports;
 use crate::actors::requests::continuous_verification;
-use crate::actors::tasks::link_rates::LinkRates;
 use crate::actors::{binlog_watch, cutover, incoming};
 use crate::commands::CommandRunner;
 use crate::commands::alerting::monitor;
@@ -161,8 +160,8 @@ impl Listeners {
     pub(super) fn run_file(&self, parts: &Parts) -> RunFile {
         RunFile {
             pid: std::process::id(),
-            name: parts.me.name.clone(),
-            peer: parts.me.endpoint.local_addr().to_string(),
+            name: parts.me.name().to_owned(),
+            peer: parts.me.endpoint().local_addr().to_string(),
             admin: address(&self.admin),
             http: address(&self.http),
         }
@@ -300,23 +299,18 @@ impl Parts {
         let own = endpoint.advertise_addr().to_string();
         let expects_others = seeds.iter().any(|seed| *seed != own);
         let (first_sync, has_synced) = watch::channel(FirstSync::default());
-        let me = PeerContext {
+        let args = PeerContextArgs {
             membership: start_gossip(config, seeds, listeners, generation, endpoint.clone())?,
             first_sync: has_synced,
-            name: config.name.clone(),
-            cluster_name: config.cluster_name.clone(),
-            memory_bytes: config.memory_bytes,
-            windows: PeerContext::window_budget(config.memory_bytes),
-            verify_feeds: Default::default(),
             clock: ports.clock.clone(),
             node,
             generation,
             cluster_id,
-            link_rates: LinkRates::new(config.links.clone(), config.datacenter.clone()),
             endpoint,
             spill,
             relays: RelayFolder::open(&config.data_dir, &store).map_err(|error| refuse(error.fault()))?,
         };
+        let me = PeerContext::new(config, args);
         let parts = Self::start_actors(me, ports.clone(), Arc::new(store), incoming, certificate).await?;
         let Parts {
             me,
@@ -328,11 +322,11 @@ impl Parts {
         } = &parts;
         let watched = key_file::watch(config.key_file.clone(), key, me.clone(), certificate.clone(), stop.clone());
         tasks.spawn(watched);
-        tasks.spawn(certificate::renew(certificate.clone(), handle.health.clone(), stop.clone()));
+        tasks.spawn(certificate::renew(certificate.clone(), handle.health().clone(), stop.clone()));
         tasks.spawn(table_exchange::run(
-            me.membership.clone(),
-            me.endpoint.clone(),
-            Arc::new(handle.jobs.clone()),
+            me.membership().clone(),
+            me.endpoint().clone(),
+            Arc::new(handle.jobs().clone()),
             expects_others,
             first_sync,
             stop.clone(),
@@ -374,11 +368,11 @@ impl Parts {
         let died =
             |error: &dyn std::fmt::Display| CommandError::local("peer", &error.to_string(), "actors that start", "report this");
         let (jobs, changed) = JobTable::start(JobTableArgs {
-            node: me.node.clone(),
-            name: me.name.clone(),
+            node: me.node().clone(),
+            name: me.name().to_owned(),
             store: store.clone(),
             records: loaded.records,
-            clock: me.clock.clone(),
+            clock: me.clock().clone(),
         })
         .map_err(|error| died(&error))?;
         // Before placement looks at the roster for the first time.
@@ -387,7 +381,7 @@ impl Parts {
         let tokens = Tokens::open(AccessStore::of(&store)).map_err(|error| refuse(error.fault()))?;
         let (audit, writer) = AuditLog::open(AccessStore::of(&store)).map_err(|error| refuse(error.fault()))?;
         let has_others = store.known_peers().is_ok_and(|known| !known.is_empty());
-        let revocations = Revocations::new(AccessStore::of(&store), me.endpoint.revocations().clone());
+        let revocations = Revocations::new(AccessStore::of(&store), me.endpoint().revocations().clone());
         let access = SharedAccess::new(me.clone(), tokens, revocations, audit, has_others);
         tasks.spawn(writer.run(stop.clone()));
         tasks.spawn(access.clone().run(stop.clone()));
@@ -407,15 +401,15 @@ impl Parts {
             return Err(died(&"the root did not answer"));
         };
         tasks.spawn(incoming::run(incoming, handle.clone(), stop.clone()));
-        tasks.spawn(known_peers::remember(store, me.membership.facts(), stop.clone()));
-        tasks.spawn(handle.timelines.clone().run(me.clone(), jobs.clone(), stop.clone()));
+        tasks.spawn(known_peers::remember(store, me.membership().facts(), stop.clone()));
+        tasks.spawn(handle.timelines().clone().run(me.clone(), jobs.clone(), stop.clone()));
         tasks.spawn(reaching.run(stop.clone()));
         tasks.spawn(continuous_verification::run(handle.clone(), stop.clone()));
         tasks.spawn(cutover::run(handle.clone(), stop.clone()));
         tasks.spawn(binlog_watch::run(handle.clone(), stop.clone()));
         let broadcast = tasks.spawn(broadcast::run(me.clone(), jobs.watch(), changed, stop.clone()));
         let root_task = watch_root(joined, &tasks);
-        info!(node = %me.node, boot = me.generation.0, "peer started");
+        info!(node = %me.node(), boot = me.generation().0, "peer started");
         Ok(Self {
             me,
             handle,
@@ -436,7 +430,7 @@ impl Parts {
 
     /// Returns when somebody asked this peer to leave, and how.
     pub(super) async fn leave_asked(&self) -> Leaving {
-        self.handle.drain.leave_asked().await
+        self.handle.drain().leave_asked().await
     }
 
     /// Returns what this peer announces if it ends without `peer leave`. That end counts as unplanned unless the peer was
@@ -467,7 +461,7 @@ impl Parts {
         // Released claims must arrive before this peer publishes that it leaves, or others wait for an owner that is not there. Broadcasting
         // ends with the job table, after the last push.
         let broadcast = async {
-            self.handle.jobs.close().await;
+            self.handle.jobs().close().await;
             let _ = (&mut self.broadcast).await;
         };
         if tokio::time::timeout(BROADCAST_TIME_MAX, broadcast).await.is_err() {

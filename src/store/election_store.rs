@@ -11,7 +11,7 @@ const ELECTIONS: TableDefinition<'static, &str, &[u8]> = TableDefinition::new("e
 const ELECTIONS_MAX: u64 = 10_000;
 
 /// Votes on a proposal, and returns the durable result.
-pub fn vote(store: &Store, election: &str, proposal: Proposal) -> Result<PaxosAcceptor, StoreError> {
+pub(crate) fn vote(store: &Store, election: &str, proposal: Proposal) -> Result<PaxosAcceptor, StoreError> {
     store.write(|txn| {
         let mut table = txn.open_table(ELECTIONS)?;
         let mut acceptor: PaxosAcceptor = match table.get(election)? {

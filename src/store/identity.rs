@@ -16,11 +16,11 @@ const DOT_BLOCK: u64 = 100;
 
 /// Numbers reserved on disk and not yet given out.
 #[derive(Debug)]
-pub struct DotBlock(Range<u64>);
+pub(crate) struct DotBlock(Range<u64>);
 
 impl DotBlock {
     /// Returns the next number of the block; `None` if it is used up.
-    pub fn take(&mut self) -> Option<u64> {
+    pub(crate) fn take(&mut self) -> Option<u64> {
         self.0.next()
     }
 }

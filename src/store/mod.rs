@@ -1,15 +1,15 @@
 //! Layer 2: the only files under data_dir: the database `peer.redb`, `run.json` and spilled rows.
 
-pub mod access_store;
+pub(crate) mod access_store;
 pub mod database;
-pub mod election_store;
-pub mod error;
-pub mod identity;
-pub mod job_store;
+pub(crate) mod election_store;
+pub(crate) mod error;
+pub(crate) mod identity;
+pub(crate) mod job_store;
 pub mod relay_log;
-pub mod run_file;
+pub(crate) mod run_file;
 pub mod spill;
-pub mod spill_map;
+pub(crate) mod spill_map;
 
 pub use database::Store;
 pub use error::StoreError;

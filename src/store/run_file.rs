@@ -14,7 +14,7 @@ use crate::store::StoreError;
 use crate::store::database::{failed, sync_folder};
 
 /// Name of the file in data_dir.
-pub const RUN_FILE_NAME: &str = "run.json";
+pub(crate) const RUN_FILE_NAME: &str = "run.json";
 
 /// A running peer and its addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -16,7 +16,7 @@ const ENTRIES: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new("en
 
 /// The newest value of each key.
 #[derive(Debug)]
-pub struct SpillMap {
+pub(crate) struct SpillMap {
     folder: SpillFolder,
     recent: HashMap<Vec<u8>, Vec<u8>>,
     recent_bytes: usize,
@@ -27,7 +27,7 @@ pub struct SpillMap {
 impl SpillMap {
     /// Makes an empty map, which has no file yet.
     #[must_use]
-    pub fn new(folder: SpillFolder) -> Self {
+    pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {
             folder,
             recent: HashMap::new(),
@@ -37,7 +37,7 @@ impl SpillMap {
     }
 
     /// Sets the value of a key. It may wait for the disk.
-    pub fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), StoreError> {
+    pub(crate) fn insert(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), StoreError> {
         self.recent_bytes += key.len() + value.len() + ENTRY_BYTES;
         self.recent.insert(key, value);
         if self.recent_bytes < MEMORY_BYTES {
@@ -49,7 +49,7 @@ impl SpillMap {
     }
 
     /// Returns the value of a key; `None` if it has none.
-    pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let read = |database: &Database| -> Result<_, redb::Error> {
             Ok(database
                 .begin_read()?

@@ -16,7 +16,7 @@ use crate::telemetry::log_format::LogFormat;
 use crate::telemetry::log_output::LogOutput;
 
 /// What is logged when nothing is said: our own states, and only the troubles of the crates below.
-pub const FILTER_DEFAULT: &str = "warn,peer=info";
+pub(crate) const FILTER_DEFAULT: &str = "warn,peer=info";
 
 /// The log of this process, once there is one.
 static LOG: OnceLock<Log> = OnceLock::new();
@@ -28,7 +28,7 @@ struct Log {
 
 /// The log is as it was; the caller tells the operator.
 #[derive(Debug, Error)]
-pub enum LogError {
+pub(crate) enum LogError {
     /// The text is not a filter.
     #[error("`{found}` is not a filter such as `info` or `peer=debug,quinn=warn`: {reason}")]
     Filter {
@@ -52,7 +52,7 @@ pub enum LogError {
 ///
 /// # Errors
 /// The filter does not parse, or a log is there already.
-pub fn init(filter: Option<&str>, format: LogFormat) -> Result<(), LogError> {
+pub(crate) fn init(filter: Option<&str>, format: LogFormat) -> Result<(), LogError> {
     let (levels, filter) = reload::Layer::new(parse(filter.filter(|text| !text.is_empty()).unwrap_or(FILTER_DEFAULT))?);
     let output = LogOutput::start(std::io::stderr(), format)?;
     let filtered = Registry::default().with(levels).with(filter_fn(is_allowed));
@@ -74,7 +74,7 @@ pub fn init(filter: Option<&str>, format: LogFormat) -> Result<(), LogError> {
 ///
 /// # Errors
 /// There is no log.
-pub fn filter() -> Result<String, LogError> {
+pub(crate) fn filter() -> Result<String, LogError> {
     LOG.get()
         .and_then(|log| log.filter.with_current(ToString::to_string).ok())
         .ok_or(LogError::Absent)
@@ -84,7 +84,7 @@ pub fn filter() -> Result<String, LogError> {
 ///
 /// # Errors
 /// It does not parse, or there is no log.
-pub fn set_filter(text: &str) -> Result<(), LogError> {
+pub(crate) fn set_filter(text: &str) -> Result<(), LogError> {
     let filter = parse(text)?;
     LOG.get()
         .and_then(|log| log.filter.reload(filter).ok())
@@ -92,7 +92,7 @@ pub fn set_filter(text: &str) -> Result<(), LogError> {
 }
 
 /// Waits until the lines so far are written; called before the process ends.
-pub fn flush() {
+pub(crate) fn flush() {
     if let Some(log) = LOG.get() {
         log.output.flush();
     }

@@ -27,7 +27,7 @@ enum Message {
 
 /// Where the subscriber writes; never fails and never waits.
 #[derive(Clone)]
-pub struct LogOutput {
+pub(crate) struct LogOutput {
     messages: SyncSender<Message>,
     lost: Arc<AtomicU64>,
 }
@@ -37,7 +37,7 @@ impl LogOutput {
     ///
     /// # Errors
     /// The system gives no thread.
-    pub fn start(to: impl Write + Send + 'static, format: LogFormat) -> io::Result<Self> {
+    pub(crate) fn start(to: impl Write + Send + 'static, format: LogFormat) -> io::Result<Self> {
         let (messages, queue) = sync_channel(LINES_MAX);
         let lost = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&lost);
@@ -48,7 +48,7 @@ impl LogOutput {
     }
 
     /// Waits until the lines so far are written, for a second at most.
-    pub fn flush(&self) {
+    pub(crate) fn flush(&self) {
         let (done, is_done) = sync_channel(1);
         // A full queue means that nobody reads: there is nothing to wait for.
         if self.messages.try_send(Message::Flush(done)).is_ok() {

@@ -1,8 +1,7 @@
-//! Layer 1: log fields and metrics, named in one place.
+//! Layer 1: logs, and metrics that are named in one place.
 
-pub mod fields;
-pub mod log;
-pub mod log_format;
+pub(crate) mod log;
+pub(crate) mod log_format;
 mod log_output;
 pub mod metrics;
-pub mod terminal;
+pub(crate) mod terminal;

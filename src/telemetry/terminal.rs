@@ -15,7 +15,7 @@ const EXIT_FAILED: i32 = 1;
 const EXIT_PIPE: i32 = 141;
 
 /// Prints text; what would act on the terminal is left out.
-pub fn put(text: &str) {
+pub(crate) fn put(text: &str) {
     let mut stdout = io::stdout().lock();
     if let Err(error) = stdout.write_all(printable(text).as_bytes()).and_then(|()| stdout.flush()) {
         if error.kind() == ErrorKind::BrokenPipe {
@@ -27,12 +27,12 @@ pub fn put(text: &str) {
 }
 
 /// Prints a line.
-pub fn line(text: &str) {
+pub(crate) fn line(text: &str) {
     put(&format!("{text}\n"));
 }
 
 /// A text on the terminal that is drawn anew in its own place.
-pub struct LiveScreen {
+pub(crate) struct LiveScreen {
     /// Lines that were drawn last.
     lines: usize,
 }
@@ -40,12 +40,12 @@ pub struct LiveScreen {
 impl LiveScreen {
     /// A screen below what was printed so far; `None` if stdout is no terminal.
     #[must_use]
-    pub fn of_stdout() -> Option<Self> {
+    pub(crate) fn of_stdout() -> Option<Self> {
         io::stdout().is_terminal().then_some(Self { lines: 0 })
     }
 
     /// Draws a text in the place of the last one. Its lines must fit the terminal.
-    pub fn show(&mut self, text: &str) {
+    pub(crate) fn show(&mut self, text: &str) {
         let text = printable(text);
         // Up to the first line of the last text, and everything below goes.
         let up = if self.lines > 0 {
@@ -64,12 +64,12 @@ impl LiveScreen {
 }
 
 /// Writes something to stderr, if it can be written.
-pub fn talk(text: &str) {
+pub(crate) fn talk(text: &str) {
     let mut stderr = io::stderr().lock();
     let _ = stderr.write_all(printable(text).as_bytes()).and_then(|()| stderr.flush());
 }
 
 /// Says a line.
-pub fn talk_line(text: &str) {
+pub(crate) fn talk_line(text: &str) {
     talk(&format!("{text}\n"));
 }

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_version_is_looked_at_first() {
+    fn the_version_is_checked_first() {
         let all_wrong = Hello {
             wire_version: 2,
             cluster_name: "test".into(),

@@ -43,13 +43,13 @@ pub(super) struct LinkControl {
 
 impl LinkControl {
     /// A copy of a connection's state as it is now; the rate is the connection's own.
-    pub fn of(connection: &Connection) -> Box<Self> {
+    pub(crate) fn of(connection: &Connection) -> Box<Self> {
         let state = connection.congestion_state().into_any();
         state.downcast().expect("`quic` gives every connection this control")
     }
 
     /// Keeps this rate from now on; 0: Cubic decides.
-    pub fn keep(&self, rate: u64) {
+    pub(crate) fn keep(&self, rate: u64) {
         self.rate.store(rate, Ordering::Relaxed);
     }
 

@@ -18,14 +18,14 @@ type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
 
 /// Connections out, by address.
 #[derive(Debug)]
-pub struct Links {
+pub(crate) struct Links {
     slots: Mutex<HashMap<SocketAddr, Slot>>,
     handshakes: Handshakes,
 }
 
 /// A connection and whether it was there before.
 #[derive(Debug)]
-pub struct Link {
+pub(crate) struct Link {
     /// The connection.
     pub connection: Connection,
     /// It was made for an earlier stream, so it may be dead without anybody knowing.
@@ -35,7 +35,7 @@ pub struct Link {
 impl Links {
     /// No connection yet. `handshakes` hears which addresses have shown the cluster's key.
     #[must_use]
-    pub fn new(handshakes: Handshakes) -> Self {
+    pub(crate) fn new(handshakes: Handshakes) -> Self {
         Self {
             slots: Mutex::default(),
             handshakes,
@@ -46,7 +46,7 @@ impl Links {
     ///
     /// # Errors
     /// What ended the attempt. The caller bounds the time.
-    pub async fn get(
+    pub(crate) async fn get(
         &self,
         endpoint: &quinn::Endpoint,
         client: &quinn::ClientConfig,
@@ -82,7 +82,7 @@ impl Links {
     }
 
     /// Makes the next stream use a new connection. Streams on the old one go on: it may only be slow.
-    pub fn forget(&self, addr: SocketAddr) {
+    pub(crate) fn forget(&self, addr: SocketAddr) {
         self.lock().remove(&addr);
     }
 

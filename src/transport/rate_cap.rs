@@ -35,7 +35,7 @@ pub(super) struct RateCap {
 
 impl RateCap {
     /// Of a connection whose round trip is not known yet.
-    pub fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             gain: GAIN_MAX,
             round_trip: None,
@@ -46,7 +46,7 @@ impl RateCap {
     }
 
     /// So many bytes arrived.
-    pub fn on_ack(&mut self, now: Instant, bytes: u64, rtt: &RttEstimator) {
+    pub(crate) fn on_ack(&mut self, now: Instant, bytes: u64, rtt: &RttEstimator) {
         self.round_trip = Some(rtt.min());
         self.acked += bytes;
         if now.duration_since(self.round_began) >= rtt.get() {
@@ -55,7 +55,7 @@ impl RateCap {
     }
 
     /// So many bytes were lost; `is_persistent`: nothing else was sent for a while that arrived.
-    pub fn on_loss(&mut self, now: Instant, is_persistent: bool, bytes: u64) {
+    pub(crate) fn on_loss(&mut self, now: Instant, is_persistent: bool, bytes: u64) {
         self.lost += bytes;
         if is_persistent {
             self.end_round(now);
@@ -63,7 +63,7 @@ impl RateCap {
     }
 
     /// Bytes that may be in flight at `rate` bytes per second.
-    pub fn window(&self, rate: u64) -> u64 {
+    pub(crate) fn window(&self, rate: u64) -> u64 {
         let round_trip = self.round_trip.unwrap_or_default().as_secs_f64();
         WINDOW_MIN.max((rate as f64 * round_trip * self.gain) as u64)
     }

@@ -25,7 +25,7 @@ pub(super) struct SendWindow {
 
 impl SendWindow {
     /// Of a connection that may buffer so many bytes.
-    pub fn new(connection: Connection, bytes_max: u64) -> Self {
+    pub(crate) fn new(connection: Connection, bytes_max: u64) -> Self {
         Self {
             connection,
             bytes: 0,
@@ -35,18 +35,18 @@ impl SendWindow {
     }
 
     /// The connection.
-    pub fn connection(&self) -> &Connection {
+    pub(crate) fn connection(&self) -> &Connection {
         &self.connection
     }
 
     /// Makes the connection keep this rate; 0: Cubic decides.
-    pub fn keep_rate(&mut self, rate: u64) {
+    pub(crate) fn keep_rate(&mut self, rate: u64) {
         self.kept_rate = Some(rate);
         self.follow();
     }
 
     /// Takes the congestion window of now.
-    pub fn follow(&mut self) {
+    pub(crate) fn follow(&mut self) {
         let control = LinkControl::of(&self.connection);
         // Told each time: when the other side's address changes, quinn makes a new control.
         if let Some(rate) = self.kept_rate {

@@ -24,10 +24,10 @@ use crate::transport::key::{ClusterKey, KeyError, Leaf, node_id_in};
 const PROTOCOL: &[u8] = b"peer/1";
 
 /// Name put into the client's handshake. Nobody looks at it: identity is in the certificate.
-pub const SERVER_NAME: &str = "cluster.peer";
+pub(crate) const SERVER_NAME: &str = "cluster.peer";
 
 /// The two sides of TLS.
-pub struct TlsConfigs {
+pub(crate) struct TlsConfigs {
     /// For connections out.
     pub client: rustls::ClientConfig,
     /// For connections in.
@@ -38,7 +38,7 @@ pub struct TlsConfigs {
 ///
 /// # Errors
 /// [`KeyError`] when the node id or a CA cannot be used.
-pub fn configs(key: &ClusterKey, node_id: &NodeId) -> Result<TlsConfigs, KeyError> {
+pub(crate) fn configs(key: &ClusterKey, node_id: &NodeId) -> Result<TlsConfigs, KeyError> {
     let made = |reason: String| KeyError::Make {
         what: "TLS configuration",
         reason,
@@ -128,7 +128,7 @@ impl ResolvesServerCert for Leaves {
 ///
 /// # Errors
 /// [`TransportError::Nameless`] for a certificate that no peer made for itself.
-pub fn peer_of(connection: &quinn::Connection) -> Result<NodeId, TransportError> {
+pub(crate) fn peer_of(connection: &quinn::Connection) -> Result<NodeId, TransportError> {
     let addr: SocketAddr = connection.remote_address();
     let node = chain_of(connection).first().and_then(node_id_in);
     node.ok_or(TransportError::Nameless { addr })

@@ -24,13 +24,13 @@ const CODEC_ID: u8 = 1;
 const SCHEMA_VERSION: u8 = 1;
 
 /// Length of the prefix in bytes.
-pub const PREFIX_BYTES: usize = 2;
+pub(crate) const PREFIX_BYTES: usize = 2;
 
 const CONFIG: Configuration<LittleEndian, Varint, Limit<MEMORY_MAX>> = bincode::config::standard().with_limit::<MEMORY_MAX>();
 
 /// Encodes a value behind the two byte prefix.
 #[must_use]
-pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
+pub(crate) fn encode<T: Encode>(value: &T) -> Vec<u8> {
     let mut bytes = vec![CODEC_ID, SCHEMA_VERSION];
     bincode::encode_into_std_write(value, &mut bytes, CONFIG)
         .expect("a Vec takes every byte, wire types hold no locks or clocks, and JSON has only text keys");
@@ -41,7 +41,7 @@ pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
 ///
 /// # Errors
 /// [`WireError`] says which of these it was; no input panics.
-pub fn decode<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<T, WireError> {
+pub(crate) fn decode<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<T, WireError> {
     let (value, consumed) = decode_front(bytes, limit)?;
     if consumed != bytes.len() {
         return Err(WireError::Trailing {
@@ -58,7 +58,7 @@ pub fn decode<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<T, WireError>
 ///
 /// # Errors
 /// As [`decode`], except for bytes that are left over.
-pub fn decode_front<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<(T, usize), WireError> {
+pub(crate) fn decode_front<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<(T, usize), WireError> {
     if bytes.len() > limit {
         return Err(WireError::TooLong {
             what: "a message",

@@ -12,7 +12,7 @@ use crate::core::access::audit::{AuditRecord, AuditSeen};
 use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::alert::health::PeerHealth;
-use crate::core::apply::conflict::TargetLook;
+use crate::core::apply::conflict::TargetInspection;
 use crate::core::check::report::{CheckQuestion, CheckReport};
 use crate::core::check::table_plan::TablesPlan;
 use crate::core::cutover::server_order::{ServerAnswer, ServerOrder};
@@ -261,7 +261,7 @@ pub enum Request {
         question: Json<CheckQuestion>,
     },
     /// What does a job's target hold of it, as read from there? Changes nothing.
-    LookAtTarget {
+    InspectTarget {
         /// The job.
         job: JobName,
         /// Its incarnation.
@@ -365,10 +365,10 @@ pub enum Response {
         /// What was found.
         report: Json<CheckReport>,
     },
-    /// To `LookAtTarget`.
+    /// To `InspectTarget`.
     TargetSeen {
         /// What the target holds.
-        look: Json<TargetLook>,
+        inspection: Json<TargetInspection>,
     },
     /// To `DigestRows`.
     RowsDigested {

@@ -117,8 +117,8 @@ golden! {
     plan_tables_is_these_bytes: Request::PlanTables { spec: Json::new(spec()) } => with_json("010106", SPEC, "");
     tables_planned_is_these_bytes: Response::TablesPlanned { plan: Json::new(TablesPlan::default()) } => with_json("010107", r#"{"tables":null,"faults":[]}"#, "");
     can_serve_is_these_bytes: Request::CanServe { spec: Json::new(spec()) } => with_json("010107", SPEC, "");
-    look_at_target_is_these_bytes: Request::LookAtTarget { job: JobName("j".into()), incarnation: Incarnation(1), spec: Json::new(spec()) } => with_json("010109016a01", SPEC, "");
-    target_seen_is_these_bytes: Response::TargetSeen { look: Json::new(TargetLook::default()) } => with_json("01010a", r#"{"executed":"","list":{"total":0,"pruned":0,"conflicts":[]}}"#, "");
+    inspect_target_is_these_bytes: Request::InspectTarget { job: JobName("j".into()), incarnation: Incarnation(1), spec: Json::new(spec()) } => with_json("010109016a01", SPEC, "");
+    target_seen_is_these_bytes: Response::TargetSeen { inspection: Json::new(TargetInspection::default()) } => with_json("01010a", r#"{"executed":"","list":{"total":0,"pruned":0,"conflicts":[]}}"#, "");
     serves_is_these_bytes: Response::Serves { is_able: true } => "01010801";
     check_is_these_bytes: Request::Check { question: Json::new(CheckQuestion::of(Part::Reach, &spec())) } => with_json("010108", &format!(r#"{{"part":"reach","spec":{SPEC},"is_known":false}}"#), "");
     checked_is_these_bytes: Response::Checked { report: Json::new(CheckReport::default()) } => with_json("010109", r#"{"received_us":0,"answered_us":0,"source_lost":null,"target_lost":null,"findings":[],"source":null,"clock":null}"#, "");

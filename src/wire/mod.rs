@@ -1,12 +1,12 @@
 //! Layer 1: bytes, pure: frames, batches, compression, limits; versioned.
 
 pub mod batch;
-pub mod codec;
+pub(crate) mod codec;
 pub mod compress;
 pub mod error;
 pub mod frame;
 pub mod json;
 pub mod message;
-pub mod pieces;
+pub(crate) mod pieces;
 mod txn_head;
 mod weight;

@@ -11,7 +11,7 @@ use crate::wire::frame::{DATA, DATA_BYTES_MAX, DATA_PIECE, Frame};
 const PIECE_BYTES: usize = 1024 * 1024;
 
 /// The frames of a batch: one, or pieces.
-pub fn frames(body: Bytes) -> impl Iterator<Item = Frame> {
+pub(crate) fn frames(body: Bytes) -> impl Iterator<Item = Frame> {
     let mut rest = Some(body);
     std::iter::from_fn(move || {
         let mut body = rest.take()?;
@@ -25,7 +25,7 @@ pub fn frames(body: Bytes) -> impl Iterator<Item = Frame> {
 
 /// Puts the pieces of a batch together again.
 #[derive(Debug)]
-pub struct Pieces {
+pub(crate) struct Pieces {
     held: Vec<u8>,
     bytes_max: usize,
 }
@@ -33,7 +33,7 @@ pub struct Pieces {
 impl Pieces {
     /// Holds at most so many bytes.
     #[must_use]
-    pub fn new(bytes_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize) -> Self {
         Self {
             held: Vec::new(),
             bytes_max,
@@ -44,7 +44,7 @@ impl Pieces {
     ///
     /// # Errors
     /// [`WireError::TooLong`] when they are more than is held.
-    pub fn take(&mut self, frame: Frame) -> Result<Option<Bytes>, WireError> {
+    pub(crate) fn take(&mut self, frame: Frame) -> Result<Option<Bytes>, WireError> {
         let is_last = frame.kind == DATA;
         if self.held.is_empty() && is_last {
             return Ok(Some(frame.body));

@@ -24,7 +24,7 @@ pub(super) struct GtidHead {
 
 impl GtidHead {
     /// The head of a GTID.
-    pub fn of(gtid: &Gtid) -> Self {
+    pub(crate) fn of(gtid: &Gtid) -> Self {
         Self {
             uuid: gtid.source.uuid,
             tag: gtid.source.tag.clone(),
@@ -33,7 +33,7 @@ impl GtidHead {
     }
 
     /// The GTID of this head.
-    pub fn into_gtid(self) -> Gtid {
+    pub(crate) fn into_gtid(self) -> Gtid {
         let source = SourceId {
             uuid: self.uuid,
             tag: self.tag,
@@ -61,7 +61,7 @@ pub(super) struct TxnHead {
 
 impl TxnHead {
     /// The head of a part whose changes have these heads.
-    pub fn of(part: &TxnPart, changes: Vec<ChangeHead>) -> Self {
+    pub(crate) fn of(part: &TxnPart, changes: Vec<ChangeHead>) -> Self {
         Self {
             gtid: GtidHead::of(&part.gtid),
             is_first: part.is_first,
@@ -76,7 +76,7 @@ impl TxnHead {
     }
 
     /// The part, with the changes that were read apart.
-    pub fn into_part(self, changes: Vec<Change>, prepared: Option<Gtid>) -> TxnPart {
+    pub(crate) fn into_part(self, changes: Vec<Change>, prepared: Option<Gtid>) -> TxnPart {
         TxnPart {
             gtid: self.gtid.into_gtid(),
             is_first: self.is_first,
@@ -115,7 +115,7 @@ struct StatementHead {
 
 impl DetailsHead {
     /// The head of these details.
-    pub fn of(details: &LogDetails) -> Self {
+    pub(crate) fn of(details: &LogDetails) -> Self {
         let statement = |places: &[RowPlace]| StatementHead {
             query: places[0].query.as_deref().map(str::to_owned),
             rows: places.iter().map(|place| (place.offset, place.row)).collect(),
@@ -129,7 +129,7 @@ impl DetailsHead {
     }
 
     /// The details of this head.
-    pub fn into_details(self) -> LogDetails {
+    pub(crate) fn into_details(self) -> LogDetails {
         let places = self.statements.into_iter().flat_map(|statement| {
             let query: Option<Arc<str>> = statement.query.map(Arc::from);
             statement.rows.into_iter().map(move |(offset, row)| RowPlace {

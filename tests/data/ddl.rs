@@ -1,4 +1,4 @@
-//! Changes of definitions on two real servers: what is on the source is on the target, rows and definitions.
+//! Schema changes on two real servers: what is on the source is on the target, rows and definitions.
 //!
 //! One peer runs both tasks here; the kills are in `ddl_kills`.
 

@@ -1,4 +1,4 @@
-//! Kills of the sink's peer around changes of definitions: each is carried out once, nothing is lost.
+//! Kills of the sink's peer around schema changes: each is carried out once, nothing is lost.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,4 +1,4 @@
-//! Changes of definitions of tables that are not on the target as on the source: other names, columns, rows, kinds.
+//! Schema changes of tables that are not on the target as on the source: other names, columns, rows, kinds.
 
 #![allow(clippy::unwrap_used)]
 

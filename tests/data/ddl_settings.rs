@@ -1,4 +1,4 @@
-//! Changes of definitions whose meaning lies around the statement: in its session, its server's version and its schema.
+//! Schema changes whose meaning lies around the statement: in its session, its server's version and its schema.
 //!
 //! The two servers differ in version, time zone, `explicit_defaults_for_timestamp` and `sql_mode`, as real ones do.
 

@@ -1,4 +1,4 @@
-//! Changes of definitions that only the source's version or the client's character set makes readable.
+//! Schema changes that only the source's version or the client's character set makes readable.
 
 #![allow(clippy::unwrap_used)]
 

@@ -76,7 +76,7 @@ async fn a_wrong_epoch_commits_nothing() {
 }
 
 #[tokio::test]
-async fn a_takeover_puts_its_epoch_where_the_turns_look() {
+async fn a_takeover_puts_its_epoch_where_progress_commits_check_it() {
     let bed = Bed::new("epoch_in_both").await;
     drop(bed.started("a").await);
     let new = bed.acquire("b").await;

@@ -23,7 +23,7 @@ use support::job::job_spec;
 use support::line::Line;
 use support::servers::servers;
 use support::sink_bench::{SOON, SinkBench, Source, batch};
-use support::target::{Bed, SOURCE_UUID, gtids, insert, part, row, update};
+use support::target::{Bed, SOURCE_UUID, gtids, insert, mysql_sink, part, row, update};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +41,7 @@ fn spec(bed: &Bed, group_bytes: u64) -> JobSpec {
 /// A running sink flow and the table that it writes.
 async fn start(group_bytes: u64) -> (Bed, SinkBench) {
     let bed = Bed::new("sinkflow").await;
-    let bench = SinkBench::start::<Target>(spec(&bed, group_bytes));
+    let bench = SinkBench::start::<Target>(spec(&bed, group_bytes), mysql_sink);
     (bed, bench)
 }
 
@@ -55,7 +55,8 @@ async fn streaming(bed: &Bed, bench: &mut SinkBench) -> Source {
 
 fn start_as(bench: &mut SinkBench, generation: u64) {
     (bench.args.generation, bench.stop) = (Generation(generation), CancellationToken::new());
-    bench.flow = tokio::spawn(sink_flow::run::<Target>(bench.args.clone(), bench.stop.clone()));
+    let sink = mysql_sink(&bench.args.spec);
+    bench.flow = tokio::spawn(sink_flow::run::<Target>(bench.args.clone(), sink, bench.stop.clone()));
 }
 
 /// The peer's process is killed, and its next start takes the job.
@@ -328,7 +329,8 @@ async fn a_newer_owner_ends_the_older_one_quietly() {
         status,
         ..bench.args.clone()
     };
-    let newer = tokio::spawn(sink_flow::run::<Target>(newer, newer_stop.clone()));
+    let sink = mysql_sink(&newer.spec);
+    let newer = tokio::spawn(sink_flow::run::<Target>(newer, sink, newer_stop.clone()));
     let mut second = bench.subscribed().await;
     assert_eq!(second.subscribe.epoch, Epoch(2));
     let _ = source.stream.send_frame(batch(&[txn(11, vec![added(11)])])).await;
@@ -349,7 +351,7 @@ async fn a_target_that_falls_silent_is_left_to_another_peer_within_seconds() {
     let bed = Bed::new("silent").await;
     let mut spec = spec(&bed, GROUP_BYTES);
     spec.sink.endpoint_mut().port = line.port;
-    let mut bench = SinkBench::start::<Target>(spec);
+    let mut bench = SinkBench::start::<Target>(spec, mysql_sink);
     let mut source = streaming(&bed, &mut bench).await;
     line.die();
     source.send(&[txn(11, vec![added(11)])]).await;
@@ -376,7 +378,7 @@ async fn a_statement_that_takes_long_on_a_living_target_is_waited_for() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sink_that_reaches_no_source_relocates_to_a_peer_that_does() {
     let bed = Bed::new("relocate").await;
-    let mut bench = SinkBench::start_beside::<Target>(spec(&bed, GROUP_BYTES), Some("bj-1"));
+    let mut bench = SinkBench::start_beside::<Target>(spec(&bed, GROUP_BYTES), mysql_sink, Some("bj-1"));
     let _source = streaming(&bed, &mut bench).await;
     bench.source.shutdown().await;
     // Two tries of 5 s.

@@ -9,12 +9,12 @@ use std::io::Write as _;
 use std::path::PathBuf;
 
 use peer::config::job::parse_job;
-use peer::core::apply::conflict::{ConflictList, TargetLook};
+use peer::core::apply::conflict::{ConflictList, TargetInspection};
 use peer::core::check::finding::Finding;
 use peer::core::disposition::Disposition;
 use peer::core::fault::Fault;
 use peer::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, SourceEpoch};
-use peer::core::job::spec::{JobSpec, SinkSpec};
+use peer::core::job::spec::JobSpec;
 use peer::core::job::status::SinkPhase;
 use peer::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
 use peer::core::row::change::{Change, Row};
@@ -44,10 +44,9 @@ struct Files {
 }
 
 impl Files {
-    /// The folder stands where other sinks have a host.
-    fn of(spec: &SinkSpec) -> Self {
+    fn of(folder: &TempDir) -> Self {
         Self {
-            folder: spec.mysql().meta_schema.clone().into(),
+            folder: folder.path().to_owned(),
         }
     }
 
@@ -102,8 +101,8 @@ impl OwnershipStore for Files {
         }))
     }
 
-    async fn inspect_progress(&self, _: &JobId) -> Result<TargetLook, FlowError> {
-        Ok(TargetLook {
+    async fn inspect_progress(&self, _: &JobId) -> Result<TargetInspection, FlowError> {
+        Ok(TargetInspection {
             executed: self.progress().executed.gtids().clone(),
             list: ConflictList::default(),
         })
@@ -229,22 +228,23 @@ impl JsonLines {
 }
 
 impl Sink for JsonLines {
+    type Spec = Files;
     type Ownership = Files;
 
-    fn ownership(spec: &SinkSpec) -> Files {
-        Files::of(spec)
+    fn ownership(spec: &Files) -> Files {
+        spec.clone()
     }
 
-    async fn examine(_: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+    async fn examine(_: &Files, _: &JobSpec) -> Result<Vec<Finding>, FlowError> {
         Ok(Vec::new())
     }
 
-    async fn unreachable(_: &SinkSpec) -> FlowError {
+    async fn unreachable(_: &Files) -> FlowError {
         std::future::pending().await
     }
 
-    async fn acquire(spec: &SinkSpec, request: AcquireRequest) -> Result<Self, FlowError> {
-        let files = Files::of(spec);
+    async fn acquire(spec: &Files, request: AcquireRequest) -> Result<Self, FlowError> {
+        let files = spec.clone();
         let epoch = Epoch(files.epoch().unwrap_or_default().max(request.epoch_seen).0 + 1);
         std::fs::write(files.folder.join("fence"), epoch.to_string()).unwrap();
         Ok(Self {
@@ -322,9 +322,7 @@ table = "orders"
 
 /// A sink flow that writes into the folder.
 fn start(folder: &TempDir) -> SinkBench {
-    let mut spec = parse_job(JOB).unwrap();
-    spec.sink.as_mysql_mut().unwrap().meta_schema = folder.path().to_str().unwrap().into();
-    SinkBench::start::<JsonLines>(spec)
+    SinkBench::start::<JsonLines>(parse_job(JOB).unwrap(), |_| Files::of(folder))
 }
 
 fn set(last: u64) -> GtidSet {
@@ -402,7 +400,7 @@ async fn another_kind_of_sink_copies_follows_and_resumes_behind_the_same_flow() 
     assert_eq!(source.progress.executed, set(11).into());
     source.send(&[part(12, true, true)]).await;
     bench.until_applied(&set(12)).await;
-    let found = Files::of(&bench.args.spec.sink.kind).rows();
+    let found = Files::of(&folder).rows();
     let expected = [("copy", 1), ("copy", 2), ("insert", 11), ("insert", 12)];
     assert_eq!(found, expected.map(|(change, id)| (change.to_owned(), json!([id]))));
     bench.end().await;
@@ -425,7 +423,7 @@ async fn another_kind_of_sink_ends_when_it_is_fenced_out() {
         epoch_seen: Epoch(0),
         protection: std::time::Duration::ZERO,
     };
-    let files = Files::of(&bench.args.spec.sink.kind);
+    let files = Files::of(&folder);
     let ended = files.fence_out(&request).await.unwrap().expect("an owner");
     assert_eq!((ended.before.epoch, ended.epoch), (Epoch(1), Epoch(2)));
     source.send(&[part(11, true, true)]).await;

@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 
 use chitchat::{ChitchatId, Serializable};
 use gossip_node::{Network, Node};
-use peer::core::ids::{Generation, JobName};
+use peer::core::ids::{Epoch, Generation, JobName};
 use peer::core::job::spec::Task;
+use peer::core::job::task_report::TaskBrief;
 use peer::core::member::{Member, MemberState, TaskCounts};
 use peer::gossip::keys::{Profile, TASK_BYTES_MAX, VALUE_BYTES_MAX};
 use peer::gossip::membership::GOSSIP_INTERVAL;
@@ -62,7 +63,10 @@ async fn five_peers_find_each_other_and_hear_facts() {
     let task = TaskFact {
         job: JobName("orders".into()),
         kind: Task::Sink,
-        state: r#"{"epoch":3}"#.into(),
+        brief: Some(TaskBrief {
+            epoch: Epoch(3),
+            ..TaskBrief::default()
+        }),
     };
     let counts = TaskCounts { source: 0, sink: 1 };
     for fact in [Fact::Task(task.clone()), Fact::Tasks(counts), Fact::Draining(true)] {
@@ -197,11 +201,16 @@ async fn what_gossip_cannot_carry_is_refused() {
     let refused = Membership::start(config, node.endpoint.clone());
     assert!(matches!(refused.err(), Some(GossipError::ValueTooLong { .. })));
 
+    let brief = |error: String| TaskBrief {
+        error: Some(error),
+        ..TaskBrief::default()
+    };
+    let empty_bytes = serde_json::to_string(&brief(String::new())).unwrap().len();
     let task = |n: usize, bytes: usize| {
         Fact::Task(TaskFact {
             job: JobName(format!("job-{n}")),
             kind: Task::Source,
-            state: "x".repeat(bytes),
+            brief: Some(brief("x".repeat(bytes - empty_bytes))),
         })
     };
     let refused = node.membership.set(&task(0, TASK_BYTES_MAX + 1));

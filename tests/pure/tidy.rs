@@ -291,6 +291,35 @@ fn cited_paths(text: &str) -> impl Iterator<Item = &str> {
     text.split('`').skip(1).step_by(2).filter(is_path)
 }
 
+/// Returns the documents that a comment cites, each with its anchor if it has one, as in `docs/algorithms/copy.md#scope`.
+fn cited_documents(comment: &str) -> Vec<(&str, Option<&str>)> {
+    let mut cited = Vec::new();
+    for word in comment.split(|c: char| !c.is_ascii_alphanumeric() && !"_-/.#".contains(c)) {
+        let word = word.trim_end_matches('.');
+        let (path, anchor) = word.split_once('#').map_or((word, None), |(path, id)| (path, Some(id)));
+        if path.starts_with("docs/") && Path::new(path).extension().is_some_and(|end| end == "md") {
+            cited.push((path, anchor));
+        }
+    }
+    cited
+}
+
+/// Returns whether a document has this anchor, as `<a id="…">` or as the slug of a heading.
+fn has_anchor(document: &str, anchor: &str) -> bool {
+    let mut is_code = false;
+    for line in document.lines() {
+        is_code ^= line.starts_with("```");
+        if !is_code && line.starts_with('#') {
+            let mut slug = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+            slug.retain(|c| c.is_alphanumeric() || "-_".contains(c));
+            if slug == anchor {
+                return true;
+            }
+        }
+    }
+    document.contains(&format!("<a id=\"{anchor}\">"))
+}
+
 #[test]
 fn what_the_documents_cite_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -317,7 +346,20 @@ fn what_the_documents_cite_exists() {
         let absent = text.lines().flat_map(cited_paths).filter(|path| !exists(path));
         breaches.extend(absent.map(|path| format!("{}: `{path}`", document.display())));
     }
-    assert_clean("a document names files that exist", &breaches);
+    for source in sources() {
+        for (at, line) in source.text.lines().enumerate() {
+            let comment = line.split_once("//").map_or("", |(_, comment)| comment);
+            for (path, anchor) in cited_documents(comment) {
+                let place = format!("src/{}:{}", source.path, at + 1);
+                match (fs::read_to_string(root.join(path)), anchor) {
+                    (Err(_), _) => breaches.push(format!("{place}: `{path}`")),
+                    (Ok(text), Some(id)) if !has_anchor(&text, id) => breaches.push(format!("{place}: `{path}#{id}`")),
+                    _ => {}
+                }
+            }
+        }
+    }
+    assert_clean("documents and comments cite files and anchors that exist", &breaches);
 }
 
 #[test]

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 /// Runnable threads for each processor, above which no further cluster starts. It is enough to keep the processors busy.
 const RUNNABLE_MAX: usize = 4;
-/// Looks in a row that must find room. They also give the test that was let in before the time to become busy.
-const LOOKS: usize = 4;
-const LOOK_EVERY: Duration = Duration::from_millis(40);
+/// Polls in a row that must find room. They also give the test that was let in before the time to become busy.
+const CALM_POLLS: usize = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
 /// After this time a test starts anyway, since the load may be somebody else's.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
@@ -20,10 +20,10 @@ pub fn wait_for_room() {
     // Any file that all test programs know serves as their lock.
     let turn = File::open(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/admission.rs")).expect("this file exists");
     turn.lock().expect("the file can be locked");
-    let mut looks = 0;
-    while looks < LOOKS && start.elapsed() < WAIT_MAX {
-        sleep(LOOK_EVERY);
-        looks = if is_crowded() { 0 } else { looks + 1 };
+    let mut calm_polls = 0;
+    while calm_polls < CALM_POLLS && start.elapsed() < WAIT_MAX {
+        sleep(POLL_INTERVAL);
+        calm_polls = if is_crowded() { 0 } else { calm_polls + 1 };
     }
 }
 

@@ -42,12 +42,17 @@ pub struct SinkBench {
 }
 
 impl SinkBench {
-    pub fn start<S: Sink + Sync + 'static>(spec: JobSpec) -> Self {
-        Self::start_beside::<S>(spec, None)
+    /// Starts the flow of a job. `target_of` returns the settings of its sink.
+    pub fn start<S: Sink + Sync + 'static>(spec: JobSpec, target_of: impl FnOnce(&JobSpec) -> S::Spec) -> Self {
+        Self::start_beside::<S>(spec, target_of, None)
     }
 
     /// The same beside a peer that reaches the target and a source.
-    pub fn start_beside<S: Sink + Sync + 'static>(spec: JobSpec, better_placed: Option<&'static str>) -> Self {
+    pub fn start_beside<S: Sink + Sync + 'static>(
+        spec: JobSpec,
+        target_of: impl FnOnce(&JobSpec) -> S::Spec,
+        better_placed: Option<&'static str>,
+    ) -> Self {
         let key = ClusterKey::generate().expect("random numbers");
         let ((source, sources), (endpoint, _)) = (bind(&key, "source"), bind(&key, "sink"));
         let peer = SourcePeer {
@@ -94,7 +99,7 @@ impl SinkBench {
             verify_feed: Default::default(),
         };
         let stop = CancellationToken::new();
-        let flow = tokio::spawn(sink_flow::run::<S>(args.clone(), stop.clone()));
+        let flow = tokio::spawn(sink_flow::run::<S>(args.clone(), target_of(&args.spec), stop.clone()));
         Self {
             args,
             source,

@@ -7,7 +7,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer::core::apply::group::{Group, GroupLimits, Grouper};
 use peer::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, Seq};
-use peer::core::job::spec::{DatabaseSpec, MysqlSink, Secret, TlsMode};
+use peer::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, Secret, TlsMode};
 use peer::core::ownership::fence::AcquireRequest;
 use peer::core::row::change::{Change, Row};
 use peer::core::scope::job_scope::JobScope;
@@ -25,6 +25,11 @@ use super::schema::TestSchema;
 use super::servers::{Server, servers};
 
 pub const SOURCE_UUID: &str = "00000000-0000-0000-0000-000000000001";
+
+/// Returns the sink of a job that writes to MySQL.
+pub fn mysql_sink(spec: &JobSpec) -> MysqlSink {
+    spec.sink.as_mysql().expect("a job into MySQL").clone()
+}
 
 /// A login as root, for what is no job's.
 pub fn database(server: Server) -> DatabaseSpec {
@@ -49,7 +54,7 @@ pub struct Bed {
 impl Bed {
     pub async fn new(word: &str) -> Self {
         let schema = TestSchema::new(word).await;
-        let sink = job_spec(&schema, &["t"]).sink.mysql().clone();
+        let sink = mysql_sink(&job_spec(&schema, &["t"]));
         let job = JobId {
             name: JobName("orders".into()),
             incarnation: Incarnation(1),

@@ -27,7 +27,7 @@ use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// Time between two looks at what the others have.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one peer may take to answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long a peer that knows others takes no tokens after its start, unless it has heard from one of them. It may have missed a removal; alone, it
@@ -81,9 +81,9 @@ impl SharedAccess {
 
     /// Publishes what this peer has and asks those that have something else, until `stop`.
     pub async fn run(self, stop: CancellationToken) {
-        let facts = self.me.membership.facts();
+        let facts = self.me.membership().facts();
         let (mut published, mut turn) = (String::new(), 0_usize);
-        while stop.run_until_cancelled(sleep(LOOK_PERIOD)).await.is_some() {
+        while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
             let root = self.root();
             if root != published {
                 self.me.publish(&Fact::AccessRoot(root.clone()));
@@ -109,7 +109,7 @@ impl SharedAccess {
 
     /// Gives every peer that has not left and is not revoked the tokens and the revocations, and takes what they have.
     pub async fn exchange_with_all(&self) -> Reached {
-        let peers = self.me.membership.facts().borrow().clone();
+        let peers = self.me.membership().facts().borrow().clone();
         let roster = self.me.roster().borrow().clone();
         let revoked = self.revocations.list();
         let others = peers
@@ -167,7 +167,7 @@ impl SharedAccess {
         let mine = self.revocations.list();
         let has_none = mine.is_empty();
         let question = Request::ShareRevocations { list: Json::new(mine) };
-        let asked = timeout(ANSWER_TIME_MAX, self.me.endpoint.ask(address, &question)).await;
+        let asked = timeout(ANSWER_TIME_MAX, self.me.endpoint().ask(address, &question)).await;
         let Ok(Ok(Response::RevocationsShared { list })) = asked else {
             return has_none;
         };
@@ -186,7 +186,7 @@ impl SharedAccess {
             tokens: Json::new((*self.tokens.table()).clone()),
             seen: Json::new(self.audit.seen()),
         };
-        let asked = timeout(ANSWER_TIME_MAX, self.me.endpoint.ask(address, &question)).await;
+        let asked = timeout(ANSWER_TIME_MAX, self.me.endpoint().ask(address, &question)).await;
         let Ok(Ok(Response::AccessShared { tokens, records })) = asked else {
             return false;
         };
@@ -199,7 +199,7 @@ impl SharedAccess {
     }
 
     async fn take_up(&self, theirs: TokenTable) {
-        let now = self.me.clock.wall_ms() / 1000;
+        let now = self.me.wall_ms() / 1000;
         if let Err(error) = self.tokens.change(|mine| Ok(mine.merge(theirs, now))).await {
             warn!(%error, "tokens of another peer were not kept");
         }

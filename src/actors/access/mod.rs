@@ -1,6 +1,6 @@
 //! Who may ask the peers of this cluster, and who did: tokens, revoked peers and the audit, equal on all peers after a moment.
 
-pub mod audit_log;
-pub mod exchange;
-pub mod revocations;
-pub mod tokens;
+pub(crate) mod audit_log;
+pub(crate) mod exchange;
+pub(crate) mod revocations;
+pub(crate) mod tokens;

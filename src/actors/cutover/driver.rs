@@ -27,7 +27,7 @@ use crate::core::verify::report::VerifyOrder;
 use crate::mysql::error::LOCK_CONFLICT;
 
 /// Time between two looks at something that applications wait for.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Pause before a step that failed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The lag at which writes are held: applications wait about as long.
@@ -61,9 +61,9 @@ pub(super) async fn drive(peer: PeerHandle, record: Arc<JobRecord>) {
         is_comparison_quick: false,
         given_up: None,
     };
-    if driver.state.driver != peer.me.node {
-        driver.state.driver = peer.me.node.clone();
-        driver.note(format!("Peer {} goes on with the switch.", peer.me.name)).await;
+    if !peer.me().is_self(&driver.state.driver) {
+        driver.state.driver = peer.node().clone();
+        driver.note(format!("Peer {} goes on with the switch.", peer.name())).await;
     }
     while driver.state.phase.is_running() {
         if let Err(fault) = driver.advance().await {
@@ -93,7 +93,7 @@ impl Driver<'_> {
         match self.state.phase {
             CutoverPhase::Preparing => {
                 let prepared = tokio::select! { biased; fault = aborted => Err(fault), prepared = self.prepare() => prepared };
-                self.state.held_at_ms = self.peer.me.clock.wall_ms();
+                self.state.held_at_ms = self.peer.wall_ms();
                 match prepared {
                     Ok(()) => {
                         self.enter(CutoverPhase::Holding, "The job is up to date.".to_owned(), None)
@@ -179,14 +179,14 @@ impl Driver<'_> {
         };
         let (mut order, mut seen_at) = (Some(whole.clone()), Instant::now());
         let report = loop {
-            let record = self.peer.jobs.view().get(&self.record.name).cloned().unwrap_or_default();
-            match self.peer.verifications.ask(self.peer, &record, order.take()).await {
+            let record = self.peer.jobs().view().get(&self.record.name).cloned().unwrap_or_default();
+            match self.peer.verifications().ask(self.peer, &record, order.take()).await {
                 Ok(Some(report)) if report.is_done || report.reason.is_some() && !report.has_lost_sink => break report,
                 Ok(Some(report)) if report.reason.is_none() => seen_at = Instant::now(),
                 Err(fault) if seen_at.elapsed() > SINK_TIME_MAX => return Err(fault),
                 _ => order = Some(whole.clone()),
             }
-            sleep(2 * LOOK_EVERY).await;
+            sleep(2 * POLL_INTERVAL).await;
         };
         let failure = report
             .reason
@@ -386,7 +386,7 @@ impl Driver<'_> {
     async fn open(&mut self) -> Result<(), Fault> {
         let instance = self.way_back_instance();
         let name = way_back_of(self.spec, &self.state, StartPoint::Now).name;
-        let known = self.peer.jobs.view().get(&name).filter(|record| record.is_alive()).cloned();
+        let known = self.peer.jobs().view().get(&name).filter(|record| record.is_alive()).cloned();
         if known.as_ref().is_none_or(|record| record.instance != instance) {
             self.stop_job().await?;
             if self.terms.has_way_back {
@@ -422,7 +422,7 @@ impl Driver<'_> {
     /// Whether another job has the name of the way back.
     fn is_name_taken(&self, back: &JobName) -> bool {
         self.peer
-            .jobs
+            .jobs()
             .view()
             .get(back)
             .is_some_and(|record| record.is_alive() && record.instance != self.way_back_instance())
@@ -433,7 +433,7 @@ impl Driver<'_> {
         let (job, reason) = (&self.record.name, format!("switched to {}", shown(&self.state.target)));
         if !self
             .peer
-            .jobs
+            .jobs()
             .view()
             .get(job)
             .is_some_and(|record| record.holds.values().any(|hold| hold.reason == reason))
@@ -555,11 +555,11 @@ impl Driver<'_> {
 
     /// Waits until a job streams with such a status. It fails as soon as the job is held.
     async fn await_sink(&self, job: &JobName, is_wanted: impl Fn(&SinkStatus) -> bool) -> Result<SinkStatus, Fault> {
-        while self.peer.jobs.view().get(job).is_some_and(|record| record.holds.is_empty()) {
+        while self.peer.jobs().view().get(job).is_some_and(|record| record.holds.is_empty()) {
             if let Some(sink) = streaming(self.peer, job).await.filter(&is_wanted) {
                 return Ok(sink);
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Err(self.fault("the job was paused or stopped, or has failed", "a job that runs"))
     }
@@ -575,7 +575,7 @@ impl Driver<'_> {
     }
 
     fn held_ms(&self) -> u64 {
-        self.peer.me.clock.wall_ms().saturating_sub(self.state.held_at_ms)
+        self.peer.wall_ms().saturating_sub(self.state.held_at_ms)
     }
 
     /// Notes how long writes were held, and returns the sentence about it.
@@ -633,7 +633,7 @@ impl Driver<'_> {
     }
 
     async fn change(&self, job: &JobName, change: JobTableChange) -> Result<(), Fault> {
-        let changed = self.peer.jobs.change(job, change).await;
+        let changed = self.peer.jobs().change(job, change).await;
         let (record, _) = changed.map_err(|error| {
             obstacle(
                 &self.record.name,
@@ -642,14 +642,14 @@ impl Driver<'_> {
                 "see `peer jobs`",
             )
         })?;
-        self.peer.jobs.broadcast(&record).await;
+        self.peer.jobs().broadcast(&record).await;
         Ok(())
     }
 }
 
 /// Returns when an operator has asked to give the cut-over up.
 async fn aborted(peer: &PeerHandle, job: &JobName, number: u16) -> Fault {
-    let mut table = peer.jobs.watch();
+    let mut table = peer.jobs().watch();
     if table
         .wait_for(|table| table.get(job).and_then(|record| CutoverAbort::of(record)) == Some(CutoverAbort(number)))
         .await

@@ -3,7 +3,7 @@
 //! Every peer watches the job table for cut-overs that are its to drive: those that name it, and those of a dead peer if it has the lowest id.
 
 mod driver;
-pub mod readiness;
+pub(crate) mod readiness;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use crate::core::job::register::Register;
 use crate::core::ownership::first_sync::FirstSync;
 
 /// Time between two looks for a driver that has died.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Drives this peer's cut-overs until `stop`.
-pub async fn run(peer: PeerHandle, stop: CancellationToken) {
-    let (mut table, mut driving) = (peer.jobs.watch(), BTreeMap::new());
-    while let Some(Ok(Ok(())) | Err(_)) = stop.run_until_cancelled(timeout(LOOK_EVERY, table.changed())).await {
+pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
+    let (mut table, mut driving) = (peer.jobs().watch(), BTreeMap::new());
+    while let Some(Ok(Ok(())) | Err(_)) = stop.run_until_cancelled(timeout(POLL_INTERVAL, table.changed())).await {
         let mut before: BTreeMap<_, AbortOnDropHandle<()>> = std::mem::take(&mut driving);
-        for record in peer.jobs.view().records() {
+        for record in peer.jobs().view().records() {
             let Some(cutover) = Cutover::of(record).filter(|cutover| is_driver(&peer, &cutover.driver)) else {
                 continue;
             };
@@ -48,5 +48,5 @@ fn is_driver(peer: &PeerHandle, named: &NodeId) -> bool {
         .iter()
         .filter(|member| member.is_live() && member.has_feature("cutover"));
     let first = live.min_by_key(|member| (member.id != *named, &member.id));
-    *peer.me.first_sync.borrow() != FirstSync::Awaited && first.is_some_and(|member| member.is_self)
+    peer.me().first_sync() != FirstSync::Awaited && first.is_some_and(|member| member.is_self)
 }

@@ -26,10 +26,10 @@ use crate::mysql::group_primaries::with_primaries;
 const IGNORED_CHECKS: [&str; 2] = [CIRCULAR, READ_ONLY_TARGET];
 
 /// Returns the cut-over as it would begin, with what was found as its first steps, and everything that stands in its way.
-pub async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOptions) -> (Cutover, Faults) {
+pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOptions) -> (Cutover, Faults) {
     let cutover = Cutover {
         options,
-        driver: peer.me.node.clone(),
+        driver: peer.node().clone(),
         ..Cutover::default()
     };
     let mut readiness = Readiness {
@@ -50,8 +50,8 @@ pub async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOptions) -
 
 /// Returns the status of a job's sink; `None` unless it has copied all tables and follows its source.
 pub(super) async fn streaming(peer: &PeerHandle, job: &JobName) -> Option<SinkStatus> {
-    let owner = peer.jobs.view().get(job)?.claim.as_ref()?.owner.clone();
-    let sink = peer.reports.ask(job, &owner).await?.sink?;
+    let owner = peer.jobs().view().get(job)?.claim.as_ref()?.owner.clone();
+    let sink = peer.reports().ask(job, &owner).await?.sink?;
     (sink.phase == SinkPhase::Streaming && sink.tables.iter().all(|table| table.state == "done")).then_some(sink)
 }
 
@@ -111,7 +111,7 @@ impl Readiness<'_> {
 
     async fn check_servers(&mut self) {
         let (peer, spec) = (self.peer, self.spec);
-        let tables = job_tables(&peer.me, spec).await;
+        let tables = job_tables(peer.me(), spec).await;
         let schemas: BTreeSet<String> = tables.iter().map(|table| table.source.schema.clone()).collect();
         if schemas.is_empty() {
             return self.refuse(
@@ -171,7 +171,7 @@ impl Readiness<'_> {
                 "stop the writes on the primary, and then STOP REPLICA there",
             );
         }
-        let table = self.peer.jobs.view();
+        let table = self.peer.jobs().view();
         let mut earlier = table
             .records()
             .filter(|record| record.is_alive() && Cutover::has_retired(record))
@@ -214,7 +214,7 @@ impl Readiness<'_> {
         let is_at = |database: &DatabaseSpec, (host, port): &(String, u16)| {
             database.host.eq_ignore_ascii_case(host) && database.port == *port
         };
-        let (table, mut names) = (self.peer.jobs.view(), Vec::new());
+        let (table, mut names) = (self.peer.jobs().view(), Vec::new());
         for record in table
             .records()
             .filter(|record| record.name != self.spec.name && !Cutover::has_retired(record))
@@ -227,7 +227,7 @@ impl Readiness<'_> {
             if other.source.start == StartPoint::SnapshotOnly || !(reads_source || writes(source)) {
                 continue;
             }
-            let name = if self.peer.caller.covers(&record.name) {
+            let name = if self.peer.caller().covers(&record.name) {
                 record.name.0.as_str()
             } else {
                 "of somebody else"
@@ -330,7 +330,7 @@ impl Readiness<'_> {
         let back = way_back_of(self.spec, &self.cutover, StartPoint::Now);
         if self
             .peer
-            .jobs
+            .jobs()
             .view()
             .get(&back.name)
             .is_some_and(|record| record.is_alive() && !Cutover::has_retired(record))

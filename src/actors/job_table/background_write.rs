@@ -42,11 +42,11 @@ struct OfJob {
 
 /// Everything that waits to be written. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct BackgroundWrites(Arc<Mutex<BTreeMap<JobName, OfJob>>>);
+pub(crate) struct BackgroundWrites(Arc<Mutex<BTreeMap<JobName, OfJob>>>);
 
 impl BackgroundWrites {
     /// Adds a write; it replaces an older claim or failure of the job.
-    pub fn add(&self, job: JobName, write: BackgroundWrite) {
+    pub(crate) fn add(&self, job: JobName, write: BackgroundWrite) {
         let mut all = self.lock();
         let of_job = all.entry(job).or_default();
         match write {
@@ -60,7 +60,7 @@ impl BackgroundWrites {
     }
 
     /// Adds again what could not be written, unless something newer of its kind came meanwhile.
-    pub fn put_back(&self, job: JobName, write: BackgroundWrite) {
+    pub(crate) fn put_back(&self, job: JobName, write: BackgroundWrite) {
         let has_failure = self.lock().get(&job).is_some_and(|of_job| of_job.failure.is_some());
         if !(has_failure && matches!(write, BackgroundWrite::Failed { .. })) {
             self.add(job, write);
@@ -69,7 +69,7 @@ impl BackgroundWrites {
 
     /// Takes everything that is to be written: of each job the claim first, the failure last.
     #[must_use]
-    pub fn take(&self) -> Vec<(JobName, BackgroundWrite)> {
+    pub(crate) fn take(&self) -> Vec<(JobName, BackgroundWrite)> {
         let all = std::mem::take(&mut *self.lock());
         let in_order = |(job, of_job): (JobName, OfJob)| {
             let claim = of_job.claim.map(BackgroundWrite::Claim).into_iter();
@@ -82,7 +82,7 @@ impl BackgroundWrites {
 
     /// Nothing is to be written.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }
 

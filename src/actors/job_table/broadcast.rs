@@ -36,7 +36,7 @@ pub struct ChangedJob {
 }
 
 /// Works until the queue closes and all is pushed, or until `stop`.
-pub async fn run(
+pub(crate) async fn run(
     me: PeerContext,
     table: watch::Receiver<Arc<TableView>>,
     mut changed: mpsc::Receiver<ChangedJob>,
@@ -63,8 +63,8 @@ async fn push(me: &PeerContext, table: &watch::Receiver<Arc<TableView>>, jobs: V
     let view = table.borrow().clone();
     let names: BTreeSet<&JobName> = jobs.iter().map(|job| &job.name).collect();
     let records: Vec<Vec<u8>> = names.into_iter().filter_map(|name| view.record_bytes(name)).collect();
-    let addresses = me.membership.live_addresses();
-    let pushed = timeout(PUSH_TIME_MAX, table_sync::push(&me.endpoint, &addresses, &records)).await;
+    let addresses = me.membership().live_addresses();
+    let pushed = timeout(PUSH_TIME_MAX, table_sync::push(me.endpoint(), &addresses, &records)).await;
     let Ok(failed) = pushed else {
         // Who has it is not known; whoever waits counts this peer alone.
         return debug!(

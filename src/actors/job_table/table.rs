@@ -101,7 +101,7 @@ impl JobTable {
 
     /// The same table for somebody else: what is changed through it has this author.
     #[must_use]
-    pub fn written_by(&self, author: String) -> Self {
+    pub(in crate::actors) fn written_by(&self, author: String) -> Self {
         Self { author, ..self.clone() }
     }
 

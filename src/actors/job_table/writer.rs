@@ -95,10 +95,10 @@ pub enum JobTableError {
 }
 
 /// The answer to a change: the record as it is now, and whether it was changed.
-pub type Changed = Result<(Arc<JobRecord>, bool), JobTableError>;
+pub(crate) type Changed = Result<(Arc<JobRecord>, bool), JobTableError>;
 
 /// Orders of the writer.
-pub enum JobTableOrder {
+pub(crate) enum JobTableOrder {
     /// One change of one job, answered when durable.
     Change {
         /// The job.
@@ -130,7 +130,7 @@ pub enum JobTableOrder {
 const ORDERS_AT_ONCE: usize = 64;
 
 /// The writer's state.
-pub struct JobTableWriter {
+pub(crate) struct JobTableWriter {
     /// This peer's id: the actor of its dots.
     pub node: NodeId,
     /// The disk.
@@ -172,7 +172,7 @@ impl Answer {
 
 impl JobTableWriter {
     /// Works until it receives `Close` or the queue closes.
-    pub fn run(self, orders: &Receiver<JobTableOrder>) {
+    pub(crate) fn run(self, orders: &Receiver<JobTableOrder>) {
         let mut is_open = true;
         while is_open && let Some(first) = self.next(orders) {
             let mut batch = vec![first];

@@ -30,7 +30,7 @@ use crate::gossip::keys::Leaving;
 use crate::gossip::view::PeerFacts;
 
 /// One living job.
-pub struct JobNomination {
+pub(crate) struct JobNomination {
     /// Nomination's state.
     pub state: Nomination,
     node: NodeId,
@@ -58,7 +58,7 @@ pub struct JobNomination {
 impl JobNomination {
     /// A job of which nothing is known yet.
     #[must_use]
-    pub fn new(node: NodeId) -> Self {
+    pub(crate) fn new(node: NodeId) -> Self {
         let state = Nomination::new(node.clone());
         Self {
             state,
@@ -79,7 +79,7 @@ impl JobNomination {
     }
 
     /// Takes the record as the table has it now.
-    pub fn update(&mut self, record: &Arc<JobRecord>) {
+    pub(crate) fn update(&mut self, record: &Arc<JobRecord>) {
         if self.record.as_ref().is_some_and(|known| Arc::ptr_eq(known, record)) {
             return;
         }
@@ -95,7 +95,7 @@ impl JobNomination {
     }
 
     /// Takes the database groups as the table has them now. Returns whether one of the job's has switched, for which its tasks start anew.
-    pub fn update_groups(&mut self, table: &TableView) -> bool {
+    pub(crate) fn update_groups(&mut self, table: &TableView) -> bool {
         let groups = self.spec.iter().flat_map(JobSpec::groups);
         let primaries = groups
             .filter_map(|name| table.group(name)?.primary_address().cloned())
@@ -106,18 +106,18 @@ impl JobNomination {
     }
 
     /// The job was purged or has a newer incarnation.
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.is_changed |= self.run.take().is_some();
     }
 
     /// Returns whether the job's state can still change without a change of the job table.
     #[must_use]
-    pub fn is_at_work(&self) -> bool {
+    pub(crate) fn is_at_work(&self) -> bool {
         self.run.is_some() || self.state.is_active()
     }
 
     /// Events for what changed since the last call.
-    pub fn events(&mut self, id: &JobId, view: &ClusterView, first_sync: FirstSync) -> Vec<NominationEvent> {
+    pub(crate) fn events(&mut self, id: &JobId, view: &ClusterView, first_sync: FirstSync) -> Vec<NominationEvent> {
         let mut events = self.record_events(id, view);
         // This event goes last, so that nomination acts on it with the current record and roster.
         if self.is_at_work() && self.seen_sync != first_sync {
@@ -203,15 +203,15 @@ impl JobNomination {
     }
 
     /// Records how the verdicts on the peers changed since the last call. `at` returns the time that is shown with it.
-    pub fn explain(&mut self, at: impl FnOnce() -> String) {
+    pub(crate) fn explain(&mut self, at: impl FnOnce() -> String) {
         if let Some(placed) = self.placed.take() {
-            self.explanations.look(&placed, at);
+            self.explanations.observe(&placed, at);
         }
     }
 
     /// The last changes of the verdicts, newest first.
     #[must_use]
-    pub fn explanations(&self) -> Vec<Explanation> {
+    pub(crate) fn explanations(&self) -> Vec<Explanation> {
         self.explanations.latest()
     }
 
@@ -233,7 +233,7 @@ impl JobNomination {
     }
 
     /// Returns a spec for the running sink to apply; `None` if the sink has the newest one, or must restart to get it.
-    pub fn live_change(&mut self) -> Option<(JobSpec, Dot)> {
+    pub(crate) fn live_change(&mut self) -> Option<(JobSpec, Dot)> {
         if !matches!(self.state.phase(), NominationPhase::Running { .. }) {
             return None;
         }
@@ -247,7 +247,7 @@ impl JobNomination {
     }
 
     /// One step of nomination.
-    pub fn step(&mut self, event: NominationEvent, now: Duration, random: u64) -> Vec<NominationEffect> {
+    pub(crate) fn step(&mut self, event: NominationEvent, now: Duration, random: u64) -> Vec<NominationEffect> {
         if matches!(event, NominationEvent::AcquireWon(_)) {
             self.reason.clear();
             self.failure = None;
@@ -264,7 +264,7 @@ impl JobNomination {
     /// Returns an event with the job's policy and the moves that count at `now_ms` (wall clock). Nomination must get it before it
     /// learns that a task ended.
     #[must_use]
-    pub fn policy_event(&self, now_ms: u64) -> Option<NominationEvent> {
+    pub(crate) fn policy_event(&self, now_ms: u64) -> Option<NominationEvent> {
         let policy = self.spec.as_ref()?.policy();
         let (record, run) = (self.record.as_ref()?, self.run_id()?);
         let interval = Duration::from_millis(policy.reschedule.interval_ms);
@@ -273,19 +273,19 @@ impl JobNomination {
     }
 
     /// Keeps why the sink ended, for people.
-    pub fn remember(&mut self, failure: Option<ErrorReport>) {
+    pub(crate) fn remember(&mut self, failure: Option<ErrorReport>) {
         self.failure = failure.or(self.failure.take());
     }
 
     /// The move that `CountMove` asks to be counted.
     #[must_use]
-    pub fn counted_move(&self, now_ms: u64, reason: &str) -> Option<Move> {
+    pub(crate) fn counted_move(&self, now_ms: u64, reason: &str) -> Option<Move> {
         Some(Move::new(self.run_id()?, self.node.clone(), now_ms, reason))
     }
 
     /// Why the job failed, for its record.
     #[must_use]
-    pub fn cause(&self) -> Option<Cause> {
+    pub(crate) fn cause(&self) -> Option<Cause> {
         let version = self.run.as_ref()?.version;
         Some(Cause::new(
             self.run_id()?,
@@ -297,14 +297,19 @@ impl JobNomination {
 
     /// How it is tried again after failures; `None` if nothing failed, or if another peer tries.
     #[must_use]
-    pub fn retry(&self, peer: &str, clock: &Clock) -> Option<RetryReport> {
+    pub(crate) fn retry(&self, peer: &str, clock: &Clock) -> Option<RetryReport> {
         let (standing, failure) = (self.state.standing(clock.now())?, self.failure.as_ref()?);
         Some(retry_report(peer, standing, self.state.is_active(), failure, clock))
     }
 
     /// What `tasks` needs to start the sink; `None` if the job is not readable.
     #[must_use]
-    pub fn start<'a>(&mut self, id: &JobId, above: Epoch, table: impl Iterator<Item = &'a JobRecord>) -> Option<StartSink> {
+    pub(crate) fn start<'a>(
+        &mut self,
+        id: &JobId,
+        above: Epoch,
+        table: impl Iterator<Item = &'a JobRecord>,
+    ) -> Option<StartSink> {
         let (record, run) = (self.record.as_ref()?, self.run.as_ref()?);
         self.runs_with = Some(run.dot.clone());
         let spec = self.spec.clone()?;
@@ -328,32 +333,32 @@ impl JobNomination {
     /// The claim of this peer that the table holds, from an earlier start of the process too; `None` if others do not wait
     /// for this peer.
     #[must_use]
-    pub fn own_claim(&self) -> Option<Claim> {
+    pub(crate) fn own_claim(&self) -> Option<Claim> {
         let claim = self.record.as_ref()?.claim.as_ref()?;
         (claim.owner == self.node && !claim.is_released).then(|| claim.clone())
     }
 
     /// Where the sink writes; `None` if the job is not readable.
     #[must_use]
-    pub fn sink(&self) -> Option<SinkSpec> {
+    pub(crate) fn sink(&self) -> Option<SinkSpec> {
         self.spec.as_ref().map(|spec| spec.sink.kind.clone())
     }
 
     /// Returns the spec of a purged job if this peer owned it last, and must therefore clean its target.
     #[must_use]
-    pub fn spec_to_clean(self, node: &NodeId) -> Option<JobSpec> {
+    pub(crate) fn spec_to_clean(self, node: &NodeId) -> Option<JobSpec> {
         let owner = self.record.as_ref()?.claim.as_ref().map(|claim| &claim.owner);
         if owner == Some(node) { self.spec } else { None }
     }
 
     /// Why it does not run; empty if there is no reason to report.
     #[must_use]
-    pub fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> &str {
         &self.reason
     }
 
     /// Keeps the reason that nomination gives.
-    pub fn set_reason(&mut self, reason: String) {
+    pub(crate) fn set_reason(&mut self, reason: String) {
         self.reason = reason;
     }
 }

@@ -1,6 +1,6 @@
 //! Who runs what: one nomination per job, fed by gossip and the job table.
 
-pub mod job_nomination;
-pub mod owner_search;
-pub mod placement_actor;
-pub mod reach;
+pub(crate) mod job_nomination;
+pub(crate) mod owner_search;
+pub(crate) mod placement_actor;
+pub(crate) mod reach;

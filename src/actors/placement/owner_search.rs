@@ -19,7 +19,7 @@ use crate::flow::sink::OwnershipStore;
 const QUIET_MAX: Duration = Duration::from_secs(4);
 
 /// Whom to look for.
-pub struct Search {
+pub(crate) struct Search {
     /// The job.
     pub job: JobId,
     /// The last owner; `None` if it is not known.
@@ -30,7 +30,7 @@ pub struct Search {
 
 /// Starts the search. If it finds a live owner in time, it calls `found` with how long that owner counts as alive. The search
 /// ends at its time-out or with `stop`.
-pub fn spawn(me: PeerContext, search: Search, stop: &CancellationToken, found: impl FnOnce(Duration) + Send + 'static) {
+pub(crate) fn spawn(me: PeerContext, search: Search, stop: &CancellationToken, found: impl FnOnce(Duration) + Send + 'static) {
     let stop = stop.clone();
     // Bounded by PING_TIMEOUT; owns nothing.
     tokio::spawn(async move {
@@ -69,6 +69,6 @@ async fn ask(me: &PeerContext, peer: Option<&NodeId>) -> Option<Duration> {
 /// count: taking the fence then fails with an error that names it.
 async fn read_target(me: &PeerContext, search: &Search) -> Option<Duration> {
     let row = TargetOwnership(search.sink.as_ref()?).inspect(&search.job).await.ok()??;
-    let is_other = row.cluster_id == me.cluster_id && row.owner.is_some_and(|owner| owner != me.node);
+    let is_other = row.cluster_id == *me.cluster_id() && row.owner.is_some_and(|owner| !me.is_self(&owner));
     QUIET_MAX.checked_sub(row.quiet?).filter(|lasts| is_other && !lasts.is_zero())
 }

@@ -11,7 +11,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use crate::actors::cluster_view::ClusterView;
 use crate::actors::job_table::background_write::BackgroundWrite;
 use crate::actors::job_table::snapshot::TableView;
 use crate::actors::job_table::table::JobTable;
@@ -29,7 +28,7 @@ use crate::core::ownership::first_sync::FirstSync;
 use crate::core::ownership::nomination::{NominationEffect, NominationEvent, TICK};
 
 /// What it is started with.
-pub struct PlacementArgs {
+pub(crate) struct PlacementArgs {
     /// Who this peer is.
     pub me: PeerContext,
     /// Time and randomness.
@@ -41,7 +40,7 @@ pub struct PlacementArgs {
 }
 
 /// State of the actor.
-pub struct PlacementState {
+pub(crate) struct PlacementState {
     args: PlacementArgs,
     nominations: BTreeMap<JobId, JobNomination>,
     heartbeats: BTreeMap<NodeId, u64>,
@@ -53,12 +52,12 @@ pub struct PlacementState {
 }
 
 /// The actor.
-pub struct Placement;
+pub(crate) struct Placement;
 
 impl PlacementState {
     fn tick(&mut self, myself: &ActorRef<PlacementMsg>) {
         self.review(myself);
-        let heartbeats = self.me().membership.heartbeats();
+        let heartbeats = self.me().membership().heartbeats();
         let alive: Vec<NodeId> = heartbeats
             .iter()
             .filter(|(id, times)| self.heartbeats.get(*id) != Some(*times))
@@ -76,14 +75,14 @@ impl PlacementState {
     /// Brings nominations up to date with the table, the roster and the lateness of gossip. A changed record touches only its own
     /// job, and a changed roster only the active jobs.
     fn review(&mut self, myself: &ActorRef<PlacementMsg>) {
-        let late = *self.me().membership.late().borrow();
+        let late = *self.me().membership().late().borrow();
         let is_late = late.times != self.late_times;
         self.late_times = late.times;
         // This is read before the table, so that the table is at least as new as it says.
-        let first_sync = *self.me().first_sync.borrow();
+        let first_sync = self.me().first_sync();
         let is_synced = first_sync != self.first_sync;
         self.first_sync = first_sync;
-        let (table, view) = (self.args.jobs.view(), ClusterView::of(&self.me().membership));
+        let (table, view) = (self.args.jobs.view(), self.me().view());
         let mut ids = self.take_table(&table);
         if is_late || is_synced || !Arc::ptr_eq(&self.seen.1, &view.roster) {
             ids.extend(self.jobs_at_work());
@@ -115,7 +114,7 @@ impl PlacementState {
                 incarnation,
             };
             if record.is_alive() {
-                let node = &self.args.me.node;
+                let node = self.args.me.node();
                 let nomination = self.nominations.entry(id(record.incarnation));
                 nomination.or_insert_with(|| JobNomination::new(node.clone())).update(record);
             }
@@ -159,7 +158,7 @@ impl PlacementState {
         let Some(nomination) = is_over.then(|| self.nominations.remove(id)).flatten() else {
             return;
         };
-        if let Some(spec) = nomination.spec_to_clean(&self.args.me.node) {
+        if let Some(spec) = nomination.spec_to_clean(self.args.me.node()) {
             self.send_to_tasks(TasksMsg::CleanTarget {
                 job: id.clone(),
                 sink: Box::new(spec.sink.kind),
@@ -211,7 +210,7 @@ impl PlacementState {
                 let failed = nomination.cause().map(|cause| BackgroundWrite::Failed {
                     reason: text,
                     cause: Box::new(cause),
-                    author: self.args.me.name.clone(),
+                    author: self.args.me.name().to_owned(),
                     at: self.args.ports.clock.wall_text(),
                 });
                 self.record(id, failed);
@@ -270,7 +269,7 @@ impl PlacementState {
         found.map_or_else(PlacementReport::default, |(_, nomination)| PlacementReport {
             awaits: nomination.state.expected_back(self.args.ports.clock.now()).map(str::to_owned),
             reason: Some(nomination.reason().to_owned()).filter(|reason| !reason.is_empty()),
-            retry: nomination.retry(&self.me().name, &self.args.ports.clock),
+            retry: nomination.retry(self.me().name(), &self.args.ports.clock),
             explanations: nomination.explanations(),
         })
     }
@@ -293,8 +292,8 @@ async fn watch_changes(
     actor: ActorRef<PlacementMsg>,
     stop: CancellationToken,
 ) {
-    let (mut roster, mut late) = (me.membership.roster(), me.membership.late());
-    let mut first_sync = me.first_sync.clone();
+    let (mut roster, mut late) = (me.roster(), me.membership().late());
+    let mut first_sync = me.watch_first_sync();
     loop {
         let is_changed = tokio::select! {
             () = stop.cancelled() => false,

@@ -24,7 +24,7 @@ use crate::gossip::keys::Fact;
 
 /// How often the job table and the due tries are checked. A shorter period starts new jobs sooner, but reads the records more
 /// often.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long this peer's roster entry may take to show a published fact. It normally takes milliseconds.
 const SHOWN_MAX: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ const SHOWN_MAX: Duration = Duration::from_secs(2);
 type Asked = BTreeMap<JobName, (Arc<JobRecord>, Vec<(String, ServerLogin)>)>;
 
 /// The work of one peer.
-pub struct Reaching {
+pub(crate) struct Reaching {
     me: PeerContext,
     table: watch::Receiver<Arc<TableView>>,
     reach: ReachTable,
@@ -44,7 +44,7 @@ pub struct Reaching {
 impl Reaching {
     /// Starts from the job table as loaded from disk. The databases of jobs that this peer owned when it ended count as reached,
     /// and the roster shows that on return. Otherwise those jobs would move away before the first try has ended.
-    pub async fn begin(me: PeerContext, table: watch::Receiver<Arc<TableView>>) -> Self {
+    pub(crate) async fn begin(me: PeerContext, table: watch::Receiver<Arc<TableView>>) -> Self {
         let mut reaching = Self {
             me,
             table,
@@ -52,11 +52,11 @@ impl Reaching {
             asked: Asked::new(),
             published: BTreeSet::new(),
         };
-        reaching.look();
-        let now = reaching.me.clock.now();
+        reaching.read_job_table();
+        let now = reaching.me.clock().now();
         let is_own = |record: &JobRecord| {
             let claim = record.claim.as_ref().filter(|claim| !claim.is_released);
-            claim.is_some_and(|claim| claim.owner == reaching.me.node)
+            claim.is_some_and(|claim| reaching.me.is_self(&claim.owner))
         };
         let owned = reaching.asked.values().filter(|(record, _)| is_own(record));
         for address in owned.flat_map(|(_, databases)| databases).map(|(address, _)| address) {
@@ -80,24 +80,24 @@ impl Reaching {
     }
 
     /// Works until `stop`.
-    pub async fn run(mut self, stop: CancellationToken) {
-        let mut looks = interval(LOOK);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let mut polls = interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // At most `reach::TRIES_MAX`; dropped, and so ended, with this task.
         let mut tries: JoinSet<(String, bool)> = JoinSet::new();
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 // Its writer ends with this peer: then nothing new comes.
-                _ = looks.tick() => if self.table.has_changed().unwrap_or(false) {
-                    self.look();
+                _ = polls.tick() => if self.table.has_changed().unwrap_or(false) {
+                    self.read_job_table();
                 },
                 Some(ended) = tries.join_next() => match ended {
-                    Ok((address, is_open)) => self.reach.tried(&address, is_open, self.me.clock.now()),
+                    Ok((address, is_open)) => self.reach.tried(&address, is_open, self.me.clock().now()),
                     Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
                 },
             }
-            while let Some((address, database)) = self.reach.next(self.me.clock.now()) {
+            while let Some((address, database)) = self.reach.next(self.me.clock().now()) {
                 tries.spawn(async move {
                     let is_open = opens(&address, database).await;
                     (address, is_open)
@@ -107,7 +107,7 @@ impl Reaching {
         }
     }
 
-    fn look(&mut self) {
+    fn read_job_table(&mut self) {
         let table = self.table.borrow_and_update().clone();
         let mut old = std::mem::take(&mut self.asked);
         let mut is_changed = false;
@@ -124,7 +124,7 @@ impl Reaching {
     }
 
     fn publish(&mut self) {
-        let reached = self.reach.reached(self.me.clock.now());
+        let reached = self.reach.reached(self.me.clock().now());
         if reached != self.published {
             self.me.publish(&Fact::Reach(reached.clone()));
             self.published = reached;

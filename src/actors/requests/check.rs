@@ -31,26 +31,26 @@ use crate::wire::message::{Request, Response};
 const ASKED_MAX: usize = 16;
 /// How long a peer may try both databases: a connection that hangs takes 5 s.
 const REACH_TIME_MAX: Duration = Duration::from_secs(6);
-/// How long a peer may look at one side: some thousand tables, a few queries each.
-const LOOK_TIME_MAX: Duration = Duration::from_secs(12);
+/// How long a peer may inspect one side: some thousand tables, a few queries each.
+const INSPECTION_TIME_MAX: Duration = Duration::from_secs(12);
 
 /// How long a check may take in all; commands wait a little longer.
-pub const CHECK_TIME_MAX: Duration = Duration::from_secs(REACH_TIME_MAX.as_secs() + 2 * LOOK_TIME_MAX.as_secs());
+pub(crate) const CHECK_TIME_MAX: Duration = Duration::from_secs(REACH_TIME_MAX.as_secs() + 2 * INSPECTION_TIME_MAX.as_secs());
 
 /// Answers one part of a check from this peer.
-pub async fn answer(me: &PeerContext, question: CheckQuestion) -> CheckReport {
-    let received_us = me.clock.wall_us();
-    let clock = me.clock.clone();
+pub(crate) async fn answer(me: &PeerContext, question: CheckQuestion) -> CheckReport {
+    let received_us = me.clock().wall_us();
+    let clock = me.clock().clone();
     let now_us = move || clock.wall_us();
     let spec = &question.spec;
-    let looked = match question.part {
+    let inspected = match question.part {
         Part::Reach => Ok(reach(spec).await),
         Part::Source => preflight::check_source(&question, &now_us).await,
         Part::Target => targets::check(&question, &now_us).await,
         Part::Writers => targets::writers(&question).await,
     };
     // Only what breaks on the way is an error.
-    let mut report = looked.unwrap_or_else(|error| {
+    let mut report = inspected.unwrap_or_else(|error| {
         let lost = |part| (question.part == part).then(|| preflight::not_reached(&error));
         CheckReport {
             source_lost: lost(Part::Source),
@@ -59,7 +59,7 @@ pub async fn answer(me: &PeerContext, question: CheckQuestion) -> CheckReport {
         }
     });
     report.received_us = received_us;
-    report.answered_us = me.clock.wall_us();
+    report.answered_us = me.clock().wall_us();
     report
 }
 
@@ -84,8 +84,8 @@ pub(super) struct PeerAnswer {
 }
 
 /// Every prerequisite of a job; `is_known`: it is in the job table.
-pub async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Checks {
-    let me = &peer.me;
+pub(crate) async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Checks {
+    let me = peer.me();
     let mut roster = me.roster().borrow().to_vec();
     let reached_by = reached(me, spec, &roster).await;
     know_reach(&mut roster, &address(&spec.source.endpoint), &reached_by.source);
@@ -96,12 +96,12 @@ pub async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Che
         spec,
         is_known,
         checks: Checks::default(),
-        readings: vec![(me.name.clone(), ClockReading::default())],
+        readings: vec![(me.name().to_owned(), ClockReading::default())],
     };
-    let looker = cluster::looker(&placed.source, &reached_by.source);
-    let source = round.look(Side::Source, looker, None).await;
-    let looker = cluster::looker(&placed.sink, &reached_by.target);
-    round.look(Side::Target, looker, source).await;
+    let inspector = cluster::inspector(&placed.source, &reached_by.source);
+    let source = round.inspect(Side::Source, inspector, None).await;
+    let inspector = cluster::inspector(&placed.sink, &reached_by.target);
+    round.inspect(Side::Target, inspector, source).await;
     let of_cluster = [
         cluster::reached(Task::Source, &address(&spec.source.endpoint), &reached_by.source),
         cluster::reached(Task::Sink, &address(spec.sink.endpoint()), &reached_by.target),
@@ -111,19 +111,19 @@ pub async fn check_job(peer: &PeerHandle, spec: &JobSpec, is_known: bool) -> Che
     let Round {
         mut checks, readings, ..
     } = round;
-    checks.add(Side::Cluster, &me.name, of_cluster);
+    checks.add(Side::Cluster, me.name(), of_cluster);
     checks.add(
         Side::Cluster,
-        &me.name,
-        reference_fault(&peer.jobs, spec).map(Finding::of_fault),
+        me.name(),
+        reference_fault(peer.jobs(), spec).map(Finding::of_fault),
     );
-    checks.add(Side::Cluster, &me.name, cluster::clocks(&readings));
+    checks.add(Side::Cluster, me.name(), cluster::clocks(&readings));
     checks
 }
 
 /// Under which numbers the job reads, or would read, the binlog of its source.
 fn replica_ids(peer: &PeerHandle, spec: &JobSpec) -> ReplicaIds {
-    let table = peer.jobs.view();
+    let table = peer.jobs().view();
     let known = table.get(&spec.name);
     let incarnation = known.map_or(1, |record| record.incarnation.0 + u64::from(!record.is_alive()));
     let job = JobId {
@@ -131,8 +131,8 @@ fn replica_ids(peer: &PeerHandle, spec: &JobSpec) -> ReplicaIds {
         incarnation: Incarnation(incarnation),
     };
     ReplicaIds {
-        server_id: server_id(&peer.me.cluster_id, &job, 0),
-        uuid: replica_uuid(&peer.me.cluster_id, &job, 0),
+        server_id: server_id(peer.me().cluster_id(), &job, 0),
+        uuid: replica_uuid(peer.me().cluster_id(), &job, 0),
     }
 }
 
@@ -168,7 +168,7 @@ async fn reached(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Reached
 ///
 /// # Errors
 /// It does not answer, or does not get in.
-pub async fn reach_target_through(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Result<(), Fault> {
+pub(crate) async fn reach_target_through(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Result<(), Fault> {
     let answered = ask(me, peer, &CheckQuestion::of(Part::Reach, spec), REACH_TIME_MAX).await;
     let answered =
         answered.map_err(|reason| cluster::unanswered("target", &name_of(&me.roster().borrow(), peer), &reason).fault())?;
@@ -183,17 +183,17 @@ pub(super) async fn ask(
     limit: Duration,
 ) -> Result<PeerAnswer, String> {
     let late = format!("no answer within {} s", limit.as_secs());
-    if *peer == me.node {
+    if me.is_self(peer) {
         let report = timeout(limit, answer(me, question.clone())).await.map_err(|_| late)?;
         let clock = ClockReading::default();
         return Ok(PeerAnswer { report, clock });
     }
     let address = me.address_of(peer).ok_or("its address is not known")?;
-    let asked_us = me.clock.wall_us();
+    let asked_us = me.clock().wall_us();
     let question = Json::new(question.clone());
     let request = Request::Check { question };
-    let response = timeout(limit, me.endpoint.ask(address, &request)).await.map_err(|_| late)?;
-    let back_us = me.clock.wall_us();
+    let response = timeout(limit, me.endpoint().ask(address, &request)).await.map_err(|_| late)?;
+    let back_us = me.clock().wall_us();
     let report = match response {
         Ok(Response::Checked { report }) => report.into_inner(),
         Ok(_) => return Err("its version does not know the question".to_owned()),
@@ -216,24 +216,24 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// Lets one peer look at one side; returns what it found of the source. That nobody can look is a finding of the cluster.
-    async fn look(&mut self, side: Side, looker: Option<NodeId>, source: Option<SourceFacts>) -> Option<SourceFacts> {
-        let looker = looker?;
-        let name = name_of(&self.peer.me.roster().borrow(), &looker);
+    /// Lets one peer inspect one side; returns what it found of the source. That no peer can inspect it is a finding of the cluster.
+    async fn inspect(&mut self, side: Side, inspector: Option<NodeId>, source: Option<SourceFacts>) -> Option<SourceFacts> {
+        let inspector = inspector?;
+        let name = name_of(&self.peer.me().roster().borrow(), &inspector);
         let part = if side == Side::Source { Part::Source } else { Part::Target };
         let own = source.as_ref().map(|source| source.own(self.spec)).unwrap_or_default();
-        let topology = topology(&self.peer.jobs, self.spec, &own).await;
-        self.checks.add(side, &self.peer.me.name, topology.duplicate_path);
+        let topology = topology(self.peer.jobs(), self.spec, &own).await;
+        self.checks.add(side, self.peer.name(), topology.duplicate_path);
         let question = CheckQuestion {
             source,
             is_known: self.is_known,
-            writers: writers_of_cluster(&self.peer.jobs, self.spec, &own).await,
+            writers: writers_of_cluster(self.peer.jobs(), self.spec, &own).await,
             rings: topology.rings,
             guarded: topology.guarded,
             replica: Some(replica_ids(self.peer, self.spec)),
             ..CheckQuestion::of(part, self.spec)
         };
-        let answered = ask(&self.peer.me, &looker, &question, LOOK_TIME_MAX).await;
+        let answered = ask(self.peer.me(), &inspector, &question, INSPECTION_TIME_MAX).await;
         let answered = match answered.and_then(unbroken) {
             Ok(answered) => answered,
             Err(reason) => {
@@ -246,7 +246,7 @@ impl Round<'_> {
             self.readings
                 .push((format!("the {}", side.as_str()), clock.beside(answered.clock)));
         }
-        if looker != self.peer.me.node {
+        if !self.peer.me().is_self(&inspector) {
             self.readings.push((name.clone(), answered.clock));
         }
         self.checks.add(side, &name, answered.report.findings);

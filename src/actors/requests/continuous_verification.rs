@@ -32,7 +32,7 @@ use crate::flow::verification::{self, VerifyArgs, key_text};
 use crate::mysql::sink::ownership::{Ownership, ReportKind};
 
 /// How often it is looked which jobs want to be compared, and which rows are due.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after its change a row is compared: by then the target has what followed soon after.
 const DELAY: Duration = Duration::from_secs(5);
 /// How often the definitions of the tables are read again.
@@ -47,16 +47,16 @@ const RATE_MIN: u64 = 10;
 const DIFFERING_MAX: usize = 10_000;
 
 /// Compares the jobs that want it and whose sinks run here, until `stop`.
-pub async fn run(peer: PeerHandle, stop: CancellationToken) {
+pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
     let mut running: HashMap<JobId, (u64, AbortOnDropHandle<()>)> = HashMap::new();
-    let mut looks = interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut polls = interval(POLL_INTERVAL);
+    polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            _ = looks.tick() => {}
+            _ = polls.tick() => {}
         }
-        let jobs = peer.me.verify_feeds.jobs();
+        let jobs = peer.me().verify_feeds().jobs();
         let wanted: BTreeMap<JobId, u64> = jobs
             .into_iter()
             .filter_map(|job| wanted_version(&peer, &job).map(|version| (job, version)))
@@ -75,7 +75,7 @@ pub async fn run(peer: PeerHandle, stop: CancellationToken) {
 
 /// The version of the job, if it wants to be compared all the time.
 fn wanted_version(peer: &PeerHandle, job: &JobId) -> Option<u64> {
-    let jobs = peer.jobs.view();
+    let jobs = peer.jobs().view();
     let record = jobs.get(&job.name).filter(|record| record.incarnation == job.incarnation)?;
     let (_, entry) = record.newest_spec()?;
     entry.spec.get("verify")?;
@@ -84,7 +84,7 @@ fn wanted_version(peer: &PeerHandle, job: &JobId) -> Option<u64> {
 
 /// Takes the result of a comparison that has ended out of the job's status.
 fn forget(peer: &PeerHandle, job: &JobId) -> bool {
-    if let Some(feed) = peer.me.verify_feeds.of(job) {
+    if let Some(feed) = peer.me().verify_feeds().of(job) {
         feed.clear();
     }
     false
@@ -105,7 +105,7 @@ struct Continuous {
 impl Continuous {
     /// `None` if the job's text cannot be read, or asks for none.
     fn of(peer: &PeerHandle, job: &JobId) -> Option<Self> {
-        let spec = spec_of(peer.jobs.view().get(&job.name)?).ok()?;
+        let spec = spec_of(peer.jobs().view().get(&job.name)?).ok()?;
         Some(Self {
             peer: peer.clone(),
             job: job.clone(),
@@ -123,17 +123,17 @@ impl Continuous {
 
     /// Says again and again what is known: the job's sink may have started anew, and what it publishes with it.
     async fn tell_what_is_known(&self) {
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polls = interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
-            let now_ms = self.peer.me.clock.wall_ms();
+            polls.tick().await;
+            let now_ms = self.peer.wall_ms();
             self.tell(|report| self.known.borrow().tell(report, now_ms));
         }
     }
 
     fn tell(&self, change: impl FnOnce(&mut ContinuousReport)) {
-        if let Some(feed) = self.peer.me.verify_feeds.of(&self.job) {
+        if let Some(feed) = self.peer.me().verify_feeds().of(&self.job) {
             feed.tell(change);
         }
     }
@@ -145,7 +145,7 @@ impl Continuous {
     }
 
     fn args(&self, tables: Vec<Arc<TableSchema>>, copy: Vec<CopyRow>, report: watch::Sender<VerifyReport>) -> VerifyArgs {
-        let verifications: &Verifications = &self.peer.verifications;
+        let verifications: &Verifications = self.peer.verifications();
         VerifyArgs {
             tables,
             target: self.spec.sink.endpoint().clone(),
@@ -176,12 +176,12 @@ impl Continuous {
 
     /// Compares changed rows some seconds later.
     async fn compare_changes(&self) {
-        let mut looks = interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut polls = interval(POLL_INTERVAL);
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut known = KnownTables::default();
         loop {
-            looks.tick().await;
-            let Some(feed) = self.peer.me.verify_feeds.of(&self.job) else {
+            polls.tick().await;
+            let Some(feed) = self.peer.me().verify_feeds().of(&self.job) else {
                 continue;
             };
             feed.set_rate(self.limits.rows_per_s);
@@ -199,9 +199,9 @@ impl Continuous {
             };
             match compared.await {
                 Ok(rows) => self.tell(|report| {
-                    self.known.borrow().tell(report, self.peer.me.clock.wall_ms());
+                    self.known.borrow().tell(report, self.peer.wall_ms());
                     report.changed.compared += rows;
-                    report.changed.compared_at = Some(self.peer.me.clock.wall_text());
+                    report.changed.compared_at = Some(self.peer.wall_text());
                     report.reason = None;
                 }),
                 // A table was altered, most likely, and its changes are left to the comparison of all rows.
@@ -254,7 +254,7 @@ impl Continuous {
                 proof = self.next_proof() => proof,
             };
             // It counts as the pass that was under way or due.
-            (state.pass, state.started_ms) = (proof, self.peer.me.clock.wall_ms());
+            (state.pass, state.started_ms) = (proof, self.peer.wall_ms());
             self.known.send_modify(|known| known.differing.clear());
             self.end_pass(&mut state).await;
         }
@@ -263,8 +263,8 @@ impl Continuous {
     /// Waits for a comparison by `peer verify` that found all rows equal, and began after the last difference was found here.
     async fn next_proof(&self) -> VerifyReport {
         loop {
-            sleep(LOOK_EVERY).await;
-            let offered = self.peer.me.verify_feeds.of(&self.job).and_then(|feed| feed.take_proof());
+            sleep(POLL_INTERVAL).await;
+            let offered = self.peer.me().verify_feeds().of(&self.job).and_then(|feed| feed.take_proof());
             if let Some((proof, started_at)) = offered
                 && self.differed_at.borrow().is_none_or(|at| at < started_at)
             {
@@ -280,8 +280,8 @@ impl Continuous {
             } else {
                 0
             };
-            if self.peer.me.clock.wall_ms() < due_ms || !self.is_streaming().await {
-                sleep(LOOK_EVERY).await;
+            if self.peer.wall_ms() < due_ms || !self.is_streaming().await {
+                sleep(POLL_INTERVAL).await;
                 continue;
             }
             if let Err(reason) = self.compare_once(state).await {
@@ -320,7 +320,7 @@ impl Continuous {
         };
         let is_new = state.pass.is_done || state.started_ms == 0;
         if is_new {
-            state.started_ms = self.peer.me.clock.wall_ms();
+            state.started_ms = self.peer.wall_ms();
         }
         state.pass.order = order.clone();
         let before = (!is_new).then(|| state.pass.clone());
@@ -328,8 +328,8 @@ impl Continuous {
         info!(job = %self.job, rows = estimate, rate, is_new, "comparison of all rows");
         let (sender, found) = watch::channel(report);
         let mut comparing = std::pin::pin!(verification::run(self.args(tables, copy, sender)));
-        let (mut looks, mut keeps) = (interval(LOOK_EVERY), interval(KEEP_EVERY));
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut polls, mut keeps) = (interval(POLL_INTERVAL), interval(KEEP_EVERY));
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut counted = found.borrow().differences();
         let mut note_differences = |report: &VerifyReport| {
             if std::mem::replace(&mut counted, report.differences()) < report.differences() {
@@ -339,7 +339,7 @@ impl Continuous {
         let ended = loop {
             tokio::select! {
                 ended = &mut comparing => break ended,
-                _ = looks.tick() => {
+                _ = polls.tick() => {
                     let seen = found.borrow().clone();
                     note_differences(&seen);
                     self.tell(|report| report.pass = Some(PassProgress {
@@ -368,7 +368,7 @@ impl Continuous {
     /// Stores and publishes the result of `state.pass`.
     async fn end_pass(&self, state: &mut ContinuousState) {
         state.pass.is_done = true;
-        let result = PassResult::of(&state.pass, self.peer.me.clock.wall_text(), self.peer.me.clock.wall_ms());
+        let result = PassResult::of(&state.pass, self.peer.wall_text(), self.peer.wall_ms());
         info!(
             job = %self.job,
             rows = result.rows,
@@ -380,7 +380,7 @@ impl Continuous {
         self.keep(state).await;
         self.known.send_modify(|known| known.last_pass.clone_from(&state.last_pass));
         self.tell(|report| {
-            self.known.borrow().tell(report, self.peer.me.clock.wall_ms());
+            self.known.borrow().tell(report, self.peer.wall_ms());
             report.pass = None;
             report.reason = None;
         });

@@ -88,7 +88,7 @@ impl Elections {
             .expect("voting does not panic, and nobody cancels it")
         {
             Ok(acceptor) => Response::Voted {
-                voter: self.me.node.clone(),
+                voter: self.me.node().clone(),
                 acceptor: Json::new(acceptor),
             },
             Err(error) => Response::Refused {
@@ -105,7 +105,7 @@ impl Elections {
             .map(|member| member.id.clone())
             .collect();
         // A peer that has started without hearing from the others knows too few of them.
-        let may_create = *self.me.first_sync.borrow() == FirstSync::Done;
+        let may_create = self.me.first_sync() == FirstSync::Done;
         let ballot = (self.round.fetch_add(1, Ordering::Relaxed) + 1, (self.ports.random)());
         let value = self
             .poll(election, Proposal { ballot, value: None }, |votes| {
@@ -149,7 +149,7 @@ impl Elections {
     }
 
     async fn ask(self, voter: NodeId, election: String, proposal: Proposal) -> Option<(NodeId, PaxosAcceptor)> {
-        let response = match voter == self.me.node {
+        let response = match self.me.is_self(&voter) {
             true => self.answer(election, proposal).await,
             false => {
                 self.me

@@ -13,7 +13,7 @@ use crate::wire::message::{Request, Response};
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Returns the live peers whose version has alerts.
-pub fn alerting_peers(roster: &[Member]) -> impl Iterator<Item = &Member> {
+pub(crate) fn alerting_peers(roster: &[Member]) -> impl Iterator<Item = &Member> {
     roster
         .iter()
         .filter(|member| member.is_live() && member.has_feature("alerts"))
@@ -21,17 +21,17 @@ pub fn alerting_peers(roster: &[Member]) -> impl Iterator<Item = &Member> {
 
 /// Returns the health of this peer.
 #[must_use]
-pub fn own(peer: &PeerHandle) -> PeerHealth {
+pub(crate) fn own(peer: &PeerHandle) -> PeerHealth {
     PeerHealth {
-        wall_ms: peer.me.clock.wall_ms(),
-        binlog_left_ms: peer.reports.binlog_left_ms(),
-        is_table_stale: peer.jobs.view().is_stale(),
-        ..peer.health.borrow().clone()
+        wall_ms: peer.wall_ms(),
+        binlog_left_ms: peer.reports().binlog_left_ms(),
+        is_table_stale: peer.jobs().view().is_stale(),
+        ..peer.health().borrow().clone()
     }
 }
 
 /// Whether this peer evaluates the rules. The first by name does, but one with a stale job table only if all have one.
-pub async fn is_evaluator(peer: &PeerHandle) -> bool {
+pub(crate) async fn is_evaluator(peer: &PeerHandle) -> bool {
     let view = peer.view();
     let mut members = Vec::from_iter(alerting_peers(&view.roster));
     members.sort_by_key(|member| (&member.name, &member.id));
@@ -44,10 +44,10 @@ pub async fn is_evaluator(peer: &PeerHandle) -> bool {
 }
 
 /// Asks all peers at once.
-pub async fn ask_all(peer: &PeerHandle) -> ClusterHealth {
+pub(crate) async fn ask_all(peer: &PeerHandle) -> ClusterHealth {
     let (view, mut all) = (peer.view(), ClusterHealth::default());
     let questions: Vec<_> = alerting_peers(&view.roster).map(|member| ask(peer, member)).collect();
-    let asked_ms = peer.me.clock.wall_ms();
+    let asked_ms = peer.wall_ms();
     for (name, health, answered_ms) in join_all(questions).await.into_iter().flatten() {
         all.add(name, health, (asked_ms, answered_ms));
     }
@@ -58,10 +58,10 @@ pub async fn ask_all(peer: &PeerHandle) -> ClusterHealth {
 async fn ask<'a>(peer: &PeerHandle, member: &'a Member) -> Option<(&'a str, PeerHealth, u64)> {
     let health = if member.is_self {
         own(peer)
-    } else if let Response::Health { health } = peer.me.ask(&member.id, &Request::Health, ANSWER_TIME_MAX).await? {
+    } else if let Response::Health { health } = peer.me().ask(&member.id, &Request::Health, ANSWER_TIME_MAX).await? {
         health.into_inner()
     } else {
         return None;
     };
-    Some((&member.name, health, peer.me.clock.wall_ms()))
+    Some((&member.name, health, peer.wall_ms()))
 }

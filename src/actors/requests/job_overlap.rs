@@ -26,12 +26,12 @@ use crate::core::placement::summary::Placed;
 use crate::mysql::group_primaries::with_primaries;
 
 /// How long the target's peer and its database may take; with the look at the source below what a command waits (10 s).
-const LOOK_TIME_MAX: Duration = Duration::from_secs(3);
+const INSPECTION_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Returns the findings about other jobs in a job's tables, for `peer plan`.
-pub async fn job_clashes(peer: &PeerHandle, spec: &JobSpec, own: &[Own]) -> Vec<Finding> {
-    let of_cluster = writers_of_cluster(&peer.jobs, spec, own).await;
-    let mut findings = match writers_of_target(&peer.me, spec, own).await {
+pub(crate) async fn job_clashes(peer: &PeerHandle, spec: &JobSpec, own: &[Own]) -> Vec<Finding> {
+    let of_cluster = writers_of_cluster(peer.jobs(), spec, own).await;
+    let mut findings = match writers_of_target(peer.me(), spec, own).await {
         Ok(of_target) => overlap::findings(own, &[of_target, of_cluster].concat()),
         Err(reason) => {
             let mut findings = overlap::findings(own, &of_cluster);
@@ -42,17 +42,17 @@ pub async fn job_clashes(peer: &PeerHandle, spec: &JobSpec, own: &[Own]) -> Vec<
     findings.retain(|finding| finding.severity > Severity::Ok);
     let Topology {
         rings, duplicate_path, ..
-    } = topology(&peer.jobs, spec, own).await;
+    } = topology(peer.jobs(), spec, own).await;
     // A ring is shown also when nothing is wrong with it.
     let circular =
         Some(circular::finding(spec, &rings)).filter(|finding| finding.severity > Severity::Ok || spec.has_loop_guard());
     findings.extend(circular.into_iter().chain(duplicate_path));
-    findings.extend(reference_fault(&peer.jobs, spec).map(Finding::of_fault));
+    findings.extend(reference_fault(peer.jobs(), spec).map(Finding::of_fault));
     findings
 }
 
 /// The jobs of the job table that go to the same target. Worked out on a thread of its own: patterns of all of them are compiled.
-pub async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
+pub(crate) async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
     let (table, spec, own) = (jobs.view(), with_primaries(spec.clone()), own.to_vec());
     let writers = tokio::task::spawn_blocking(move || {
         let others = table.records().filter(|record| record.is_alive() && record.name != spec.name);
@@ -99,12 +99,12 @@ async fn writers_of_target(me: &PeerContext, spec: &JobSpec, own: &[Own]) -> Res
         own: own.to_vec(),
         ..CheckQuestion::of(Part::Writers, spec)
     };
-    let answered = check::ask(me, peer, &question, LOOK_TIME_MAX).await;
+    let answered = check::ask(me, peer, &question, INSPECTION_TIME_MAX).await;
     Ok(answered.and_then(unbroken)?.report.writers)
 }
 
 /// Returns why a job does not fit the rest of the job table: its `reverse_job`, a job that names it so, or its database groups.
-pub fn reference_fault(jobs: &JobTable, spec: &JobSpec) -> Option<Fault> {
+pub(crate) fn reference_fault(jobs: &JobTable, spec: &JobSpec) -> Option<Fault> {
     let table = jobs.view();
     let mut groups = spec.groups();
     pair::own_fault(spec)
@@ -114,7 +114,7 @@ pub fn reference_fault(jobs: &JobTable, spec: &JobSpec) -> Option<Fault> {
 }
 
 /// Returns the jobs that name this one as their `reverse_job`.
-pub fn paired_with<'a>(table: &'a TableView, job: &'a JobName) -> impl Iterator<Item = &'a Arc<JobRecord>> {
+pub(crate) fn paired_with<'a>(table: &'a TableView, job: &'a JobName) -> impl Iterator<Item = &'a Arc<JobRecord>> {
     table.records().filter(|record| {
         record
             .newest_spec()

@@ -8,7 +8,6 @@ use ractor::rpc::CallResult;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::actors::cluster_view::ClusterView;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement_message::{PlacementMsg, PlacementReport};
 use crate::actors::tasks::message::TasksMsg;
@@ -67,13 +66,13 @@ impl JobReports {
 
     /// Returns what a peer knows of a job; `None` if it does not answer or never ran it.
     pub async fn ask(&self, job: &JobName, peer: &NodeId) -> Option<TaskReport> {
-        if *peer == self.me.node {
+        if self.me.is_self(peer) {
             return self.own(job).await;
         }
-        let view = ClusterView::of(&self.me.membership);
+        let view = self.me.view();
         let address = view.facts.iter().find(|known| known.id == *peer && known.is_live())?.address;
         let question = Request::Status { job: job.clone() };
-        match timeout(REPORT_TIME_MAX, self.me.endpoint.ask(address, &question)).await {
+        match timeout(REPORT_TIME_MAX, self.me.endpoint().ask(address, &question)).await {
             Ok(Ok(Response::Status { report })) => Some(report.into_inner()),
             _ => None,
         }

@@ -1,14 +1,14 @@
 //! What peers ask each other: question and answer side by side.
 
-pub mod check;
-pub mod continuous_verification;
-pub mod elections;
-pub mod health;
-pub mod job_overlap;
-pub mod job_report;
-pub mod remote_server;
+pub(crate) mod check;
+pub(crate) mod continuous_verification;
+pub(crate) mod elections;
+pub(crate) mod health;
+pub(crate) mod job_overlap;
+pub(crate) mod job_report;
+pub(crate) mod remote_server;
 mod row_settlement;
-pub mod table_plan;
-pub mod target_commands;
-pub mod target_state;
-pub mod verification;
+pub(crate) mod table_plan;
+pub(crate) mod target_commands;
+pub(crate) mod target_state;
+pub(crate) mod verification;

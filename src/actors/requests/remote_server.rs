@@ -29,7 +29,7 @@ const PING_TIME_MAX: Duration = Duration::from_secs(1);
 const UNANSWERED: &str = "PEER1749";
 
 /// A server and the way to it.
-pub struct RemoteServer<'a> {
+pub(crate) struct RemoteServer<'a> {
     peer: &'a PeerHandle,
     spec: &'a JobSpec,
     task: Task,
@@ -42,7 +42,7 @@ pub struct RemoteServer<'a> {
 impl<'a> RemoteServer<'a> {
     /// The server that this task of a job connects to.
     #[must_use]
-    pub fn new(peer: &'a PeerHandle, spec: &'a JobSpec, task: Task) -> Self {
+    pub(crate) fn new(peer: &'a PeerHandle, spec: &'a JobSpec, task: Task) -> Self {
         let servers = if task == Task::Source {
             spec.source.servers()
         } else {
@@ -59,7 +59,7 @@ impl<'a> RemoteServer<'a> {
 
     /// The server at this host and port instead, with the same login.
     #[must_use]
-    pub fn at(self, address: &(String, u16)) -> Self {
+    pub(crate) fn at(self, address: &(String, u16)) -> Self {
         Self {
             servers: vec![self.spec.database(self.task).at(address)],
             ..self
@@ -70,12 +70,12 @@ impl<'a> RemoteServer<'a> {
     ///
     /// # Errors
     /// None of them reaches it. The refusal of a server goes before the silence of a network.
-    pub async fn inspect(&mut self) -> Result<ServerAnswer, Fault> {
+    pub(crate) async fn inspect(&mut self) -> Result<ServerAnswer, Fault> {
         let mut verdicts = rank(self.spec, self.task, &self.peer.view().roster).verdicts;
         verdicts.retain(|verdict| !matches!(verdict.verdict, Outcome::Dead | Outcome::Excluded));
         let claim = self
             .peer
-            .jobs
+            .jobs()
             .view()
             .get(&self.spec.name)
             .and_then(|record| record.claim.clone())
@@ -106,7 +106,7 @@ impl<'a> RemoteServer<'a> {
     ///
     /// # Errors
     /// It does not answer, or does not reach the server.
-    pub async fn inspect_through(&self, node: &NodeId) -> Result<ServerAnswer, Fault> {
+    pub(crate) async fn inspect_through(&self, node: &NodeId) -> Result<ServerAnswer, Fault> {
         self.send(node, &ServerOrder::Inspect).await
     }
 
@@ -114,7 +114,7 @@ impl<'a> RemoteServer<'a> {
     ///
     /// # Errors
     /// Whether it was carried out is unknown if the fault [`is_transient`].
-    pub async fn ask(&mut self, order: &ServerOrder) -> Result<ServerAnswer, Fault> {
+    pub(crate) async fn ask(&mut self, order: &ServerOrder) -> Result<ServerAnswer, Fault> {
         if !self.is_via_alive().await {
             self.inspect().await?;
         }
@@ -125,21 +125,21 @@ impl<'a> RemoteServer<'a> {
     }
 
     async fn is_via_alive(&self) -> bool {
-        let (me, Some(node)) = (&self.peer.me, &self.via) else {
+        let (me, Some(node)) = (self.peer.me(), &self.via) else {
             return false;
         };
-        *node == me.node || me.ask(node, &Request::Ping, PING_TIME_MAX).await.is_some()
+        me.is_self(node) || me.ask(node, &Request::Ping, PING_TIME_MAX).await.is_some()
     }
 
     async fn send(&self, node: &NodeId, order: &ServerOrder) -> Result<ServerAnswer, Fault> {
-        let response = if *node == self.peer.me.node {
+        let response = if self.peer.me().is_self(node) {
             timeout(ORDER_TIME_MAX, answer(self.servers.clone(), order)).await.ok()
         } else {
             let request = Request::OrderServer {
                 servers: Json::new(self.servers.clone()),
                 order: Json::new(order.clone()),
             };
-            self.peer.me.ask(node, &request, ORDER_TIME_MAX).await
+            self.peer.me().ask(node, &request, ORDER_TIME_MAX).await
         };
         match response {
             Some(Response::ServerOrdered { answer }) => Ok(answer.into_inner()),
@@ -162,12 +162,12 @@ impl<'a> RemoteServer<'a> {
 
 /// Whether a fault is one of the way to a server, so that the order is worth giving again.
 #[must_use]
-pub fn is_transient(fault: &Fault) -> bool {
+pub(crate) fn is_transient(fault: &Fault) -> bool {
     fault.code == UNANSWERED || CONNECTION_FAILURES.contains(&fault.code.as_str())
 }
 
 /// Carries out an order on the primary among these servers.
-pub async fn answer(servers: Vec<DatabaseSpec>, order: &ServerOrder) -> Response {
+pub(crate) async fn answer(servers: Vec<DatabaseSpec>, order: &ServerOrder) -> Response {
     match async { cutover::carry_out(&ReplicaSet::new(servers).choose().await?, order).await }.await {
         Ok(answer) => Response::ServerOrdered {
             answer: Json::new(answer),

@@ -22,7 +22,7 @@ use crate::wire::message::{Request, Response};
 const PLAN_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// Returns the tables of a job as the best peer for its source sees them now.
-pub async fn planned_tables(me: &PeerContext, spec: &JobSpec) -> TablesPlan {
+pub(crate) async fn planned_tables(me: &PeerContext, spec: &JobSpec) -> TablesPlan {
     let roster = me.roster().borrow().clone();
     let placed = Placed::of(spec, &roster, None, None);
     let Some((peer, _)) = placed.source.eligible.first() else {
@@ -40,19 +40,19 @@ pub async fn planned_tables(me: &PeerContext, spec: &JobSpec) -> TablesPlan {
 }
 
 /// Returns the tables of a job: those of its source, or those that its text names if the source cannot be asked.
-pub async fn job_tables(me: &PeerContext, spec: &JobSpec) -> Vec<Own> {
+pub(crate) async fn job_tables(me: &PeerContext, spec: &JobSpec) -> Vec<Own> {
     let own = planned_tables(me, spec).await.own;
     if own.is_empty() { Own::named(spec) } else { own }
 }
 
 async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPlan> {
-    if *peer == me.node {
+    if me.is_self(peer) {
         return Some(prerequisites::plan_tables(spec).await);
     }
     let question = Request::PlanTables {
         spec: Json::new(spec.clone()),
     };
-    match me.endpoint.ask(me.address_of(peer)?, &question).await.ok()? {
+    match me.endpoint().ask(me.address_of(peer)?, &question).await.ok()? {
         Response::TablesPlanned { plan } => Some(plan.into_inner()),
         // A build that does not know the question.
         _ => None,
@@ -60,7 +60,7 @@ async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPl
 }
 
 /// Answers another peer.
-pub async fn answer(spec: &JobSpec) -> Response {
+pub(crate) async fn answer(spec: &JobSpec) -> Response {
     Response::TablesPlanned {
         plan: Json::new(prerequisites::plan_tables(spec).await),
     }

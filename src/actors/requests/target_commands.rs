@@ -25,7 +25,7 @@ const TARGET_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// Why an order was not carried out, or not known to be.
 #[derive(Debug, thiserror::Error)]
-pub enum OrderError {
+pub(crate) enum OrderError {
     /// The target refused, or is out of reach from here.
     #[error(transparent)]
     Target(#[from] Fault),
@@ -39,13 +39,17 @@ pub enum OrderError {
 ///
 /// # Errors
 /// The target is not reached from here or refuses; or the job table could not take the epoch.
-pub async fn shut_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<Option<EndedOwner>, OrderError> {
-    let request = acquire_request(&peer.me, id_of(record), record.instance().clone());
+pub(crate) async fn shut_target(
+    peer: &PeerHandle,
+    record: &JobRecord,
+    sink: &SinkSpec,
+) -> Result<Option<EndedOwner>, OrderError> {
+    let request = acquire_request(peer.me(), id_of(record), record.instance().clone());
     let shut = async {
         let target = TargetOwnership(sink);
         let ended = target.fence_out(&request).await?;
         for (job, instance) in target.earlier(&request).await? {
-            target.fence_out(&acquire_request(&peer.me, job, instance)).await?;
+            target.fence_out(&acquire_request(peer.me(), job, instance)).await?;
         }
         Ok(ended)
     };
@@ -58,17 +62,20 @@ pub async fn shut_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec)
         epoch: ended.epoch,
         is_released: true,
         src_epoch: ended.before.src_epoch,
-        owner: peer.me.node.clone(),
-        owner_name: peer.me.name.clone(),
-        generation: peer.me.generation,
+        owner: peer.node().clone(),
+        owner_name: peer.name().to_owned(),
+        generation: peer.me().generation(),
         instance: record.instance().clone(),
         target_uuid: ended.target_uuid.clone(),
         spec: record.newest_spec().map(|(dot, _)| dot.clone()).unwrap_or_default(),
-        at: peer.me.clock.wall_text(),
+        at: peer.wall_text(),
         ..Claim::default()
     };
-    let (record, _) = peer.jobs.change(&record.name, JobTableChange::Claim(Box::new(claim))).await?;
-    peer.jobs.broadcast(&record).await;
+    let (record, _) = peer
+        .jobs()
+        .change(&record.name, JobTableChange::Claim(Box::new(claim)))
+        .await?;
+    peer.jobs().broadcast(&record).await;
     Ok(Some(ended))
 }
 
@@ -76,21 +83,21 @@ pub async fn shut_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec)
 ///
 /// # Errors
 /// The target is not reached from here or refuses.
-pub async fn adopt_in_target(
+pub(crate) async fn adopt_in_target(
     peer: &PeerHandle,
     job: JobId,
     instance: JobInstanceId,
     sink: &SinkSpec,
 ) -> Result<Option<EndedOwner>, OrderError> {
-    Ok(in_time(sink, TargetOwnership(sink).adopt(&acquire_request(&peer.me, job, instance))).await?)
+    Ok(in_time(sink, TargetOwnership(sink).adopt(&acquire_request(peer.me(), job, instance))).await?)
 }
 
 /// Forgets the job's rows in the target, those of earlier incarnations too. False if there were none.
 ///
 /// # Errors
 /// The target is not reached from here or refuses.
-pub async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, OrderError> {
-    let request = acquire_request(&peer.me, id_of(record), record.instance().clone());
+pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, OrderError> {
+    let request = acquire_request(peer.me(), id_of(record), record.instance().clone());
     let forget = async {
         let target = TargetOwnership(sink);
         let mut forgot = target.purge(&request.job).await?;
@@ -105,11 +112,11 @@ pub async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec
 fn acquire_request(me: &PeerContext, job: JobId, instance: JobInstanceId) -> AcquireRequest {
     AcquireRequest {
         job,
-        cluster_id: me.cluster_id.clone(),
+        cluster_id: me.cluster_id().clone(),
         instance,
-        owner: me.node.clone(),
-        owner_name: me.name.clone(),
-        generation: me.generation,
+        owner: me.node().clone(),
+        owner_name: me.name().to_owned(),
+        generation: me.generation(),
         epoch_seen: Epoch(0),
         protection: Duration::ZERO,
     }

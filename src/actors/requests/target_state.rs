@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets::TargetOwnership;
-use crate::core::apply::conflict::TargetLook;
+use crate::core::apply::conflict::TargetInspection;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::job::record::JobRecord;
@@ -20,7 +20,7 @@ use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
 /// How long the target may take; below what a command waits (10 s), so that others can be asked when it is not reached from here.
-const LOOK_TIME_MAX: Duration = Duration::from_secs(3);
+const INSPECTION_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long the other peers may take, all at once.
 const OTHERS_TIME_MAX: Duration = Duration::from_secs(4);
 /// Peers that are asked when this one does not reach the target.
@@ -30,22 +30,22 @@ const ASKED_MAX: usize = 5;
 ///
 /// # Errors
 /// No peer that was asked reaches it; the fault is this peer's.
-pub async fn look_at_target(me: &PeerContext, record: &JobRecord, spec: &JobSpec) -> Result<TargetLook, Fault> {
-    let own = match look_from_here(spec, record.name.clone(), record.incarnation).await {
-        Ok(look) => return Ok(look),
+pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &JobSpec) -> Result<TargetInspection, Fault> {
+    let own = match inspect_locally(spec, record.name.clone(), record.incarnation).await {
+        Ok(inspection) => return Ok(inspection),
         Err(fault) => fault,
     };
     let roster = me.roster().borrow().clone();
     let eligible = Placed::of(spec, &roster, None, None).sink.eligible;
-    let others = eligible.into_iter().filter(|(id, _)| *id != me.node).take(ASKED_MAX);
-    let question = &Request::LookAtTarget {
+    let others = eligible.into_iter().filter(|(id, _)| !me.is_self(id)).take(ASKED_MAX);
+    let question = &Request::InspectTarget {
         job: record.name.clone(),
         incarnation: record.incarnation,
         spec: Json::new(spec.clone()),
     };
     let answers = others.map(|(id, _)| async move {
-        match timeout(OTHERS_TIME_MAX, me.endpoint.ask(me.address_of(&id)?, question)).await {
-            Ok(Ok(Response::TargetSeen { look })) => Some(look.into_inner()),
+        match timeout(OTHERS_TIME_MAX, me.endpoint().ask(me.address_of(&id)?, question)).await {
+            Ok(Ok(Response::TargetSeen { inspection })) => Some(inspection.into_inner()),
             // A build that does not know the question, or one that does not reach it either.
             _ => None,
         }
@@ -54,19 +54,21 @@ pub async fn look_at_target(me: &PeerContext, record: &JobRecord, spec: &JobSpec
 }
 
 /// Answers another peer.
-pub async fn answer(job: JobName, incarnation: Incarnation, spec: &JobSpec) -> Response {
-    match look_from_here(spec, job, incarnation).await {
-        Ok(look) => Response::TargetSeen { look: Json::new(look) },
+pub(crate) async fn answer(job: JobName, incarnation: Incarnation, spec: &JobSpec) -> Response {
+    match inspect_locally(spec, job, incarnation).await {
+        Ok(inspection) => Response::TargetSeen {
+            inspection: Json::new(inspection),
+        },
         Err(fault) => Response::Refused { fault: Json::new(fault) },
     }
 }
 
-async fn look_from_here(spec: &JobSpec, name: JobName, incarnation: Incarnation) -> Result<TargetLook, Fault> {
+async fn inspect_locally(spec: &JobSpec, name: JobName, incarnation: Incarnation) -> Result<TargetInspection, Fault> {
     let job = JobId { name, incarnation };
-    match timeout(LOOK_TIME_MAX, TargetOwnership(&spec.sink).inspect_progress(&job)).await {
+    match timeout(INSPECTION_TIME_MAX, TargetOwnership(&spec.sink).inspect_progress(&job)).await {
         Ok(Ok(seen)) => Ok(seen),
         Ok(Err(error)) => Err(fault(&job.name.0, &error.found)),
-        Err(_) => Err(fault(&job.name.0, &format!("no answer within {LOOK_TIME_MAX:?}"))),
+        Err(_) => Err(fault(&job.name.0, &format!("no answer within {INSPECTION_TIME_MAX:?}"))),
     }
 }
 

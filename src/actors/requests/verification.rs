@@ -93,15 +93,15 @@ impl Verifications {
             return self.answer_here(peer, record, order).await;
         }
         let owner = claim.map(|claim| &claim.owner).ok_or_else(|| not_running(&record.name))?;
-        if *owner == peer.me.node {
+        if peer.me().is_self(owner) {
             return self.answer_here(peer, record, order).await;
         }
         let question = Request::Verify {
             job: record.name.clone(),
             order: Json::new(order),
         };
-        let address = peer.me.address_of(owner).ok_or_else(|| not_running(&record.name))?;
-        match timeout(ANSWER_TIME_MAX, peer.me.endpoint.ask(address, &question)).await {
+        let address = peer.me().address_of(owner).ok_or_else(|| not_running(&record.name))?;
+        match timeout(ANSWER_TIME_MAX, peer.me().endpoint().ask(address, &question)).await {
             Ok(Ok(Response::Verified { report })) => Ok(report.into_inner()),
             Ok(Ok(Response::Refused { fault })) => Err(fault.into_inner()),
             _ => Err(not_running(&record.name)),
@@ -110,7 +110,7 @@ impl Verifications {
 
     /// Answers another peer.
     pub async fn answer(&self, peer: &PeerHandle, job: &JobName, order: Option<VerifyOrder>) -> Response {
-        let record = peer.jobs.view().get(job).cloned();
+        let record = peer.jobs().view().get(job).cloned();
         let answered = match record {
             Some(record) => self.answer_here(peer, &record, order).await,
             None => Err(not_running(job)),
@@ -135,7 +135,7 @@ impl Verifications {
                 answer: Json::new(answer),
             },
             Err(error) => Response::Examined {
-                report: Json::new(Some(FlowError::from(error).report(peer.me.clock.wall_text()))),
+                report: Json::new(Some(FlowError::from(error).report(peer.wall_text()))),
             },
         }
     }
@@ -231,14 +231,14 @@ impl Verifications {
                 spec.source.endpoint = streamed_server(&peer, &spec).await.ok_or(FlowError::Ended {
                     while_: "both sides were compared: the job is changing to another server of its source",
                 })?;
-                let me = &peer.me;
+                let me = peer.me();
                 let roster = me.roster().borrow().clone();
                 let placed = Placed::of(&spec, &roster, None, None);
                 let nobody = || FlowError::Ended {
                     while_: "both sides were compared: no peer may run the source",
                 };
                 let (source, _) = placed.source.eligible.first().ok_or_else(nobody)?;
-                if *source == me.node {
+                if me.is_self(source) {
                     return Ok(digesters.answer(&spec.source.endpoint, &table, &rows).await?);
                 }
                 let question = Request::DigestRows {
@@ -248,7 +248,7 @@ impl Verifications {
                 };
                 let address = me.address_of(source).ok_or_else(nobody)?;
                 let silent = |_| FlowError::Silent { limit: DIGEST_TIME_MAX };
-                match timeout(DIGEST_TIME_MAX, me.endpoint.ask(address, &question))
+                match timeout(DIGEST_TIME_MAX, me.endpoint().ask(address, &question))
                     .await
                     .map_err(silent)??
                 {
@@ -276,7 +276,7 @@ async fn streamed_server(peer: &PeerHandle, spec: &JobSpec) -> Option<DatabaseSp
         return Some(spec.source.endpoint.clone());
     }
     let sink = sink_status(peer, &spec.name).await.filter(|sink| sink.reason.is_none())?;
-    let read = peer.reports.ask(&spec.name, &sink.source?).await?.source?.server?;
+    let read = peer.reports().ask(&spec.name, &sink.source?).await?.source?.server?;
     spec.source.servers().into_iter().find(|server| address(server) == read)
 }
 
@@ -320,11 +320,11 @@ pub(super) fn begin(
         }
     });
     let report = VerifyReport {
-        peer: peer.me.name.clone(),
+        peer: peer.name().to_owned(),
         tables: results.collect(),
         started_at: resumed
             .as_ref()
-            .map_or_else(|| peer.me.clock.wall_text(), |before| before.started_at.clone()),
+            .map_or_else(|| peer.wall_text(), |before| before.started_at.clone()),
         order,
         ..VerifyReport::default()
     };
@@ -368,19 +368,19 @@ async fn run(
         if sink_status(&peer, &job.name).await.is_none() {
             break Err(NOT_HERE);
         }
-        report.send_modify(|report| report.seen_at = Some(peer.me.clock.wall_text()));
+        report.send_modify(|report| report.seen_at = Some(peer.wall_text()));
         let so_far = report.borrow().clone();
         store_report(&target, job, &so_far).await;
     };
     let has_lost_sink = ended.is_err() && sink_status(&peer, &job.name).await.is_none();
     let last = VerifyReport {
-        seen_at: Some(peer.me.clock.wall_text()),
+        seen_at: Some(peer.wall_text()),
         has_lost_sink,
         is_done: ended.is_ok(),
         reason: ended.as_ref().err().map(ToString::to_string),
         ..report.borrow().clone()
     };
-    if let (Some(feed), Some(started_at)) = (peer.me.verify_feeds.of(job), started_at)
+    if let (Some(feed), Some(started_at)) = (peer.me().verify_feeds().of(job), started_at)
         && last.proves_equal()
     {
         feed.offer_proof(last.clone(), started_at);
@@ -398,11 +398,11 @@ async fn run(
 
 /// Tells the alerts what a comparison found.
 async fn publish_verdict(peer: &PeerHandle, job: &JobId, report: &watch::Receiver<VerifyReport>) {
-    let last = peer.jobs.view().get(&job.name).and_then(|record| VerifyVerdict::of(record));
+    let last = peer.jobs().view().get(&job.name).and_then(|record| VerifyVerdict::of(record));
     let Some(verdict) = last.unwrap_or_default().after(&report.borrow()) else {
         return;
     };
-    if let Err(error) = peer.jobs.publish(&job.name, verdict.write(job.incarnation)).await {
+    if let Err(error) = peer.jobs().publish(&job.name, verdict.write(job.incarnation)).await {
         warn!(job = %job, %error, "the result of the comparison did not reach the alerts");
     }
 }
@@ -433,7 +433,7 @@ fn interrupted(mut report: VerifyReport) -> VerifyReport {
 }
 
 pub(super) fn applied(peer: &PeerHandle, job: &JobId) -> AppliedNow {
-    let (feeds, job) = (peer.me.verify_feeds.clone(), job.clone());
+    let (feeds, job) = (peer.me().verify_feeds().clone(), job.clone());
     Arc::new(move || feeds.of(&job).map(|feed| feed.applied()))
 }
 
@@ -454,7 +454,7 @@ pub(super) fn copies(target: &Ownership, job: &JobId, before: Vec<CopyRow>) -> I
 
 /// Returns how far the job's sink on this peer is; `None` if none runs here.
 pub(super) async fn sink_status(peer: &PeerHandle, job: &JobName) -> Option<SinkStatus> {
-    peer.reports.ask(job, &peer.me.node).await?.sink
+    peer.reports().ask(job, peer.node()).await?.sink
 }
 
 pub(super) fn spec_of(record: &JobRecord) -> Result<JobSpec, Fault> {

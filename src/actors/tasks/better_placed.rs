@@ -34,7 +34,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// Returns a function that asks other peers about the job's current spec, and yields the best ranked one that answers yes.
 #[must_use]
-pub fn better_placed(spec: watch::Receiver<Arc<JobSpec>>, me: &PeerContext) -> BetterPlaced {
+pub(crate) fn better_placed(spec: watch::Receiver<Arc<JobSpec>>, me: &PeerContext) -> BetterPlaced {
     let me = me.clone();
     Arc::new(move || {
         let (me, spec) = (me.clone(), spec.borrow().clone());
@@ -48,11 +48,11 @@ pub fn better_placed(spec: watch::Receiver<Arc<JobSpec>>, me: &PeerContext) -> B
                 spec: Json::new((*spec).clone()),
             };
             let ranked = rank(&spec, Task::Sink, &roster).eligible;
-            let others = ranked.into_iter().filter(|(id, _)| *id != me.node).take(ASKED_MAX);
+            let others = ranked.into_iter().filter(|(id, _)| !me.is_self(id)).take(ASKED_MAX);
             let questions = others.filter_map(|(id, _)| {
                 let (me, address, name) = (&me, me.address_of(&id)?, name_of(&roster, &id));
                 Some(async move {
-                    let answer = timeout(ANSWER_MAX, me.endpoint.ask(address, question)).await;
+                    let answer = timeout(ANSWER_MAX, me.endpoint().ask(address, question)).await;
                     matches!(answer, Ok(Ok(Response::Serves { is_able: true }))).then_some(name)
                 })
             });
@@ -62,7 +62,7 @@ pub fn better_placed(spec: watch::Receiver<Arc<JobSpec>>, me: &PeerContext) -> B
 }
 
 /// This peer reaches the job's target and a peer that may run its source.
-pub async fn can_serve(me: &PeerContext, spec: &JobSpec) -> bool {
+pub(crate) async fn can_serve(me: &PeerContext, spec: &JobSpec) -> bool {
     let both = async { tokio::join!(reaches_target(spec), reaches_source(me, spec)) };
     timeout(TRY_MAX, both).await == Ok((true, true))
 }
@@ -80,7 +80,7 @@ async fn reaches_source(me: &PeerContext, spec: &JobSpec) -> bool {
     let ranked = rank_with(spec, Task::Source, &roster, now).eligible;
     let tries = ranked.iter().take(SOURCES_MAX).map(|(id, _)| async move {
         // A source task on this same peer needs no network.
-        *id == me.node || me.ping(id).await
+        me.is_self(id) || me.ping(id).await
     });
     let tries: FuturesUnordered<_> = tries.collect();
     // The first yes is enough: waiting for a dead peer would take its whole time-out.

@@ -11,17 +11,17 @@ use tokio_util::sync::CancellationToken;
 use crate::flow::error::FlowError;
 
 /// How long a cancelled flow may take to finish the commit in hand and release the fence.
-pub const STOP_TIME_MAX: Duration = Duration::from_secs(5);
+pub(crate) const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// A flow that ends with its owner.
-pub struct FlowGuard {
+pub(crate) struct FlowGuard {
     stop: CancellationToken,
     tasks: [AbortHandle; 2],
 }
 
 impl FlowGuard {
     /// Starts `flow` and calls `ended` once with its result, also after a panic.
-    pub fn start<F>(stop: CancellationToken, flow: F, ended: impl FnOnce(Result<(), FlowError>) + Send + 'static) -> Self
+    pub(crate) fn start<F>(stop: CancellationToken, flow: F, ended: impl FnOnce(Result<(), FlowError>) + Send + 'static) -> Self
     where
         F: Future<Output = Result<(), FlowError>> + Send + 'static,
     {
@@ -55,7 +55,7 @@ impl FlowGuard {
     }
 
     /// Asks the flow to end in good order; `ended` is called at most [`STOP_TIME_MAX`] later.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.stop.cancel();
     }
 }

@@ -15,18 +15,19 @@ use crate::actors::tasks::sink_task::{SinkTask, SinkTaskArgs, SinkTaskMsg};
 use crate::actors::tasks::source_choice::{source_chooser, source_leaver};
 use crate::core::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use crate::core::job::record::{Claim, Dot, LastProgress};
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::{ErrorReport, SinkStatus};
 use crate::core::job::task_report::{ERRORS_MAX, TaskBrief, TaskReport};
 use crate::core::member::name_of;
 use crate::flow::sink_flow::SinkArgs;
+use crate::gossip::keys::{Fact, TaskFact};
 use crate::telemetry::metrics::TASK_RESTARTS;
 
 /// Capacity of the queue of a sink flow's events. A flow sends only a handful per start.
 const SINK_EVENTS_MAX: usize = 16;
 
 /// A sink of this peer.
-pub struct LocalSink {
+pub(crate) struct LocalSink {
     start: StartSink,
     /// `None` if it has ended; errors stay for `peer status`.
     actor: Option<ActorRef<SinkTaskMsg>>,
@@ -41,8 +42,8 @@ pub struct LocalSink {
     last: Option<Box<LastProgress>>,
     /// How often it was started here.
     starts: u64,
-    /// The brief that was last published by gossip.
-    published: String,
+    /// The brief that was last published by gossip; `None` if there is none, or it was withdrawn.
+    published: Option<TaskBrief>,
 }
 
 impl LocalSink {
@@ -50,13 +51,13 @@ impl LocalSink {
     ///
     /// # Errors
     /// The actor did not start.
-    pub async fn start(
+    pub(crate) async fn start(
         start: StartSink,
         old: Option<Self>,
         me: &PeerContext,
         tasks: &ActorRef<TasksMsg>,
     ) -> Result<Self, ActorProcessingErr> {
-        let published = old.as_ref().map(|old| old.published.clone()).unwrap_or_default();
+        let published = old.as_ref().and_then(|old| old.published.clone());
         // A purged job of this name was another one: its errors and its progress say nothing about this one.
         let old = old.filter(|old| old.start.job == start.job);
         let (status_in, status) = watch::channel(SinkStatus::default());
@@ -72,29 +73,27 @@ impl LocalSink {
         let flow = SinkArgs {
             job: start.job.clone(),
             spec: start.spec.clone(),
-            owner: me.node.clone(),
-            owner_name: me.name.clone(),
-            generation: me.generation,
-            cluster_id: me.cluster_id.clone(),
-            spill: me.spill.clone(),
+            owner: me.node().clone(),
+            owner_name: me.name().to_owned(),
+            generation: me.generation(),
+            cluster_id: me.cluster_id().clone(),
+            spill: me.spill().clone(),
             instance: start.instance.clone(),
             epoch_seen: start.epoch_seen,
-            lag_before: last
-                .as_ref()
-                .map(|last| Duration::from_millis(last.lag_ms(me.clock.wall_ms()))),
+            lag_before: last.as_ref().map(|last| Duration::from_millis(last.lag_ms(me.wall_ms()))),
             restarts: start.restarts,
             skips: start.skips.clone(),
             rivals: start.rivals.clone(),
-            endpoint: me.endpoint.clone(),
+            endpoint: me.endpoint().clone(),
             leave_source: source_leaver(choose_source.clone(), live_out.clone(), me.roster()),
             choose_source,
             better_placed: better_placed(live_out.clone(), me),
             events: events_in,
             status: status_in,
             window_bytes: me.window_bytes(),
-            windows: me.windows.clone(),
+            windows: me.windows().clone(),
             memory_bytes: me.window_bytes() * 2,
-            verify_feed: me.verify_feeds.begin(&start.job),
+            verify_feed: me.verify_feeds().begin(&start.job),
             live: live_out,
         };
         let args = SinkTaskArgs {
@@ -124,24 +123,24 @@ impl LocalSink {
 
     /// The job with its incarnation.
     #[must_use]
-    pub fn job(&self) -> &JobId {
+    pub(crate) fn job(&self) -> &JobId {
         &self.start.job
     }
 
     /// Its task has not ended.
     #[must_use]
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.actor.is_some()
     }
 
     /// This actor runs it.
     #[must_use]
-    pub fn is_run_by(&self, cell: &ActorCell) -> bool {
+    pub(crate) fn is_run_by(&self, cell: &ActorCell) -> bool {
         self.actor.as_ref().is_some_and(|actor| actor.get_id() == cell.get_id())
     }
 
     /// Asks the task to end in good order; returns whether one runs.
-    pub fn stop(&self) -> bool {
+    pub(crate) fn stop(&self) -> bool {
         if let Some(actor) = &self.actor {
             // A dead actor has ended already, and its end is on the way to `tasks`.
             let _ = actor.cast(SinkTaskMsg::Stop);
@@ -151,7 +150,7 @@ impl LocalSink {
 
     /// Records that the task ended at `now_ms` (wall clock). Returns the claim with the job's last progress, for the job table to
     /// keep while nothing runs; `None` if this run never owned the target or has nothing new to report.
-    pub fn ended(&mut self, now_ms: u64) -> Option<Claim> {
+    pub(crate) fn ended(&mut self, now_ms: u64) -> Option<Claim> {
         self.actor = None;
         let claim = self.claim.as_mut()?;
         let last = Box::new(LastProgress::of(&self.status.borrow(), now_ms)?);
@@ -162,14 +161,14 @@ impl LocalSink {
     }
 
     /// Keeps an error for `peer status`.
-    pub fn remember(&mut self, report: ErrorReport) {
+    pub(crate) fn remember(&mut self, report: ErrorReport) {
         report.add_to(&mut self.errors);
         let superfluous = self.errors.len().saturating_sub(ERRORS_MAX);
         self.errors.drain(..superfluous);
     }
 
     /// The task acquired the fence; returns the claim to publish.
-    pub fn acquired(&mut self, me: &PeerContext, epoch: Epoch, target_uuid: String) -> Claim {
+    pub(crate) fn acquired(&mut self, me: &PeerContext, epoch: Epoch, target_uuid: String) -> Claim {
         let claim = Claim {
             last: self.last.clone(),
             ..self.start.claim(me, epoch, target_uuid)
@@ -178,7 +177,7 @@ impl LocalSink {
     }
 
     /// The task chose a source; returns the claim to publish, `None` if it has none.
-    pub fn source_chosen(&mut self, me: &PeerContext, src_epoch: SourceEpoch, node: NodeId) -> Option<Claim> {
+    pub(crate) fn source_chosen(&mut self, me: &PeerContext, src_epoch: SourceEpoch, node: NodeId) -> Option<Claim> {
         let claim = self.claim.as_mut()?;
         claim.src_epoch = src_epoch;
         claim.source_name = name_of(&me.roster().borrow(), &node);
@@ -188,7 +187,7 @@ impl LocalSink {
 
     /// Passes a new spec to the running task, and returns the claim to publish. `None` if the task does not run, has that spec
     /// already, or has no claim yet; its first claim will then name the new spec.
-    pub fn change(&mut self, spec: JobSpec, dot: Dot) -> Option<Claim> {
+    pub(crate) fn change(&mut self, spec: JobSpec, dot: Dot) -> Option<Claim> {
         if self.actor.is_none() || self.start.dot == dot {
             return None;
         }
@@ -201,28 +200,34 @@ impl LocalSink {
     }
 
     /// Gives up the claim; returns it as it was.
-    pub fn take_claim(&mut self) -> Option<Claim> {
+    pub(crate) fn take_claim(&mut self) -> Option<Claim> {
         self.claim.take()
     }
 
-    /// Returns the brief if it changed since it was last published. It is empty if the task has ended.
-    pub fn changed_brief(&mut self) -> Option<String> {
-        let text = if self.is_running() {
-            let brief = TaskBrief::of(self.start.job.incarnation, &self.status.borrow(), self.errors.last());
-            serde_json::to_string(&brief).expect("a brief has only text keys")
-        } else {
-            String::new()
-        };
-        if text == self.published {
-            return None;
+    /// Publishes the brief by gossip if it has changed, and withdraws it once the task has ended.
+    pub(crate) fn publish_brief(&mut self, me: &PeerContext) {
+        let brief = self
+            .is_running()
+            .then(|| TaskBrief::of(self.start.job.incarnation, &self.status.borrow(), self.errors.last()));
+        if brief == self.published {
+            return;
         }
-        self.published.clone_from(&text);
-        Some(text)
+        self.published.clone_from(&brief);
+        let job = &self.start.job.name;
+        if brief.is_some() {
+            me.publish(&Fact::Task(TaskFact {
+                job: job.clone(),
+                kind: Task::Sink,
+                brief,
+            }));
+        } else {
+            me.withdraw_sink(job);
+        }
     }
 
     /// Returns what is known of the sink.
     #[must_use]
-    pub fn report(&self) -> TaskReport {
+    pub(crate) fn report(&self) -> TaskReport {
         TaskReport {
             sink: self.is_running().then(|| self.status.borrow().clone()),
             errors: self.errors.clone(),

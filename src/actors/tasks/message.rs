@@ -64,9 +64,9 @@ impl StartSink {
         Claim {
             incarnation: self.job.incarnation,
             epoch,
-            owner: me.node.clone(),
-            owner_name: me.name.clone(),
-            generation: me.generation,
+            owner: me.node().clone(),
+            owner_name: me.name().to_owned(),
+            generation: me.generation(),
             instance: self.instance.clone(),
             target_uuid,
             spec: self.dot.clone(),

@@ -1,13 +1,13 @@
 //! The tasks that this peer runs: their start, their reports, their end.
 
-pub mod better_placed;
-pub mod flow_guard;
+pub(crate) mod better_placed;
+pub(crate) mod flow_guard;
 pub mod link_rates;
-pub mod local_sink;
-pub mod message;
-pub mod sink_task;
-pub mod source_choice;
-pub mod source_task;
-pub mod standing_lag;
-pub mod target_cleanup;
-pub mod tasks_actor;
+pub(crate) mod local_sink;
+pub(crate) mod message;
+pub(crate) mod sink_task;
+pub(crate) mod source_choice;
+pub(crate) mod source_task;
+pub(crate) mod standing_lag;
+pub(crate) mod target_cleanup;
+pub(crate) mod tasks_actor;

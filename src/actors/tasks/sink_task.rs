@@ -14,7 +14,7 @@ use crate::flow::error::FlowError;
 use crate::flow::sink_flow::{SinkArgs, SinkEvent};
 
 /// Messages of a sink task.
-pub enum SinkTaskMsg {
+pub(crate) enum SinkTaskMsg {
     /// From `tasks`: finish the commit in hand, release the fence, end.
     Stop,
     /// From its flow: it ended. Passed on to `tasks`; the actor stops.
@@ -22,7 +22,7 @@ pub enum SinkTaskMsg {
 }
 
 /// What it is started with.
-pub struct SinkTaskArgs {
+pub(crate) struct SinkTaskArgs {
     /// The job.
     pub job: JobId,
     /// For the flow.
@@ -34,14 +34,14 @@ pub struct SinkTaskArgs {
 }
 
 /// State of the actor.
-pub struct SinkTaskState {
+pub(crate) struct SinkTaskState {
     job: JobId,
     tasks: ActorRef<TasksMsg>,
     flow: FlowGuard,
 }
 
 /// The actor.
-pub struct SinkTask;
+pub(crate) struct SinkTask;
 
 impl Actor for SinkTask {
     type Msg = SinkTaskMsg;

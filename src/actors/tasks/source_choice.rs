@@ -14,7 +14,7 @@ use crate::flow::sink_flow::{ChooseSource, LeaveSource, SourcePeer};
 
 /// Returns a function that chooses the best eligible peer by the job's current spec. Peers to avoid come last.
 #[must_use]
-pub fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch::Receiver<Arc<Roster>>) -> ChooseSource {
+pub(crate) fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch::Receiver<Arc<Roster>>) -> ChooseSource {
     Arc::new(move |avoid: &[NodeId]| {
         let (spec, roster) = (spec.borrow().clone(), roster.borrow().clone());
         // Only the sink's owner chooses a source, so the sink runs on this peer.
@@ -41,7 +41,7 @@ pub fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch::Receiv
 /// Returns a function that watches the chosen source peer. Its future completes when that peer drains or no longer meets the
 /// constraints, and `choose` has another one. Without an alternative the source task stays where it is.
 #[must_use]
-pub fn source_leaver(
+pub(crate) fn source_leaver(
     choose: ChooseSource,
     spec: watch::Receiver<Arc<JobSpec>>,
     roster: watch::Receiver<Arc<Roster>>,

@@ -11,7 +11,7 @@ use crate::flow::error::FlowError;
 use crate::flow::source_flow::{self, SourceArgs};
 
 /// Messages of a source task.
-pub enum SourceTaskMsg {
+pub(crate) enum SourceTaskMsg {
     /// From `tasks`: end.
     Stop,
     /// From its flow: it ended. Passed on to `tasks`; the actor stops.
@@ -19,7 +19,7 @@ pub enum SourceTaskMsg {
 }
 
 /// What it is started with.
-pub struct SourceTaskArgs {
+pub(crate) struct SourceTaskArgs {
     /// Which subscription it serves.
     pub subscription: SubscriptionId,
     /// For the flow.
@@ -29,14 +29,14 @@ pub struct SourceTaskArgs {
 }
 
 /// State of the actor.
-pub struct SourceTaskState {
+pub(crate) struct SourceTaskState {
     subscription: SubscriptionId,
     tasks: ActorRef<TasksMsg>,
     flow: FlowGuard,
 }
 
 /// The actor.
-pub struct SourceTask;
+pub(crate) struct SourceTask;
 
 impl Actor for SourceTask {
     type Msg = SourceTaskMsg;

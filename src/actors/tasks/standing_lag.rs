@@ -13,12 +13,12 @@ use crate::telemetry::metrics::{APPLIER_LAG, GaugeGuard};
 
 /// One gauge for each job that is not running and last ran here.
 #[derive(Default)]
-pub struct StandingLags(BTreeMap<JobName, GaugeGuard>);
+pub(crate) struct StandingLags(BTreeMap<JobName, GaugeGuard>);
 
 impl StandingLags {
     /// Sets the lag at `now_ms` of each job that is not running, and drops the gauges of jobs that run, are purged or belong to
     /// another peer. `runs` returns whether a job's sink runs here.
-    pub fn follow<'a>(
+    pub(crate) fn follow<'a>(
         &mut self,
         records: impl Iterator<Item = &'a JobRecord>,
         me: &NodeId,

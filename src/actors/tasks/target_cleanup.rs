@@ -15,7 +15,7 @@ use crate::flow::sink::OwnershipStore;
 const TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Ends the job's owner in the target and deletes its rows there, unless another cluster has adopted them.
-pub async fn clean_target(job: JobId, sink: SinkSpec, cluster_id: ClusterId) {
+pub(crate) async fn clean_target(job: JobId, sink: SinkSpec, cluster_id: ClusterId) {
     let target = TargetOwnership(&sink);
     let cleaning = async {
         match target.inspect(&job).await? {

@@ -24,20 +24,20 @@ use crate::actors::tasks::target_cleanup::clean_target;
 use crate::core::disposition::Disposition;
 use crate::core::ids::{JobId, JobName};
 use crate::core::job::record::{Claim, Dot};
-use crate::core::job::spec::{JobSpec, Task};
+use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SourceStatus;
 use crate::core::job::task_report::TaskReport;
 use crate::core::member::TaskCounts;
 use crate::flow::error::FlowError;
 use crate::flow::sink_flow::SinkEvent;
 use crate::flow::source_flow::SourceArgs;
-use crate::gossip::keys::{Fact, Leaving, TaskFact};
+use crate::gossip::keys::{Fact, Leaving};
 
 /// How often changes of the tasks are published by gossip. Trades freshness of `peer jobs` on other peers against gossip bytes.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What it is started with.
-pub struct TasksArgs {
+pub(crate) struct TasksArgs {
     /// Who this peer is and what it reaches.
     pub me: PeerContext,
     /// Where claims go.
@@ -45,7 +45,7 @@ pub struct TasksArgs {
 }
 
 /// State of the actor.
-pub struct TasksState {
+pub(crate) struct TasksState {
     me: PeerContext,
     jobs: JobTable,
     placement: Option<ActorRef<PlacementMsg>>,
@@ -65,7 +65,7 @@ struct LocalSource {
 }
 
 /// The actor.
-pub struct Tasks;
+pub(crate) struct Tasks;
 
 impl TasksState {
     async fn start_sink(&mut self, start: StartSink, myself: &ActorRef<TasksMsg>) -> Result<(), ActorProcessingErr> {
@@ -74,7 +74,7 @@ impl TasksState {
             let report = FlowError::Died {
                 reason: "another sink of the job is still ending here".into(),
             }
-            .report(self.me.clock.wall_text());
+            .report(self.me.wall_text());
             self.notify_placement(PlacementMsg::Ended {
                 job: start.job,
                 disposition: Some(Disposition::Retry),
@@ -157,7 +157,7 @@ impl TasksState {
                 claim
             }
             SinkEvent::SourceFailed { node, error } => {
-                let report = error.report(self.me.clock.wall_text());
+                let report = error.report(self.me.wall_text());
                 warn!(job = %job, peer = %node, error = %report.text, "source failed, another try follows");
                 return sink.remember(report);
             }
@@ -169,9 +169,9 @@ impl TasksState {
         let Some(sink) = self.sinks.get_mut(&job.name).filter(|sink| sink.job() == job) else {
             return;
         };
-        let stands_at = sink.ended(self.me.clock.wall_ms());
+        let stands_at = sink.ended(self.me.wall_ms());
         let disposition = result.as_ref().err().map(FlowError::disposition);
-        let report = result.as_ref().err().map(|error| error.report(self.me.clock.wall_text()));
+        let report = result.as_ref().err().map(|error| error.report(self.me.wall_text()));
         match (&report, disposition) {
             (None, _) => info!(job = %job, "sink task ended"),
             (Some(report), Some(Disposition::Superseded)) => info!(job = %job, reason = %report.text, "sink task lost the fence"),
@@ -229,7 +229,7 @@ impl TasksState {
 
     fn claim(&self, job: &JobName, claim: Claim) {
         let claim = Claim {
-            at: self.me.clock.wall_text(),
+            at: self.me.wall_text(),
             ..claim
         };
         self.jobs.write_in_background(job, BackgroundWrite::Claim(Box::new(claim)));
@@ -252,21 +252,13 @@ impl TasksState {
             self.published_counts = counts;
         }
         let table = self.jobs.view();
-        let (sinks, now_ms) = (&self.sinks, self.me.clock.wall_ms());
+        let (sinks, now_ms) = (&self.sinks, self.me.wall_ms());
         self.standing_lags
-            .follow(table.records().map(AsRef::as_ref), &self.me.node, now_ms, |job| {
+            .follow(table.records().map(AsRef::as_ref), self.me.node(), now_ms, |job| {
                 sinks.get(job).is_some_and(LocalSink::is_running)
             });
-        for (job, sink) in &mut self.sinks {
-            match sink.changed_brief() {
-                None => {}
-                Some(text) if text.is_empty() => self.me.withdraw_sink(job),
-                Some(state) => self.me.publish(&Fact::Task(TaskFact {
-                    job: job.clone(),
-                    kind: Task::Sink,
-                    state,
-                })),
-            }
+        for sink in self.sinks.values_mut() {
+            sink.publish_brief(&self.me);
         }
     }
 
@@ -352,7 +344,7 @@ impl Actor for Tasks {
             TasksMsg::ReleaseClaim { job, claim } => state.release_claim(&job, claim.map(|claim| *claim)),
             TasksMsg::CleanTarget { job, sink } => {
                 state.sinks.remove(&job.name);
-                drop(state.cleaning.spawn(clean_target(job, *sink, state.me.cluster_id.clone())));
+                drop(state.cleaning.spawn(clean_target(job, *sink, state.me.cluster_id().clone())));
             }
             TasksMsg::Subscribe {
                 subscription,

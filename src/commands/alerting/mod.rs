@@ -9,7 +9,7 @@
 
 mod channel;
 mod connection;
-pub mod monitor;
-pub mod notifier;
+pub(crate) mod monitor;
+pub(crate) mod notifier;
 mod readings;
 mod smtp;

@@ -18,7 +18,6 @@ use crate::core::alert::health::ClusterHealth;
 use crate::core::alert::incident::Incident;
 use crate::core::ids::{Incarnation, NodeId};
 use crate::core::job::register::Register;
-use crate::core::ownership::first_sync::FirstSync;
 
 /// The bounds of the pause between two evaluations.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
@@ -30,9 +29,9 @@ const HEALTH_EVERY: Duration = Duration::from_secs(30);
 const WRITES_MAX: usize = 32;
 
 /// Evaluates whenever it is this peer's turn, until it is dropped.
-pub async fn run(peer: PeerHandle) {
+pub(crate) async fn run(peer: PeerHandle) {
     // The channel closes only when the peer ends.
-    drop(peer.me.first_sync.clone().wait_for(|sync| *sync != FirstSync::Awaited).await);
+    let _ = peer.me().await_first_sync().await;
     let mut evaluator = AlertEvaluator::default();
     loop {
         sleep(PAUSE.0).await;
@@ -63,7 +62,7 @@ fn candidates(peer: &PeerHandle) -> Vec<NodeId> {
 async fn evaluate(peer: &PeerHandle, evaluator: &mut AlertEvaluator, health: &ClusterHealth) -> Duration {
     let start = Instant::now();
     let changes = block_in_place(|| {
-        let (table, clock) = (peer.jobs.view(), &peer.me.clock);
+        let (table, clock) = (peer.jobs().view(), peer.me().clock());
         let (known, policy) = (Vec::from_iter(table.incidents()), table.alert_policy());
         let readings = readings::measure(peer, health, &policy);
         evaluator.evaluate(&readings, &known, &policy, clock.now(), clock.wall_ms())
@@ -82,14 +81,14 @@ async fn evaluate(peer: &PeerHandle, evaluator: &mut AlertEvaluator, health: &Cl
 ///
 /// # Errors
 /// The job table did not take it.
-pub async fn record(peer: &PeerHandle, incident: &Incident) -> Result<(), JobTableError> {
+pub(crate) async fn record(peer: &PeerHandle, incident: &Incident) -> Result<(), JobTableError> {
     let (rule, alert) = (incident.rule.as_str(), &incident.summary);
     match incident.is_open() {
         true => warn!(rule, %alert, "incident opened"),
         false => info!(rule, %alert, "incident resolved"),
     }
     match peer
-        .jobs
+        .jobs()
         .publish(&incident.record_name(), incident.write(Incarnation(0)))
         .await
     {

@@ -20,7 +20,6 @@ use crate::core::alert::notification::AlertNotification;
 use crate::core::alert::rule::AlertRule;
 use crate::core::ids::Incarnation;
 use crate::core::job::register::Register;
-use crate::core::ownership::first_sync::FirstSync;
 use crate::core::wall_time::rfc3339;
 
 /// The pause after a round. It doubles with each failure in a row.
@@ -33,7 +32,7 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 const ROUND_MAX: usize = 20;
 
 /// The sender for one receiver of this peer.
-pub struct AlertNotifier {
+pub(crate) struct AlertNotifier {
     peer: PeerHandle,
     receiver: ReceiverConfig,
     failures: usize,
@@ -48,15 +47,15 @@ struct Due {
 
 impl AlertNotifier {
     /// Sends until it is dropped.
-    pub async fn run(peer: PeerHandle, receiver: ReceiverConfig) {
-        let (mut table, mut first_sync) = (peer.jobs.watch(), peer.me.first_sync.clone());
+    pub(crate) async fn run(peer: PeerHandle, receiver: ReceiverConfig) {
+        let mut table = peer.jobs().watch();
         let mut notifier = Self {
             peer,
             receiver,
             failures: 0,
         };
-        // The table on the disk lacks the receipts of the others. Both channels close only when the peer ends.
-        drop(first_sync.wait_for(|sync| *sync != FirstSync::Awaited).await);
+        // The table on the disk lacks the receipts of the others. The wait and the watch of the table fail only when the peer ends.
+        let _ = notifier.peer.me().await_first_sync().await;
         notifier.set_failures(0);
         loop {
             table.mark_unchanged();
@@ -74,8 +73,8 @@ impl AlertNotifier {
     }
 
     fn due(&self) -> Vec<Due> {
-        let (table, now_ms) = (self.peer.jobs.view(), self.peer.me.clock.wall_ms());
-        let (policy, me) = (table.alert_policy(), &self.peer.me.name);
+        let (table, now_ms) = (self.peer.jobs().view(), self.peer.wall_ms());
+        let (policy, me) = (table.alert_policy(), self.peer.name());
         let due = table.records().filter_map(|record| {
             let mut incident = Incident::of(record)?;
             let receipt_key = self.receiver.filter.receipt_key(&self.receiver.name, me, incident.rule);
@@ -96,7 +95,7 @@ impl AlertNotifier {
 
     async fn is_sender(&self) -> bool {
         let health = health::ask_all(&self.peer).await;
-        health.is_sender(&self.peer.me.name, &self.receiver.name, &self.receiver.filter)
+        health.is_sender(self.peer.name(), &self.receiver.name, &self.receiver.filter)
     }
 
     /// Each failure begins the next round one further on, so that a notification which is always refused does not block the others.
@@ -118,13 +117,13 @@ impl AlertNotifier {
 
     async fn deliver(&self, due: &Due) -> Result<(), DeliveryError> {
         let Due { incident, event, .. } = due;
-        let (me, name) = (&self.peer.me, &self.receiver.name);
-        let notification = AlertNotification::new(&me.cluster_name, incident, *event, &rfc3339(incident.opened_ms));
-        channel::send(&self.receiver.channel, &notification, me.clock.wall_ms()).await?;
-        let receipt = DeliveryReceipt::new(incident, *event, due.last.as_ref(), me.clock.wall_ms());
+        let (me, name) = (self.peer.me(), &self.receiver.name);
+        let notification = AlertNotification::new(me.cluster_name(), incident, *event, &rfc3339(incident.opened_ms));
+        channel::send(&self.receiver.channel, &notification, me.wall_ms()).await?;
+        let receipt = DeliveryReceipt::new(incident, *event, due.last.as_ref(), me.wall_ms());
         let (record, write) = (incident.record_name(), receipt.write_key(Incarnation(0), &due.receipt_key));
         // Only the receipt is repeated, not the message. One that the disk refuses stays in the table's memory.
-        while let Err(JobTableError::Busy) = self.peer.jobs.publish(&record, write.clone()).await {
+        while let Err(JobTableError::Busy) = self.peer.jobs().publish(&record, write.clone()).await {
             sleep(PAUSE).await;
         }
         info!(receiver = %name, alert = notification.title(), "alert delivered");
@@ -138,7 +137,7 @@ impl AlertNotifier {
             is_failing: failures > 0,
         };
         self.peer
-            .health
+            .health()
             .send_modify(|health| drop(health.receivers.insert(self.receiver.name.clone(), state)));
     }
 }

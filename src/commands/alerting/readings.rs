@@ -35,11 +35,11 @@ const STANDSTILLS: [AlertRule; 6] = [
 
 /// Returns the readings of all jobs, peers and tokens.
 pub(super) fn measure(peer: &PeerHandle, health: &ClusterHealth, policy: &AlertPolicy) -> AlertReadings {
-    let (view, now_ms, mut readings) = (peer.view(), peer.me.clock.wall_ms(), AlertReadings::new());
+    let (view, now_ms, mut readings) = (peer.view(), peer.wall_ms(), AlertReadings::new());
     let mut add = |subject: &AlertSubject, rule, reading: Option<AlertReading>| {
         readings.extend(reading.map(|reading| ((subject.clone(), rule), reading)));
     };
-    for record in peer.jobs.view().records().filter(|record| record.is_alive()) {
+    for record in peer.jobs().view().records().filter(|record| record.is_alive()) {
         let (subject, seen) = (AlertSubject::Job(record.name.clone()), JobSummary::new(record, &view));
         for (rule, reading) in of_job(&seen, health, now_ms) {
             add(&subject, rule, reading);
@@ -61,14 +61,14 @@ pub(super) fn measure(peer: &PeerHandle, health: &ClusterHealth, policy: &AlertP
         );
     }
     for subject in peer
-        .jobs
+        .jobs()
         .view()
         .records()
         .filter_map(|record| unlisted_peer(record, &view.roster))
     {
         add(&subject, AlertRule::PeerGone, Some(Unknown));
     }
-    for (name, token) in peer.access.tokens.table().living() {
+    for (name, token) in peer.access().tokens.table().living() {
         let subject = AlertSubject::Token(name.to_owned());
         let threshold_ms = policy.threshold_ms(&subject, AlertRule::Expiry);
         add(

@@ -221,7 +221,7 @@ async fn ready(State(served): State<Served>) -> Response {
 }
 
 async fn metrics(State(served): State<Served>, Extension(asking): Extension<Asking>) -> Response {
-    let access = Access::to_look(Role::Viewer, AccessScope::Jobs);
+    let access = Access::to_view(Role::Viewer, AccessScope::Jobs);
     if let Err(error) = access.check(&asking.caller, "metrics") {
         return refused(&error);
     }

@@ -8,5 +8,5 @@ pub mod http;
 pub mod local_callers;
 mod page;
 pub mod shell;
-pub mod shell_line;
-pub mod socket_owner;
+pub(crate) mod shell_line;
+pub(crate) mod socket_owner;

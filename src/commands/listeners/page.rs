@@ -41,7 +41,7 @@ static FILES: LazyLock<BTreeMap<String, PageFile>> = LazyLock::new(|| {
 });
 
 /// The routes of the page.
-pub fn routes() -> Router {
+pub(crate) fn routes() -> Router {
     Router::new().route("/", get(serve)).route("/ui/{*file}", get(serve))
 }
 

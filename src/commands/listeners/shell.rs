@@ -291,7 +291,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
         let command = command?;
         self.identify().await?;
         // Without a role there is nothing to be tricked into.
-        if !command.access().only_looks() && self.word.is_some() && self.caller.role().is_some() {
+        if !command.access().only_views() && self.word.is_some() && self.caller.role().is_some() {
             return Err(self.unproven());
         }
         let _serving = self.connection.place().serve();

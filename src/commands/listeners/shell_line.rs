@@ -26,7 +26,7 @@ Everywhere
 /// One line of the shell.
 #[derive(Debug, Parser)]
 #[command(name = "", no_binary_name = true, disable_help_subcommand = true)]
-pub struct ShellLine {
+pub(crate) struct ShellLine {
     /// Why, for those who read the audit later
     #[arg(long, global = true, value_name = "TEXT")]
     pub reason: Option<String>,
@@ -43,7 +43,7 @@ impl ShellLine {
 
 /// What a line asks for.
 #[derive(Clone, Debug, PartialEq, Subcommand)]
-pub enum ShellRequest {
+pub(crate) enum ShellRequest {
     /// A command of the peer.
     #[command(flatten)]
     Run(Command),
@@ -72,7 +72,7 @@ pub enum ShellRequest {
 
 /// The line that ends the text of a job, which follows this line; `None` if none follows. Also for a line that is refused.
 #[must_use]
-pub fn text_end(line: &str) -> Option<String> {
+pub(crate) fn text_end(line: &str) -> Option<String> {
     // `<< EOF` is refused, but a text follows it all the same.
     let line = line.replace("<< ", "<<");
     let words = with_free_text(words(&line));
@@ -83,7 +83,7 @@ pub fn text_end(line: &str) -> Option<String> {
 
 /// Whether the answer to this line is to be JSON.
 #[must_use]
-pub fn is_json(line: &str) -> bool {
+pub(crate) fn is_json(line: &str) -> bool {
     words(line).iter().any(|word| word == "--json")
 }
 
@@ -91,7 +91,7 @@ pub fn is_json(line: &str) -> bool {
 ///
 /// # Errors
 /// It is not a command of the shell; the error says how the command is written.
-pub fn read(line: &str) -> Result<Option<ShellLine>, CommandError> {
+pub(crate) fn read(line: &str) -> Result<Option<ShellLine>, CommandError> {
     let mut words = words(line);
     words.retain(|word| word != "--json");
     let words = with_free_text(words);
@@ -167,7 +167,7 @@ fn with_free_text(mut words: Vec<String>) -> Vec<String> {
 ///
 /// # Errors
 /// There is no such command.
-pub fn help_text(command: Option<&str>) -> Result<String, CommandError> {
+pub(crate) fn help_text(command: Option<&str>) -> Result<String, CommandError> {
     if let Some(name) = command {
         return help::details(ShellLine::command(), name);
     }

@@ -13,16 +13,16 @@ use std::path::Path;
 /// The tables of the kernel; a connection over IPv4 stands in the second one if its socket was made for IPv6.
 const TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
 
-/// Looks at the tables before a socket is taken for nobody's; it takes two that agree. A guess: in 41,200 looks beside connections that came and
+/// How often the tables are scanned before a socket counts as nobody's; two scans must agree. A guess: in 41,200 scans beside connections that came and
 /// went none missed a socket (December 2026).
-const LOOKS_MAX: usize = 4;
+const SCANS_MAX: usize = 4;
 
 /// The state of a socket whose connection is not made yet (`TCP_SYN_SENT` of Linux).
 const CONNECTING: &str = "02";
 
 /// Whether this machine can tell at all.
 #[must_use]
-pub fn is_known_here() -> bool {
+pub(crate) fn is_known_here() -> bool {
     Path::new(TABLES[0]).exists()
 }
 
@@ -61,8 +61,8 @@ impl OwnSocket {
     #[must_use]
     pub fn other_user(&self) -> Option<u32> {
         let mut before = None;
-        for _ in 0..LOOKS_MAX {
-            let now = self.look();
+        for _ in 0..SCANS_MAX {
+            let now = self.scan_tables();
             if now.is_some() && now == before {
                 return now.map(|holder| holder.uid);
             }
@@ -71,7 +71,7 @@ impl OwnSocket {
         None
     }
 
-    fn look(&self) -> Option<Holder> {
+    fn scan_tables(&self) -> Option<Holder> {
         let (mut is_open, mut found) = (false, None);
         for path in TABLES {
             let Ok(file) = File::open(path) else { continue };

@@ -3,6 +3,6 @@
 pub mod audit;
 pub mod caller;
 pub mod job_pattern;
-pub mod revocation;
+pub(crate) mod revocation;
 pub mod role;
 pub mod token;

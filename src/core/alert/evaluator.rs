@@ -15,7 +15,7 @@ const RESOLVE_AFTER_MS: [u64; 4] = [5_000, 60_000, 600_000, 3_600_000];
 
 /// What was measured for one rule of one subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AlertReading {
+pub(crate) enum AlertReading {
     /// The trouble is there, with the code of its error if it has one. The threshold is how long it may last.
     Present(Option<String>),
     /// Milliseconds that should stay below the threshold.
@@ -40,11 +40,11 @@ impl AlertReading {
 }
 
 /// All that was measured at one moment. What has no reading is well.
-pub type AlertReadings = BTreeMap<(AlertSubject, AlertRule), AlertReading>;
+pub(crate) type AlertReadings = BTreeMap<(AlertSubject, AlertRule), AlertReading>;
 
 /// The trouble that this peer has seen lately.
 #[derive(Debug, Default)]
-pub struct AlertEvaluator {
+pub(crate) struct AlertEvaluator {
     seen: BTreeMap<(AlertSubject, AlertRule), Seen>,
 }
 
@@ -56,7 +56,7 @@ struct Seen {
 
 impl AlertEvaluator {
     /// Returns the incidents that are to be written, each time until `known` has them. `now` is monotonic; `wall_ms` only dates them.
-    pub fn evaluate(
+    pub(crate) fn evaluate(
         &mut self,
         readings: &AlertReadings,
         known: &[Incident],

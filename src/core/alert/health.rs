@@ -38,14 +38,14 @@ pub struct ReceiverHealth {
 
 /// The answers of all peers that gave one.
 #[derive(Debug, Default)]
-pub struct ClusterHealth {
+pub(crate) struct ClusterHealth {
     peers: BTreeMap<String, PeerHealth>,
     clock_offsets_ms: BTreeMap<String, i128>,
 }
 
 impl ClusterHealth {
     /// Adds an answer that was given between two readings of this peer's wall clock. The time on the way does not count as an offset.
-    pub fn add(&mut self, peer: &str, health: PeerHealth, (asked_ms, answered_ms): (u64, u64)) {
+    pub(crate) fn add(&mut self, peer: &str, health: PeerHealth, (asked_ms, answered_ms): (u64, u64)) {
         let nearest_ms = health.wall_ms.max(asked_ms).min(answered_ms);
         self.clock_offsets_ms
             .insert(peer.to_owned(), i128::from(health.wall_ms) - i128::from(nearest_ms));
@@ -54,13 +54,13 @@ impl ClusterHealth {
 
     /// Returns the answers by the names of their peers.
     #[must_use]
-    pub fn peers(&self) -> &BTreeMap<String, PeerHealth> {
+    pub(crate) fn peers(&self) -> &BTreeMap<String, PeerHealth> {
         &self.peers
     }
 
     /// Returns how far a peer's clock is from the median of all; `None` if it did not answer. Of two clocks that differ, both count as wrong.
     #[must_use]
-    pub fn clock_skew_ms(&self, peer: &str) -> Option<u64> {
+    pub(crate) fn clock_skew_ms(&self, peer: &str) -> Option<u64> {
         let own = self.clock_offsets_ms.get(peer)?;
         let mut all: Vec<i128> = self.clock_offsets_ms.values().copied().collect();
         all.sort_unstable();
@@ -70,7 +70,7 @@ impl ClusterHealth {
 
     /// Whether `me` sends to a receiver. The first peer that has it with the same filter and does not fail sends; if all fail, all try.
     #[must_use]
-    pub fn is_sender(&self, me: &str, receiver: &str, filter: &AlertFilter) -> bool {
+    pub(crate) fn is_sender(&self, me: &str, receiver: &str, filter: &AlertFilter) -> bool {
         let works = |health: &PeerHealth| {
             health
                 .receivers

@@ -86,14 +86,14 @@ impl Register for Incident {
 
 /// Stands beside an incident whose subject an operator has given up, as `peer forget` does.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IncidentDismissal {
+pub(crate) struct IncidentDismissal {
     opened_ms: u64,
 }
 
 impl IncidentDismissal {
     /// Returns the dismissal of this incident, which does not cover a later one.
     #[must_use]
-    pub fn new(incident: &Incident) -> Self {
+    pub(crate) fn new(incident: &Incident) -> Self {
         Self {
             opened_ms: incident.opened_ms,
         }

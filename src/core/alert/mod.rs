@@ -2,12 +2,12 @@
 //!
 //! Settings, incidents and receipts are registers of the job table. `commands::alerting` measures and sends.
 
-pub mod delivery;
-pub mod evaluator;
-pub mod health;
-pub mod incident;
-pub mod notification;
-pub mod rule;
-pub mod settings;
-pub mod subject;
-pub mod verdict;
+pub(crate) mod delivery;
+pub(crate) mod evaluator;
+pub(crate) mod health;
+pub(crate) mod incident;
+pub(crate) mod notification;
+pub(crate) mod rule;
+pub(crate) mod settings;
+pub(crate) mod subject;
+pub(crate) mod verdict;

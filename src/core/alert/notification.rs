@@ -8,18 +8,18 @@ use crate::core::alert::delivery::AlertEvent;
 use crate::core::alert::incident::Incident;
 
 /// The fields of a notification, which a template names as `{{text}}`.
-pub const NOTIFICATION_FIELDS: [&str; 9] = [
+pub(crate) const NOTIFICATION_FIELDS: [&str; 9] = [
     "id", "cluster", "subject", "rule", "event", "action", "since", "title", "text",
 ];
 
 /// One message about one incident.
 #[derive(Debug)]
-pub struct AlertNotification(BTreeMap<&'static str, String>);
+pub(crate) struct AlertNotification(BTreeMap<&'static str, String>);
 
 impl AlertNotification {
     /// `since` is when the incident was opened, as RFC 3339 text.
     #[must_use]
-    pub fn new(cluster: &str, incident: &Incident, event: AlertEvent, since: &str) -> Self {
+    pub(crate) fn new(cluster: &str, incident: &Incident, event: AlertEvent, since: &str) -> Self {
         let (subject, rule) = (incident.subject.to_string(), incident.rule.as_str());
         let (event, action) = match event {
             AlertEvent::Firing => ("firing", "trigger"),
@@ -36,25 +36,25 @@ impl AlertNotification {
 
     /// Returns a few words for the subject line of a mail.
     #[must_use]
-    pub fn title(&self) -> &str {
+    pub(crate) fn title(&self) -> &str {
         &self.0["title"]
     }
 
     /// Returns the whole message for people.
     #[must_use]
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.0["text"]
     }
 
     /// Returns all fields as a JSON object.
     #[must_use]
-    pub fn to_json(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         json!(self.0).to_string()
     }
 
     /// Fills a JSON template. Values are escaped, and placeholders inside them are left alone.
     #[must_use]
-    pub fn render(&self, template: &str, secret: &str) -> String {
+    pub(crate) fn render(&self, template: &str, secret: &str) -> String {
         fill_template(template, |name| {
             let value = if name == "secret" { secret } else { self.0.get(name)? };
             let quoted = json!(value).to_string();
@@ -64,7 +64,7 @@ impl AlertNotification {
 }
 
 /// Replaces each `{{name}}` that has a value.
-pub fn fill_template(template: &str, value_of: impl Fn(&str) -> Option<String>) -> String {
+pub(crate) fn fill_template(template: &str, value_of: impl Fn(&str) -> Option<String>) -> String {
     let mut parts = template.split("{{");
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |text, part| {

@@ -155,12 +155,12 @@ pub(crate) mod tests {
     use super::AlertSettingChange::{Inherit, Mute, Profile, Threshold};
     use super::*;
 
-    pub fn orders() -> AlertSubject {
+    pub(crate) fn orders() -> AlertSubject {
         "orders".to_owned().into()
     }
 
     /// Returns the policy after these changes, all made at time 0.
-    pub fn policy(changes: &[(&str, AlertSettingChange)]) -> AlertPolicy {
+    pub(crate) fn policy(changes: &[(&str, AlertSettingChange)]) -> AlertPolicy {
         let mut policy = AlertPolicy::default();
         for (subject, change) in changes {
             policy

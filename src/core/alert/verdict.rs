@@ -8,7 +8,7 @@ use crate::core::verify::report::VerifyReport;
 
 /// Any comparison can find a difference, but only one of all rows shows that none is left.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct VerifyVerdict {
+pub(crate) struct VerifyVerdict {
     version: u64,
     differs: bool,
 }
@@ -16,13 +16,13 @@ pub struct VerifyVerdict {
 impl VerifyVerdict {
     /// Whether a difference was found in this job and may still be there.
     #[must_use]
-    pub fn differs(record: &JobRecord) -> bool {
+    pub(crate) fn differs(record: &JobRecord) -> bool {
         Self::of(record).is_some_and(|verdict| verdict.differs)
     }
 
     /// Returns the verdict after a comparison has ended; `None` if it stays.
     #[must_use]
-    pub fn after(&self, report: &VerifyReport) -> Option<Self> {
+    pub(crate) fn after(&self, report: &VerifyReport) -> Option<Self> {
         let is_of_all = report.order.tables.is_empty() && report.order.one_of <= 1;
         let is_complete = is_of_all && report.is_done && report.tables.iter().all(|table| table.failure.is_none());
         let differs = report.differences() > 0 || (self.differs && !is_complete);

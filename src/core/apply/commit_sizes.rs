@@ -65,11 +65,11 @@ struct Second {
 
 /// Follows the commits of one sink task. Holds an entry for each second of the span.
 #[derive(Debug, Default)]
-pub struct CommitSizes(VecDeque<Second>);
+pub(crate) struct CommitSizes(VecDeque<Second>);
 
 impl CommitSizes {
     /// One target transaction with so much in it was committed now.
-    pub fn note(&mut self, now: Duration, transactions: u64, rows: u64) {
+    pub(crate) fn note(&mut self, now: Duration, transactions: u64, rows: u64) {
         self.forget(now);
         let number = now.as_secs();
         if self.0.back().is_none_or(|last| last.number != number) {
@@ -85,7 +85,7 @@ impl CommitSizes {
     }
 
     /// Returns those of the span before now; `None` if there were none.
-    pub fn recent(&mut self, now: Duration) -> Option<RecentCommits> {
+    pub(crate) fn recent(&mut self, now: Duration) -> Option<RecentCommits> {
         self.forget(now);
         let (mut commits, mut transactions, mut rows) = (0, Counted::default(), Counted::default());
         for second in &self.0 {

@@ -15,7 +15,7 @@ use crate::core::table::schema::{Column, SchemaId};
 
 /// What a change does under one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeyChange {
+pub(crate) struct KeyChange {
     /// The key.
     pub key: Key,
     /// The row before the change; `None` if there was none.
@@ -31,7 +31,7 @@ impl KeyChange {
     ///
     /// # Errors
     /// A row does not fit the table.
-    pub fn all_of(table: &GroupTable, change: &Change) -> Result<Vec<Self>, RowError> {
+    pub(crate) fn all_of(table: &GroupTable, change: &Change) -> Result<Vec<Self>, RowError> {
         let is_whole = !matches!(change, Change::Partial { .. } | Change::Cascade(_));
         let (before, after) = change.images();
         let key = |row: Option<&Row>| row.map_or(Ok(None), |row| key_of(&table.schema, &table.layout, row));
@@ -61,7 +61,7 @@ impl KeyChange {
 
     /// Returns it as a change of its own in this table.
     #[must_use]
-    pub fn to_change(&self, table: SchemaId) -> Change {
+    pub(crate) fn to_change(&self, table: SchemaId) -> Change {
         let row = self.row().clone();
         match (self.before.clone(), &self.after) {
             (None, _) => Change::Insert { table, after: row },
@@ -76,7 +76,7 @@ impl KeyChange {
 
     /// Returns a row that has the key.
     #[must_use]
-    pub fn row(&self) -> &Row {
+    pub(crate) fn row(&self) -> &Row {
         self.after
             .as_ref()
             .or(self.before.as_ref())
@@ -86,7 +86,7 @@ impl KeyChange {
 
 /// A row as one transaction left it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RowVersion {
+pub(crate) struct RowVersion {
     /// The transaction.
     pub gtid: Gtid,
     /// When its server committed it, in microseconds since 1970.
@@ -99,7 +99,7 @@ pub struct RowVersion {
 
 /// How a conflict was decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resolution {
+pub(crate) struct Resolution {
     /// `SourceWins`, `TargetWins` or `Pause`.
     pub outcome: OnConflict,
     /// Why, for the record.
@@ -108,7 +108,7 @@ pub struct Resolution {
 
 /// Decides between the source's version of a row and the target's own. `newest_column` is that of the job.
 #[must_use]
-pub fn resolve(
+pub(crate) fn resolve(
     policy: OnConflict,
     newest_column: Option<&str>,
     table: &GroupTable,
@@ -146,7 +146,7 @@ pub fn resolve(
 
 /// Whether this is the column that `newest_column` names, and its values have an order that no collation decides.
 #[must_use]
-pub fn is_newest_column(column: &Column, name: &str) -> bool {
+pub(crate) fn is_newest_column(column: &Column, name: &str) -> bool {
     column.name.eq_ignore_ascii_case(name) && is_ordered_here(&column.kind)
 }
 

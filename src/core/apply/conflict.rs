@@ -214,7 +214,7 @@ pub struct ConflictList {
 
 /// What a target holds of a job, for the commands that show it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct TargetLook {
+pub struct TargetInspection {
     /// All GTIDs that are applied or skipped.
     pub executed: GtidSet,
     /// The rows that did not fit.

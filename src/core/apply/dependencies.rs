@@ -7,7 +7,7 @@ use crate::core::apply::group::Group;
 
 /// The numbers of a group's transactions within one binlog file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Span {
+pub(crate) struct Span {
     file: String,
     /// The smallest `sequence_number`.
     first: i64,
@@ -19,7 +19,7 @@ impl Span {
     /// Returns the numbers of a group; `None` if nothing is known that would let it run beside another: its transactions lie in two files, carry no
     /// numbers, were prepared earlier than they committed, or change rows that cannot be told apart.
     #[must_use]
-    pub fn of(group: &Group) -> Option<Self> {
+    pub(crate) fn of(group: &Group) -> Option<Self> {
         let last = group.parts.last()?;
         let is_numbered = |part: &crate::core::stream::item::TxnPart| {
             part.sequence_number > 0 && part.prepared.is_none() && part.position.file == last.position.file
@@ -34,7 +34,7 @@ impl Span {
 
     /// No transaction of this group depends on one of `earlier`.
     #[must_use]
-    pub fn is_independent_of(&self, earlier: &Self) -> bool {
+    pub(crate) fn is_independent_of(&self, earlier: &Self) -> bool {
         self.file == earlier.file && self.depends_on < earlier.first
     }
 }

@@ -1,9 +1,9 @@
 //! From source transactions to target transactions: groups, net effects, dependencies, conflicts.
 
-pub mod commit_sizes;
-pub mod concurrent;
+pub(crate) mod commit_sizes;
+pub(crate) mod concurrent;
 pub mod conflict;
-pub mod dependencies;
+pub(crate) mod dependencies;
 pub mod group;
-pub mod net_effect;
-pub mod row_by_row;
+pub(crate) mod net_effect;
+pub(crate) mod row_by_row;

@@ -134,7 +134,7 @@ struct TableFold {
 
 /// Folds changes as they come. Bounded by the limits of the group it belongs to.
 #[derive(Debug, Default)]
-pub struct NetEffect {
+pub(crate) struct NetEffect {
     tables: Vec<TableFold>,
     fold_of: HashMap<SchemaId, usize>,
     /// What comes before those.
@@ -143,7 +143,7 @@ pub struct NetEffect {
 
 impl NetEffect {
     /// Adds the next change.
-    pub fn push(&mut self, tables: &GroupTables, change: Change) -> Result<(), FoldError> {
+    pub(crate) fn push(&mut self, tables: &GroupTables, change: Change) -> Result<(), FoldError> {
         let table = change.table();
         if matches!(change, Change::Cascade(_)) {
             self.cascade(table, change);
@@ -187,7 +187,7 @@ impl NetEffect {
     /// The effect per table, rows in key order where Rust knows it, else in the order of first touch. A table comes again behind each
     /// change that cascades.
     #[must_use]
-    pub fn finish(mut self) -> Vec<TableEffect> {
+    pub(crate) fn finish(mut self) -> Vec<TableEffect> {
         self.done.extend(self.tables.into_iter().map(TableFold::finish));
         self.done
     }

@@ -68,11 +68,11 @@ struct Seen {
 
 /// Counts them. At most one entry per table and reason.
 #[derive(Debug, Default)]
-pub struct RowByRowLog(BTreeMap<(TableName, Reason), Seen>);
+pub(crate) struct RowByRowLog(BTreeMap<(TableName, Reason), Seen>);
 
 impl RowByRowLog {
     /// A group, or a part of a large transaction, was applied. `tables` are those its changes name.
-    pub fn note(&mut self, group: &Group, tables: &GroupTables, now: Duration) {
+    pub(crate) fn note(&mut self, group: &Group, tables: &GroupTables, now: Duration) {
         for effect in group.tables.iter().filter(|effect| !effect.in_order.is_empty()) {
             let Some(table) = tables.get(effect.table) else { continue };
             let mut rows_of: BTreeMap<Reason, u64> = BTreeMap::new();
@@ -89,7 +89,7 @@ impl RowByRowLog {
 
     /// All of them, most rows first.
     #[must_use]
-    pub fn report(&self, now: Duration) -> Vec<RowByRow> {
+    pub(crate) fn report(&self, now: Duration) -> Vec<RowByRow> {
         let line = |((name, reason), seen): (&(TableName, Reason), &Seen)| RowByRow {
             schema: name.schema.clone(),
             table: name.table.clone(),

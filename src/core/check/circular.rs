@@ -20,7 +20,7 @@ use crate::core::scope::selection::{NamePattern, choose_one, rules_of};
 use crate::core::table::schema::TableName;
 
 /// Number of the check.
-pub const CIRCULAR: &str = "PEER2062";
+pub(crate) const CIRCULAR: &str = "PEER2062";
 const OBJECT: &str = "circular replication";
 /// Rings named in one finding; the rest is counted.
 const SHOWN_MAX: usize = 4;
@@ -29,7 +29,7 @@ const HOPS_MAX: usize = 1_000;
 
 /// Another job of the job table.
 #[derive(Clone, Debug)]
-pub struct OtherJob {
+pub(crate) struct OtherJob {
     /// What it does.
     pub spec: JobSpec,
     /// It runs, or will run without an order.
@@ -90,7 +90,7 @@ fn yes() -> bool {
 impl OtherJob {
     /// The job of a record; `None` if it is purged, or written by a version whose text cannot be read.
     #[must_use]
-    pub fn of(record: &JobRecord) -> Option<Self> {
+    pub(crate) fn of(record: &JobRecord) -> Option<Self> {
         let (_, entry) = record.newest_spec().filter(|_| record.is_alive())?;
         let spec = JobSpec::deserialize(&entry.spec).ok();
         Some(Self {
@@ -104,7 +104,7 @@ impl OtherJob {
 /// The rings that a job would close with other jobs of the job table, at most one for each of its tables. `own` are these. Compiles the
 /// patterns of the other jobs, which may take seconds.
 #[must_use]
-pub fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Ring> {
+pub(crate) fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Ring> {
     if !follows(spec) {
         return Vec::new();
     }
@@ -128,7 +128,7 @@ pub fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Ring> {
 }
 
 /// Returns the names of the jobs that have a loop guard.
-pub fn guarded_jobs<'a>(table: impl Iterator<Item = &'a JobRecord>) -> Vec<String> {
+pub(crate) fn guarded_jobs<'a>(table: impl Iterator<Item = &'a JobRecord>) -> Vec<String> {
     let has_guard = |record: &&JobRecord| {
         record.is_alive()
             && record
@@ -264,7 +264,7 @@ impl<'a> Search<'a> {
 /// The rings of two that a job would close with jobs that write into its source from its target, whatever cluster they are of.
 /// `guarded` names the jobs that are known to have a loop guard.
 #[must_use]
-pub fn rings_with(spec: &JobSpec, own: &[Own], upstream: &[Upstream], target_uuid: &str, guarded: &[String]) -> Vec<Ring> {
+pub(crate) fn rings_with(spec: &JobSpec, own: &[Own], upstream: &[Upstream], target_uuid: &str, guarded: &[String]) -> Vec<Ring> {
     let mut rings = Vec::new();
     for back in upstream
         .iter()
@@ -296,7 +296,7 @@ pub fn rings_with(spec: &JobSpec, own: &[Own], upstream: &[Upstream], target_uui
 
 /// The finding about a job's rings: it fails when rows will go round or get lost in one of them, and warns when they may.
 #[must_use]
-pub fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
+pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
     let (job, has_guard) = (&spec.name.0, spec.has_loop_guard());
     let (renamed, same): (Vec<&Ring>, Vec<&Ring>) = rings.iter().partition(|ring| ring.other_name.is_some());
     let (guarded, open): (Vec<&Ring>, Vec<&Ring>) =
@@ -353,7 +353,7 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
 /// Refuses a job with a loop guard if a change could then reach a server by two paths, as in a full mesh: it would be applied twice. Jobs count
 /// that carry a table of the same name. `None` if there is one path at most.
 #[must_use]
-pub fn duplicate_path(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Option<Finding> {
+pub(crate) fn duplicate_path(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Option<Finding> {
     let others = others
         .iter()
         .map(|other| &other.spec)

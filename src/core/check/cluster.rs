@@ -45,7 +45,7 @@ pub struct ReachAnswer {
 /// Who looks at a database: the peer that would run the task, of those that reach it; else any that does, or that can say why it
 /// is refused.
 #[must_use]
-pub fn looker(ranking: &Ranking, answers: &[ReachAnswer]) -> Option<NodeId> {
+pub fn inspector(ranking: &Ranking, answers: &[ReachAnswer]) -> Option<NodeId> {
     let reaches = |peer: &NodeId| answers.iter().any(|one| one.peer == *peer && one.fault.is_none());
     let ranked = ranking.eligible.iter().map(|(peer, _)| peer).find(|peer| reaches(peer));
     let first = |is_fit: fn(&ReachAnswer) -> bool| answers.iter().find(|one| is_fit(one)).map(|one| &one.peer);

@@ -1,9 +1,9 @@
 //! What is examined before a job runs (`peer check`, `peer plan`, `peer grants`): its tables, its rights, and other jobs in its way.
 
-pub mod circular;
+pub(crate) mod circular;
 pub mod cluster;
 pub mod finding;
 pub mod grants;
-pub mod overlap;
+pub(crate) mod overlap;
 pub mod report;
-pub mod table_plan;
+pub(crate) mod table_plan;

@@ -9,14 +9,14 @@ use std::collections::{HashMap, HashSet};
 use serde::{Deserialize, Serialize};
 
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::scope::matcher::{Matcher, leads_to};
 use crate::core::scope::merge::{Rows, may_clash};
 use crate::core::scope::selection::{Chosen, TablePattern, choose_one, rules_of};
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// Number of the check.
-pub const OTHER_JOBS: &str = "PEER1826";
+pub(crate) const OTHER_JOBS: &str = "PEER1826";
 const OBJECT: &str = "other jobs on the target";
 /// Jobs told of in one finding; of the rest the number.
 const SHOWN_MAX: usize = 8;
@@ -103,7 +103,7 @@ pub enum Certainty {
 
 /// Where another job of the cluster goes among these tables, as its text says.
 #[must_use]
-pub fn of_job(other: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
+pub(crate) fn of_job(other: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
     let mut writers: Vec<OverlappingTable> = Vec::new();
     for table in own {
         writers.extend(into(other, &table.target));
@@ -115,8 +115,11 @@ pub fn of_job(other: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
 
 /// Both jobs write on one server, by its address, and in Kafka under one topic prefix.
 #[must_use]
-pub fn is_one_target(spec: &JobSpec, other: &JobSpec) -> bool {
-    let [prefix, other_prefix] = [spec, other].map(|job| job.sink.as_kafka().map(|sink| &sink.records.topic_prefix));
+pub(crate) fn is_one_target(spec: &JobSpec, other: &JobSpec) -> bool {
+    let [prefix, other_prefix] = [spec, other].map(|job| match &job.sink.kind {
+        SinkSpec::Mysql(_) => None,
+        SinkSpec::Kafka(sink) => Some(&sink.records.topic_prefix),
+    });
     let (one, other) = (spec.sink.endpoint(), other.sink.endpoint());
     prefix == other_prefix && one.host.eq_ignore_ascii_case(&other.host) && one.port == other.port
 }
@@ -163,7 +166,7 @@ fn folded(name: &TableName) -> String {
 
 /// What is to be told of the jobs that go into the job's tables.
 #[must_use]
-pub fn findings(own: &[Own], writers: &[OverlappingTable]) -> Vec<Finding> {
+pub(crate) fn findings(own: &[Own], writers: &[OverlappingTable]) -> Vec<Finding> {
     let (clashes, doubts) = clashes(own, writers);
     let mut findings = Vec::new();
     findings.extend(bad(Severity::Fail, &clashes));
@@ -180,7 +183,7 @@ pub fn findings(own: &[Own], writers: &[OverlappingTable]) -> Vec<Finding> {
 
 /// The target could not be asked: only the job table was compared.
 #[must_use]
-pub fn not_asked(reason: &str) -> Finding {
+pub(crate) fn not_asked(reason: &str) -> Finding {
     Finding::bad(
         Severity::Warn,
         OTHER_JOBS,

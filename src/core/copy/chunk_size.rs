@@ -16,7 +16,7 @@ const BYTES_AIM: u64 = 4 << 20;
 
 /// The size of the next chunk of one table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChunkSize {
+pub(crate) struct ChunkSize {
     rows: u64,
 }
 
@@ -29,7 +29,7 @@ impl Default for ChunkSize {
 impl ChunkSize {
     /// Rows to read, at least 1.
     #[must_use]
-    pub fn rows(self) -> u64 {
+    pub(crate) fn rows(self) -> u64 {
         self.rows
     }
 
@@ -38,7 +38,7 @@ impl ChunkSize {
     /// Time alone takes it no lower than the first chunk's size. The time of so few rows is that of the round trips, so on a busy or distant
     /// server each smaller chunk would be just as slow, down to a single row.
     #[must_use]
-    pub fn after(self, rows: u64, bytes: u64, took: Duration) -> Self {
+    pub(crate) fn after(self, rows: u64, bytes: u64, took: Duration) -> Self {
         let by_time = if took.is_zero() {
             self.rows.saturating_mul(2)
         } else {
@@ -58,7 +58,7 @@ impl ChunkSize {
 
     /// The size after a chunk that did not fit into memory.
     #[must_use]
-    pub fn halved(self) -> Self {
+    pub(crate) fn halved(self) -> Self {
         Self {
             rows: (self.rows / 2).max(1),
         }

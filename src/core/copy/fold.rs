@@ -62,29 +62,29 @@ pub(crate) struct KeyFold {
 
 impl KeyFold {
     /// Bytes held.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// A change came whose effect is not known: the fold cannot be laid over any rows.
-    pub fn is_invalid(&self) -> bool {
+    pub(crate) fn is_invalid(&self) -> bool {
         self.is_invalid
     }
 
     /// Notes that a change came whose effect is not known.
-    pub fn invalidate(&mut self) {
+    pub(crate) fn invalidate(&mut self) {
         self.is_invalid = true;
         self.changes.clear();
         self.bytes = 0;
     }
 
     /// The keys it holds.
-    pub fn keys(&self) -> impl ExactSizeIterator<Item = &Key> {
+    pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &Key> {
         self.changes.keys()
     }
 
     /// The row with this key is this one now, or gone.
-    pub fn set(&mut self, key: Key, row: Option<&Row>) {
+    pub(crate) fn set(&mut self, key: Key, row: Option<&Row>) {
         self.put(key, row.map_or(KeyChange::Gone, |row| KeyChange::Row(row.detached())));
     }
 
@@ -92,7 +92,7 @@ impl KeyFold {
     ///
     /// # Errors
     /// A row does not fit the layout.
-    pub fn patch(&mut self, key: Key, image: &PartialRow, layout: &RowLayout) -> Result<(), RowError> {
+    pub(crate) fn patch(&mut self, key: Key, image: &PartialRow, layout: &RowLayout) -> Result<(), RowError> {
         let change = match self.changes.get(&key) {
             _ if image.has_json_changes(layout)? => {
                 self.invalidate();
@@ -125,7 +125,7 @@ impl KeyFold {
     ///
     /// # Errors
     /// A row does not fit the layout.
-    pub fn replay(
+    pub(crate) fn replay(
         mut self,
         rows: Vec<Row>,
         layout: &RowLayout,

@@ -17,11 +17,11 @@ use crate::core::table::schema::{Column, ColumnKind, SchemaId, TableSchema};
 const KEYLESS_PIECE_BYTES: u64 = 4 << 20;
 
 /// Bytes of rows of a keyless table: it is copied as a whole, in memory (docs/algorithms/copy.md).
-pub const KEYLESS_READ_MAX: u64 = 64 << 20;
+pub(crate) const KEYLESS_READ_MAX: u64 = 64 << 20;
 
 /// A multiset of rows that keeps the order they came in, as far as it can.
 #[derive(Debug)]
-pub struct RowBag {
+pub(crate) struct RowBag {
     layout: RowLayout,
     /// Columns that hold JSON.
     json: Vec<usize>,
@@ -32,7 +32,7 @@ pub struct RowBag {
 impl RowBag {
     /// These rows of a table.
     #[must_use]
-    pub fn new(table: &TableSchema, rows: Vec<Row>) -> Self {
+    pub(crate) fn new(table: &TableSchema, rows: Vec<Row>) -> Self {
         let is_json = |(at, column): (usize, &Column)| (column.kind == ColumnKind::Json).then_some(at);
         let mut bag = Self {
             layout: RowLayout::new(table),
@@ -79,7 +79,7 @@ impl RowBag {
 
     /// Applies one change; false: the row it removes is not there, and the bag is not to be used.
     #[must_use]
-    pub fn apply(&mut self, change: Change) -> bool {
+    pub(crate) fn apply(&mut self, change: Change) -> bool {
         match change {
             Change::Insert { after, .. } => {
                 self.insert(after);
@@ -98,13 +98,13 @@ impl RowBag {
     }
 
     /// The rows that are left.
-    pub fn into_rows(self) -> impl Iterator<Item = Row> {
+    pub(crate) fn into_rows(self) -> impl Iterator<Item = Row> {
         self.rows.into_iter().flatten()
     }
 }
 
 /// Cuts a keyless table into chunks without borders; only the last one ends the copy, so a crash between them starts it anew.
-pub fn pieces(table: SchemaId, rows: impl Iterator<Item = Row>) -> Vec<Chunk> {
+pub(crate) fn pieces(table: SchemaId, rows: impl Iterator<Item = Row>) -> Vec<Chunk> {
     let piece = |rows, is_last| Chunk {
         table,
         low: None,

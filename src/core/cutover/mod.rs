@@ -1,5 +1,5 @@
 //! A cut-over: applications move from the source of a job to its target (docs/switch.md).
 
-pub mod server_order;
-pub mod state;
-pub mod way_back;
+pub(crate) mod server_order;
+pub(crate) mod state;
+pub(crate) mod way_back;

@@ -58,7 +58,7 @@ impl CutoverPhase {
 
 /// The last cut-over of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cutover {
+pub(crate) struct Cutover {
     /// Counts the job's cut-overs, from 1.
     pub number: u16,
     /// How far it is.
@@ -92,7 +92,7 @@ pub struct Cutover {
 impl Cutover {
     /// Whether the job was switched, and so never runs again.
     #[must_use]
-    pub fn has_retired(record: &JobRecord) -> bool {
+    pub(crate) fn has_retired(record: &JobRecord) -> bool {
         !record.holds.is_empty() && Self::of(record).is_some_and(|cutover| cutover.phase == CutoverPhase::Done)
     }
 }
@@ -107,7 +107,7 @@ impl Register for Cutover {
 
 /// An operator wants the cut-over of this number given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CutoverAbort(pub u16);
+pub(crate) struct CutoverAbort(pub u16);
 
 impl Register for CutoverAbort {
     const FIELD: &'static str = "cutover_abort";
@@ -119,6 +119,6 @@ impl Register for CutoverAbort {
 
 /// Returns what keeps a job from being switched.
 #[must_use]
-pub fn obstacle(job: &JobName, found: impl Into<String>, expected: &str, fix: impl Into<String>) -> Fault {
+pub(crate) fn obstacle(job: &JobName, found: impl Into<String>, expected: &str, fix: impl Into<String>) -> Fault {
     Fault::new("PEER2071", format!("switch of job {job}"), found, expected, fix)
 }

@@ -1,10 +1,10 @@
 //! Schema changes: reading the statement, deciding what it means for the target.
 
 pub mod ddl_plan;
-pub mod policy;
+pub(crate) mod policy;
 pub mod rewrite;
 pub mod scope;
 pub mod statement;
-pub mod table_history;
-pub mod takeover;
-pub mod time_zone;
+pub(crate) mod table_history;
+pub(crate) mod takeover;
+pub(crate) mod time_zone;

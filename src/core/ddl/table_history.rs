@@ -47,7 +47,7 @@ const NOT_COLUMNS: [&str; 9] = [
 
 /// Something that happened to a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TableEvent {
+pub(crate) enum TableEvent {
     /// Rows were written.
     Rows,
     /// It got these columns, and all others and its key stayed as they were.
@@ -62,7 +62,7 @@ pub enum TableEvent {
 
 /// What is known of a table's definition at the beginning of its history.
 #[derive(Debug, PartialEq, Eq)]
-pub enum PastDefinition {
+pub(crate) enum PastDefinition {
     /// Its next rows have this one.
     Known(Box<TableSchema>),
     /// No rows follow, and the table is gone.
@@ -73,7 +73,7 @@ pub enum PastDefinition {
 
 /// What happened to one table, in order.
 #[derive(Debug)]
-pub struct TableHistory {
+pub(crate) struct TableHistory {
     name: TableName,
     has_primary_key: bool,
     events: Vec<TableEvent>,
@@ -83,7 +83,7 @@ impl TableHistory {
     /// The history of the table with this name. `known` is its definition at either end of the history: only beside a primary key do other
     /// indexes not matter.
     #[must_use]
-    pub fn new(name: TableName, known: Option<&TableSchema>) -> Self {
+    pub(crate) fn new(name: TableName, known: Option<&TableSchema>) -> Self {
         let key = known.and_then(|table| table.key.as_ref());
         Self {
             name,
@@ -94,19 +94,19 @@ impl TableHistory {
 
     /// Returns the name that the table has by now.
     #[must_use]
-    pub fn name(&self) -> &TableName {
+    pub(crate) fn name(&self) -> &TableName {
         &self.name
     }
 
     /// Whether rows were written.
     #[must_use]
-    pub fn has_rows(&self) -> bool {
+    pub(crate) fn has_rows(&self) -> bool {
         self.events.contains(&TableEvent::Rows)
     }
 
     /// Whether nothing that follows can change the answer of `definition`.
     #[must_use]
-    pub fn is_decided(&self) -> bool {
+    pub(crate) fn is_decided(&self) -> bool {
         match self.events.last() {
             Some(TableEvent::Altered) => self.has_rows(),
             last => last == Some(&TableEvent::Ended),
@@ -114,7 +114,7 @@ impl TableHistory {
     }
 
     /// Appends an event.
-    pub fn push(&mut self, event: TableEvent) {
+    pub(crate) fn push(&mut self, event: TableEvent) {
         match event {
             TableEvent::Renamed(name) => self.name = name,
             event => self.events.push(event),
@@ -123,7 +123,12 @@ impl TableHistory {
 
     /// Returns what a statement means for the table; `None` if it leaves name, columns and key alone. `spelled` gives names as the server does.
     #[must_use]
-    pub fn event_of(&self, text: &[u8], session: &DdlSession, spelled: &impl Fn(TableName) -> TableName) -> Option<TableEvent> {
+    pub(crate) fn event_of(
+        &self,
+        text: &[u8],
+        session: &DdlSession,
+        spelled: &impl Fn(TableName) -> TableName,
+    ) -> Option<TableEvent> {
         let Some(statement) = statement::read(text, session.reading(), &session.default_schema) else {
             let touch = ReplicatedNames::new([&self.name]).touched_by(text, &session.default_schema);
             return matches!(touch, Touch::Definition | Touch::Unclear).then_some(TableEvent::Altered);
@@ -158,7 +163,7 @@ impl TableHistory {
 
     /// Returns the definition at the beginning, given the one at the end, which is `None` if the job has no such table any more.
     #[must_use]
-    pub fn definition(&self, now: Option<&TableSchema>) -> PastDefinition {
+    pub(crate) fn definition(&self, now: Option<&TableSchema>) -> PastDefinition {
         let (mut table, mut events) = (now.filter(|_| !self.is_decided()).cloned(), self.events.iter().rev());
         while let Some(later) = &table {
             let earlier = match events.next() {

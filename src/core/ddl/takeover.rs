@@ -6,7 +6,7 @@
 
 /// What the journal says of the statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Attempt {
+pub(crate) enum Attempt {
     /// Nothing.
     None,
     /// An operator is asked first; nothing was run.
@@ -33,14 +33,14 @@ pub enum Attempt {
 impl Attempt {
     /// An intent with these definitions is in the journal.
     #[must_use]
-    pub fn is_begun(&self) -> bool {
+    pub(crate) fn is_begun(&self) -> bool {
         matches!(self, Self::Begun { .. })
     }
 }
 
 /// What to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TakeoverDecision {
+pub(crate) enum TakeoverDecision {
     /// Run it.
     Run,
     /// It was run, or done by hand.
@@ -52,7 +52,7 @@ pub enum TakeoverDecision {
 /// Decides by the attempt and the definition that is there now. `has_effect`: that definition shows what the statement does to one;
 /// asked only where the hashes do not tell.
 #[must_use]
-pub fn verdict(attempt: &Attempt, now: &str, has_effect: bool) -> TakeoverDecision {
+pub(crate) fn verdict(attempt: &Attempt, now: &str, has_effect: bool) -> TakeoverDecision {
     match attempt {
         Attempt::None => TakeoverDecision::Run,
         Attempt::Begun { before, .. } if before == now => TakeoverDecision::Run,
@@ -66,7 +66,7 @@ pub fn verdict(attempt: &Attempt, now: &str, has_effect: bool) -> TakeoverDecisi
 
 /// The hashes alone do not tell.
 #[must_use]
-pub fn needs_effect(attempt: &Attempt, now: &str) -> bool {
+pub(crate) fn needs_effect(attempt: &Attempt, now: &str) -> bool {
     verdict(attempt, now, false) != verdict(attempt, now, true)
 }
 

@@ -26,7 +26,7 @@ const DATE_DIGITS: usize = 6;
 
 /// What a statement takes from its session's zone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ZoneUse {
+pub(crate) struct ZoneUse {
     /// Stored values become other ones by it: no single offset is right for all rows.
     pub converts_rows: bool,
     /// It takes the present in that zone.
@@ -37,7 +37,7 @@ pub struct ZoneUse {
 
 /// A moment that a statement names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub(crate) struct Moment {
     /// As written, without quotes: digits and signs of a date.
     pub text: String,
     /// The bytes of `UNIX_TIMESTAMP('…')` around it: a number in their place depends on no zone. `None` if it stands elsewhere.
@@ -47,7 +47,7 @@ pub struct Moment {
 impl ZoneUse {
     /// Reads a statement about this table; `None` if its characters are not known here.
     #[must_use]
-    pub fn of(text: &[u8], reading: Reading, table: &TableSchema) -> Option<Self> {
+    pub(crate) fn of(text: &[u8], reading: Reading, table: &TableSchema) -> Option<Self> {
         let read = characters(text, reading.client_collation)?;
         let spanned = spanned(&read, reading.escapes());
         let tokens: Vec<SqlToken> = spanned.iter().map(|(token, _)| token.clone()).collect();
@@ -108,7 +108,7 @@ fn converts(clause: &[SqlToken], table: &TableSchema) -> bool {
 
 /// An offset as `time_zone` takes it; `None` if it has seconds.
 #[must_use]
-pub fn offset_text(seconds: i64) -> Option<String> {
+pub(crate) fn offset_text(seconds: i64) -> Option<String> {
     let minutes = seconds.abs() / 60;
     let sign = if seconds < 0 { '-' } else { '+' };
     (seconds % 60 == 0).then(|| format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60))

@@ -1,4 +1,4 @@
 //! Leader election for the programs of users (docs/elect.md). Jobs do not use it: their fence is in their target.
 
-pub mod paxos;
-pub mod queue;
+pub(crate) mod paxos;
+pub(crate) mod queue;

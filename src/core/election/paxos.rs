@@ -11,7 +11,7 @@ use crate::core::election::queue::{CandidateStep, ElectionQueue};
 use crate::core::ids::NodeId;
 
 /// Orders proposals: a round, and a random number that tells those of one round apart.
-pub type Ballot = (u64, u64);
+pub(crate) type Ballot = (u64, u64);
 
 /// The value of the register.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,12 +71,12 @@ impl PaxosAcceptor {
 }
 
 /// The answers to one proposal so far.
-pub type Votes = BTreeMap<NodeId, PaxosAcceptor>;
+pub(crate) type Votes = BTreeMap<NodeId, PaxosAcceptor>;
 
 /// Returns the value to propose after the promises for `ballot`; `None` if they are not enough. `members` are the peers that should vote, and
 /// `may_create` says that they are all peers there are: the first value needs the word of each that there is none yet.
 #[must_use]
-pub fn next_value(
+pub(crate) fn next_value(
     ballot: Ballot,
     votes: &Votes,
     members: &BTreeSet<NodeId>,
@@ -111,7 +111,7 @@ pub fn next_value(
 
 /// Whether enough voters have accepted `value` under this ballot.
 #[must_use]
-pub fn is_accepted(ballot: Ballot, votes: &Votes, value: &PaxosValue) -> bool {
+pub(crate) fn is_accepted(ballot: Ballot, votes: &Votes, value: &PaxosValue) -> bool {
     value.has_majority(|voter| votes.get(voter).is_some_and(|vote| vote.accepted == ballot))
 }
 

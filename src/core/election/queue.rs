@@ -83,11 +83,11 @@ impl ElectionQueue {
 
 /// Since when each candidate has been silent, by the clock of whoever watches.
 #[derive(Debug, Default)]
-pub struct SilenceWatch(BTreeMap<(u64, u64), Duration>);
+pub(crate) struct SilenceWatch(BTreeMap<(u64, u64), Duration>);
 
 impl SilenceWatch {
     /// Takes a queue that has arrived at `now`, and returns the candidates that have been silent for their time to live.
-    pub fn expired(&mut self, queue: &ElectionQueue, now: Duration) -> Vec<ElectionCandidate> {
+    pub(crate) fn expired(&mut self, queue: &ElectionQueue, now: Duration) -> Vec<ElectionCandidate> {
         let key = |candidate: &ElectionCandidate| (candidate.token, candidate.renewals);
         self.0 = queue
             .candidates

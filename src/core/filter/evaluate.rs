@@ -17,7 +17,7 @@ const EXACT_IN_DOUBLE: u128 = 1 << 53;
 
 /// What a condition comes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Truth {
+pub(crate) enum Truth {
     /// Holds.
     True,
     /// Does not hold.
@@ -30,7 +30,7 @@ pub enum Truth {
 
 /// A value of a row or of a part of a filter.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Val<'a> {
+pub(crate) enum Val<'a> {
     /// NULL.
     Null,
     /// An exact number.

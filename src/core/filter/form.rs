@@ -1,14 +1,15 @@
-//! Of which form a part of a row filter is, for every row: what the server takes from the definitions and not from the values.
+//! The static type of an expression in a row filter. MySQL derives it from the column definitions, so it is the same for every row.
 //!
-//! Used by `core::filter::evaluate` where one of several values is chosen, or one collation rules several comparisons: a NULL of a DOUBLE
-//! makes COALESCE a DOUBLE, and a column that is compared with no text of this row still decides how the others compare.
+//! `core::filter::evaluate` needs it where a function chooses one of several values, or where several comparisons share one collation.
+//! For example, a DOUBLE argument makes COALESCE return a DOUBLE even in a row where that argument is NULL. Likewise, a text column
+//! decides the collation of the comparisons even in a row where it holds no text.
 
 use crate::core::filter::expr::{Arithmetic, Expr};
 use crate::core::filter::text_order::Collation;
 
-/// The form of a part.
+/// The static type of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ValueForm {
+pub(crate) enum ValueForm {
     /// NULL alone: it takes any.
     Null,
     /// A whole number with a sign.
@@ -32,7 +33,7 @@ pub enum ValueForm {
 impl ValueForm {
     /// Of this part; `columns` are those of the columns.
     #[must_use]
-    pub fn of(expr: &Expr, columns: &[Self]) -> Self {
+    pub(crate) fn of(expr: &Expr, columns: &[Self]) -> Self {
         match expr {
             Expr::Column(at) => columns[*at],
             Expr::Null => Self::Null,
@@ -88,7 +89,7 @@ impl ValueForm {
     }
 
     /// Of one of several values, by the row.
-    pub fn joined<'e>(parts: impl Iterator<Item = &'e Expr>, columns: &[Self]) -> Self {
+    pub(crate) fn joined<'e>(parts: impl Iterator<Item = &'e Expr>, columns: &[Self]) -> Self {
         let joined = parts
             .map(|part| Self::of(part, columns))
             .reduce(|one, other| match (one, other) {
@@ -108,7 +109,7 @@ impl ValueForm {
 
     /// Whether these are compared with each other one by one: numbers, dates, or texts under one collation.
     #[must_use]
-    pub fn is_each_by_itself(parts: &[&Expr], columns: &[Self]) -> bool {
+    pub(crate) fn is_each_by_itself(parts: &[&Expr], columns: &[Self]) -> bool {
         let mut ruling = None;
         parts.iter().all(|part| match Self::of(part, columns) {
             Self::SomeText => false,

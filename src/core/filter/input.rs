@@ -54,7 +54,7 @@ impl<'a> Inputs<'a> {
     ///
     /// # Errors
     /// The table has no such column.
-    pub fn of(names: &[String], table: &'a TableSchema) -> Result<Self, String> {
+    pub(crate) fn of(names: &[String], table: &'a TableSchema) -> Result<Self, String> {
         let find = |name: &String| {
             let same = |column: &Column| column.name.to_lowercase() == name.to_lowercase();
             table
@@ -74,7 +74,7 @@ impl<'a> Inputs<'a> {
     ///
     /// # Errors
     /// Says what a column does not have.
-    pub fn bind(&mut self, expr: &mut Expr) -> Result<(), String> {
+    pub(crate) fn bind(&mut self, expr: &mut Expr) -> Result<(), String> {
         let found = match expr {
             Expr::Column(at) => Some((self.names[*at], Take::Whole)),
             Expr::Json(column, path) => match **column {
@@ -195,7 +195,7 @@ impl Input {
     }
 
     /// As SQL over the table's columns.
-    pub fn sql(&self) -> String {
+    pub(crate) fn sql(&self) -> String {
         let name = name_sql(&self.name);
         match &self.take {
             Take::Whole | Take::Digits => name,
@@ -205,7 +205,7 @@ impl Input {
     }
 
     /// What may be done with it.
-    pub fn class(&self) -> Class {
+    pub(crate) fn class(&self) -> Class {
         match self.take {
             Take::Json(_) => Class::JsonText,
             _ => Class::of(&self.constant.kind),
@@ -213,7 +213,7 @@ impl Input {
     }
 
     /// What is known of it for every row.
-    pub fn form(&self) -> ValueForm {
+    pub(crate) fn form(&self) -> ValueForm {
         use ColumnKind as K;
         match &self.constant.kind {
             K::Int { unsigned: false, .. } => ValueForm::Integer,
@@ -228,7 +228,7 @@ impl Input {
     }
 
     /// Canonical bytes of `constant`; those of a column that cannot be read are for the server to refuse.
-    pub fn constant(&self, raw: Option<&[u8]>) -> Option<Vec<u8>> {
+    pub(crate) fn constant(&self, raw: Option<&[u8]>) -> Option<Vec<u8>> {
         let raw = raw?;
         match &self.take {
             Take::Whole => Some(raw.to_vec()),
@@ -250,7 +250,7 @@ impl Input {
     }
 
     /// A value that cannot be read is for the server to judge: it refuses the constant.
-    pub fn value<'a>(&'a self, raw: Option<&'a [u8]>) -> Val<'a> {
+    pub(crate) fn value<'a>(&'a self, raw: Option<&'a [u8]>) -> Val<'a> {
         let Some(raw) = raw else { return Val::Null };
         let whole = |mantissa: i128, is_unsigned| {
             Val::Exact(Exact {
@@ -303,7 +303,7 @@ impl Input {
 
 /// The text of a SET.
 #[must_use]
-pub fn set_text(members: &[String], bits: u64) -> String {
+pub(crate) fn set_text(members: &[String], bits: u64) -> String {
     let is_in = |at: &usize| {
         u32::try_from(*at)
             .ok()

@@ -2,14 +2,14 @@
 
 pub(crate) mod call;
 pub(crate) mod collation;
-pub mod evaluate;
-pub mod expr;
+pub(crate) mod evaluate;
+pub(crate) mod expr;
 pub(crate) mod form;
-pub mod input;
+pub(crate) mod input;
 pub mod parse;
 pub mod row_filter;
-pub mod temporal;
-pub mod text_order;
+pub(crate) mod temporal;
+pub(crate) mod text_order;
 pub(crate) mod token;
 pub mod type_check;
 pub(crate) mod word;

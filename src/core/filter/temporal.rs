@@ -5,11 +5,11 @@
 use crate::core::row::value::{DateTimeValue, TimeValue};
 
 /// Parts in the order in which they are compared. A DATE has midnight.
-pub type DateTimeParts = (u16, u8, u8, u8, u8, u8, u32);
+pub(crate) type DateTimeParts = (u16, u8, u8, u8, u8, u8, u32);
 
 /// `2026-01-31`, `2026-01-31 23:59:59` or with up to six digits behind a point; None: something else.
 #[must_use]
-pub fn parse_date_time(text: &str) -> Option<DateTimeParts> {
+pub(crate) fn parse_date_time(text: &str) -> Option<DateTimeParts> {
     let (date, time) = text.split_once(' ').map_or((text, None), |(date, time)| (date, Some(time)));
     let [year, month, day] = parts(date, '-', [4, 2, 2])?;
     let (mut hours, mut minutes, mut seconds, mut micros) = (0, 0, 0, 0);
@@ -45,7 +45,7 @@ pub fn parse_date_time(text: &str) -> Option<DateTimeParts> {
 
 /// `23:59:59`, `-838:59:59` or with up to six digits behind a point, in microseconds; None: something else.
 #[must_use]
-pub fn parse_time(text: &str) -> Option<i64> {
+pub(crate) fn parse_time(text: &str) -> Option<i64> {
     let (is_negative, clock) = text.strip_prefix('-').map_or((false, text), |clock| (true, clock));
     let (clock, micros) = match clock.split_once('.') {
         Some((clock, fraction)) => (clock, fraction_of(fraction)?),
@@ -61,7 +61,7 @@ pub fn parse_time(text: &str) -> Option<i64> {
 
 /// A value of a TIME, in microseconds.
 #[must_use]
-pub fn time_micros(value: &TimeValue) -> i64 {
+pub(crate) fn time_micros(value: &TimeValue) -> i64 {
     let whole = i64::from(value.hours) * 3600 + i64::from(value.minutes) * 60 + i64::from(value.seconds);
     let size = whole * 1_000_000 + i64::from(value.micros);
     if value.is_negative { -size } else { size }
@@ -86,7 +86,7 @@ fn parts(text: &str, separator: char, digits: [usize; 3]) -> Option<[u16; 3]> {
 
 /// A value of a DATE or DATETIME.
 #[must_use]
-pub fn moment(value: &DateTimeValue) -> DateTimeParts {
+pub(crate) fn moment(value: &DateTimeValue) -> DateTimeParts {
     (
         value.year,
         value.month,
@@ -100,7 +100,7 @@ pub fn moment(value: &DateTimeValue) -> DateTimeParts {
 
 /// A TIMESTAMP in UTC; seconds 0 is the zero date.
 #[must_use]
-pub fn timestamp(seconds: u32, micros: u32) -> DateTimeParts {
+pub(crate) fn timestamp(seconds: u32, micros: u32) -> DateTimeParts {
     if seconds == 0 {
         return (0, 0, 0, 0, 0, 0, 0);
     }

@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 /// A collation, as far as it is known here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Collation {
+pub(crate) enum Collation {
     /// Bytes, the shorter one first.
     Bytes,
     /// Code points, the shorter one as if filled with spaces.
@@ -35,7 +35,7 @@ const WITHOUT_CASE: [&str; 10] = [
 impl Collation {
     /// By its name.
     #[must_use]
-    pub fn named(name: &str) -> Self {
+    pub(crate) fn named(name: &str) -> Self {
         match name {
             "binary" | "utf8mb4_0900_bin" => Self::Bytes,
             "utf8mb4_bin" | "utf8mb3_bin" | "utf8_bin" | "latin1_bin" | "ascii_bin" => Self::PaddedBytes,
@@ -46,7 +46,7 @@ impl Collation {
 
     /// The order of two texts; None: the server must be asked.
     #[must_use]
-    pub fn compare(self, a: &[u8], b: &[u8]) -> Option<TextOrder> {
+    pub(crate) fn compare(self, a: &[u8], b: &[u8]) -> Option<TextOrder> {
         match self {
             Self::Bytes => Some(TextOrder::Order(a.cmp(b))),
             // Control characters sort before the spaces that the shorter text is filled with.
@@ -64,7 +64,7 @@ impl Collation {
 
     /// `text LIKE pattern`; None: the server must be asked.
     #[must_use]
-    pub fn like(self, text: &[u8], pattern: &[u8]) -> Option<bool> {
+    pub(crate) fn like(self, text: &[u8], pattern: &[u8]) -> Option<bool> {
         let is_known = match self {
             Self::Bytes | Self::PaddedBytes => text.is_ascii() && pattern.is_ascii(),
             Self::AsciiWithoutCase => text.iter().all(is_graphic_or_space) && pattern.iter().all(is_graphic_or_space),
@@ -80,7 +80,7 @@ impl Collation {
 
 /// What is known of two texts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TextOrder {
+pub(crate) enum TextOrder {
     /// Their order.
     Order(Ordering),
     /// Not equal; which comes first only the server knows.

@@ -26,7 +26,7 @@ pub(super) struct CanalEnvelope {
 }
 
 impl CanalEnvelope {
-    pub fn new(spec: &CanalSpec, tables: &[RecordTable]) -> Self {
+    pub(crate) fn new(spec: &CanalSpec, tables: &[RecordTable]) -> Self {
         let mysql_types = |table: &RecordTable| {
             JsonWriter::object(|json| {
                 for column in table.columns() {

@@ -23,7 +23,7 @@ pub(super) const DEVIATIONS: [(&str, u16); 9] = [
 
 /// A character set whose texts can be converted.
 #[derive(Clone, Copy, Debug)]
-pub enum Charset {
+pub(crate) enum Charset {
     /// The Encoding Standard has it.
     Standard(&'static Encoding),
     /// Each character is its code point in four bytes.
@@ -32,7 +32,7 @@ pub enum Charset {
 
 impl Charset {
     /// Returns the character set that MySQL calls so. `None` if it cannot be converted.
-    pub fn named(charset: &str) -> Option<Self> {
+    pub(crate) fn named(charset: &str) -> Option<Self> {
         let label = match charset {
             "utf32" => return Some(Self::Utf32),
             "utf8mb4" | "utf8mb3" | "ascii" => "utf-8",
@@ -54,7 +54,7 @@ impl Charset {
     }
 
     /// Returns a text in UTF-8.
-    pub fn decode(self, bytes: &[u8]) -> Cow<'_, str> {
+    pub(crate) fn decode(self, bytes: &[u8]) -> Cow<'_, str> {
         let character = |unit: &[u8]| char::from_u32(u32::from_be_bytes(unit.try_into().ok()?));
         match self {
             Self::Standard(encoding) => encoding.decode_without_bom_handling(bytes).0,
@@ -66,7 +66,7 @@ impl Charset {
     }
 
     /// Returns a text that was cut anywhere without the part of a character at its end.
-    pub fn whole_characters(self, bytes: &[u8]) -> &[u8] {
+    pub(crate) fn whole_characters(self, bytes: &[u8]) -> &[u8] {
         let mut prefixes = (0..=bytes.len()).rev().take(CHARACTER_BYTES_MAX).map(|end| &bytes[..end]);
         prefixes
             .find(|prefix| !self.decode(prefix).ends_with(char::REPLACEMENT_CHARACTER))

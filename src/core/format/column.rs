@@ -62,7 +62,7 @@ pub(super) struct RecordColumn {
 }
 
 impl RecordColumn {
-    pub fn new(table: &TableName, column: &Column, declaration: ColumnDeclaration) -> Result<Self, FormatError> {
+    pub(crate) fn new(table: &TableName, column: &Column, declaration: ColumnDeclaration) -> Result<Self, FormatError> {
         // Labels are in UTF-8 already, whatever the character set of their column is.
         let charset = column
             .charset
@@ -82,28 +82,28 @@ impl RecordColumn {
         })
     }
 
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         &self.column.name
     }
 
-    pub fn json_name(&self) -> &JsonWriter {
+    pub(crate) fn json_name(&self) -> &JsonWriter {
         &self.json_name
     }
 
-    pub fn kind(&self) -> &ColumnKind {
+    pub(crate) fn kind(&self) -> &ColumnKind {
         &self.column.kind
     }
 
-    pub fn is_nullable(&self) -> bool {
+    pub(crate) fn is_nullable(&self) -> bool {
         self.column.is_nullable
     }
 
-    pub fn declaration(&self) -> &ColumnDeclaration {
+    pub(crate) fn declaration(&self) -> &ColumnDeclaration {
         &self.declaration
     }
 
     /// Says that some of its characters are not converted as by MySQL. `None` if all are.
-    pub fn charset_warning(&self) -> Option<String> {
+    pub(crate) fn charset_warning(&self) -> Option<String> {
         let charset = self.column.charset.as_deref().filter(|_| is_text(self.kind()))?;
         let (_, count) = DEVIATIONS.iter().find(|(name, _)| *name == charset)?;
         Some(format!(
@@ -113,7 +113,7 @@ impl RecordColumn {
     }
 
     /// Decodes a value of a row image.
-    pub fn decode<'a>(&'a self, raw: &'a [u8]) -> Result<Datum<'a>, ValueError> {
+    pub(crate) fn decode<'a>(&'a self, raw: &'a [u8]) -> Result<Datum<'a>, ValueError> {
         let kind = self.kind();
         let temporal = |value| Datum::Temporal(value, TemporalKind::of(kind).map_or(0, |(_, digits)| digits));
         Ok(match (Value::decode(kind, raw)?, kind) {
@@ -145,7 +145,7 @@ impl RecordColumn {
     }
 
     /// Returns the declared default; CURRENT_TIMESTAMP counts as the epoch. `None` if it is NULL or an expression.
-    pub fn default(&self) -> Option<Datum<'_>> {
+    pub(crate) fn default(&self) -> Option<Datum<'_>> {
         match (self.declaration.default.as_ref()?, TemporalKind::of(self.kind())) {
             (DeclaredDefault::CurrentTimestamp, temporal) => Some(Datum::Temporal(TemporalValue::epoch(temporal?.0), 0)),
             (DeclaredDefault::Text(text), Some((kind, digits))) => {
@@ -163,7 +163,7 @@ impl RecordColumn {
     }
 
     /// Returns the beginning of a value that is longer than `bytes_max`. `None` if a part of this type is no value.
-    pub fn beginning<'a>(&self, raw: &'a [u8], bytes_max: usize) -> Option<&'a [u8]> {
+    pub(crate) fn beginning<'a>(&self, raw: &'a [u8], bytes_max: usize) -> Option<&'a [u8]> {
         let beginning = raw.get(..bytes_max)?;
         match self.kind() {
             ColumnKind::VarBinary { .. } | ColumnKind::Blob { .. } => Some(beginning),

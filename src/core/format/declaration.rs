@@ -18,7 +18,7 @@ pub(super) struct TableDeclaration {
 }
 
 impl TableDeclaration {
-    pub fn of(table: &TableSchema) -> Self {
+    pub(crate) fn of(table: &TableSchema) -> Self {
         let (lines, options) = split_definition(&table.create_sql).unwrap_or_default();
         let named = lines
             .into_iter()

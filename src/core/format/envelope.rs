@@ -118,7 +118,7 @@ pub(super) struct DataEvent<'a> {
 
 impl<'a> DataEvent<'a> {
     /// Returns the row before an update. `None` if the event is no update.
-    pub fn updated_from(&self) -> Option<&'a RawValues<'a>> {
+    pub(crate) fn updated_from(&self) -> Option<&'a RawValues<'a>> {
         match self.operation {
             DataOperation::Update { before } => Some(before),
             _ => None,
@@ -126,13 +126,13 @@ impl<'a> DataEvent<'a> {
     }
 
     /// Returns the ordinals of the columns that an update has changed.
-    pub fn changed_columns(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn changed_columns(&self) -> impl Iterator<Item = usize> {
         let before = self.updated_from().unwrap_or_default();
         (0..before.len()).filter(move |at| before[*at] != self.row[*at])
     }
 
     /// Returns the GTID as a JSON string. `None` if the row has none.
-    pub fn gtid(&self) -> Option<&'a JsonWriter> {
+    pub(crate) fn gtid(&self) -> Option<&'a JsonWriter> {
         self.source.gtid.and(self.order).map(|order| order.transaction_id)
     }
 }

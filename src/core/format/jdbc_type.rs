@@ -29,7 +29,7 @@ pub(super) enum JdbcType {
 
 impl JdbcType {
     /// Returns the type that Debezium 3.7 gives a column.
-    pub fn of(kind: &ColumnKind) -> Self {
+    pub(crate) fn of(kind: &ColumnKind) -> Self {
         match kind {
             ColumnKind::Int { bytes: 1, .. } => Self::TinyInt,
             ColumnKind::Int { bytes: 2, .. } => Self::SmallInt,

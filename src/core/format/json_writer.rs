@@ -13,14 +13,14 @@ pub(super) struct JsonWriter(String);
 
 impl JsonWriter {
     /// Returns the text of one value, to be written many times.
-    pub fn of(value: impl ToJson) -> Self {
+    pub(crate) fn of(value: impl ToJson) -> Self {
         let mut json = Self::default();
         json.value(value);
         json
     }
 
     /// Returns an object with the members that `write` adds.
-    pub fn object(write: impl FnOnce(&mut Self)) -> Self {
+    pub(crate) fn object(write: impl FnOnce(&mut Self)) -> Self {
         let mut json = Self::default();
         write(json.raw("{"));
         json.raw("}");
@@ -28,20 +28,20 @@ impl JsonWriter {
     }
 
     #[inline]
-    pub fn raw(&mut self, text: &str) -> &mut Self {
+    pub(crate) fn raw(&mut self, text: &str) -> &mut Self {
         self.0.push_str(text);
         self
     }
 
     #[inline]
-    pub fn value(&mut self, value: impl ToJson) -> &mut Self {
+    pub(crate) fn value(&mut self, value: impl ToJson) -> &mut Self {
         value.write(self);
         self
     }
 
     /// Writes the comma before a member or an element, unless it is the first.
     #[inline]
-    pub fn separate(&mut self) -> &mut Self {
+    pub(crate) fn separate(&mut self) -> &mut Self {
         if !matches!(self.0.as_bytes().last(), None | Some(b'{' | b'[')) {
             self.0.push(',');
         }
@@ -50,22 +50,22 @@ impl JsonWriter {
 
     /// Begins a member whose name needs no escapes.
     #[inline]
-    pub fn name(&mut self, name: &'static str) -> &mut Self {
+    pub(crate) fn name(&mut self, name: &'static str) -> &mut Self {
         self.separate().raw("\"").raw(name).raw("\":")
     }
 
     /// Begins a member of any name.
-    pub fn escaped_name(&mut self, name: impl ToJson) -> &mut Self {
+    pub(crate) fn escaped_name(&mut self, name: impl ToJson) -> &mut Self {
         self.separate().value(name).raw(":")
     }
 
     #[inline]
-    pub fn member(&mut self, name: &'static str, value: impl ToJson) -> &mut Self {
+    pub(crate) fn member(&mut self, name: &'static str, value: impl ToJson) -> &mut Self {
         self.name(name).value(value)
     }
 
     /// Writes a member unless its value is `None`.
-    pub fn member_if_some(&mut self, name: &'static str, value: Option<impl ToJson>) -> &mut Self {
+    pub(crate) fn member_if_some(&mut self, name: &'static str, value: Option<impl ToJson>) -> &mut Self {
         match value {
             Some(value) => self.member(name, value),
             None => self,
@@ -73,11 +73,11 @@ impl JsonWriter {
     }
 
     #[inline]
-    pub fn null_member(&mut self, name: &'static str) -> &mut Self {
+    pub(crate) fn null_member(&mut self, name: &'static str) -> &mut Self {
         self.name(name).raw("null")
     }
 
-    pub fn array(&mut self, elements: impl IntoIterator<Item = impl ToJson>) -> &mut Self {
+    pub(crate) fn array(&mut self, elements: impl IntoIterator<Item = impl ToJson>) -> &mut Self {
         self.raw("[");
         for element in elements {
             self.separate().value(element);
@@ -86,28 +86,28 @@ impl JsonWriter {
     }
 
     /// Writes bytes as a string in base64 or hex.
-    pub fn encoded(&mut self, encoding: &Encoding, bytes: &[u8]) -> &mut Self {
+    pub(crate) fn encoded(&mut self, encoding: &Encoding, bytes: &[u8]) -> &mut Self {
         encoding.encode_append(bytes, &mut self.raw("\"").0);
         self.raw("\"")
     }
 
     /// Writes a number with zeros in front, up to `width` digits.
-    pub fn padded(&mut self, number: impl itoa::Integer, width: usize) -> &mut Self {
+    pub(crate) fn padded(&mut self, number: impl itoa::Integer, width: usize) -> &mut Self {
         let mut buffer = itoa::Buffer::new();
         let digits = buffer.format(number);
         self.0.extend(std::iter::repeat_n('0', width.saturating_sub(digits.len())));
         self.raw(digits)
     }
 
-    pub fn as_bytes(&self) -> &[u8] {
+    pub(crate) fn as_bytes(&self) -> &[u8] {
         self.0.as_bytes()
     }
 
-    pub fn into_bytes(self) -> Bytes {
+    pub(crate) fn into_bytes(self) -> Bytes {
         self.0.into()
     }
 
-    pub fn clear(&mut self) -> &mut Self {
+    pub(crate) fn clear(&mut self) -> &mut Self {
         self.0.clear();
         self
     }

@@ -27,7 +27,7 @@ pub(super) struct MaxwellEnvelope {
 }
 
 impl MaxwellEnvelope {
-    pub fn new(spec: &MaxwellSpec, tables: &[RecordTable]) -> Self {
+    pub(crate) fn new(spec: &MaxwellSpec, tables: &[RecordTable]) -> Self {
         let key_name = |name: &str| JsonWriter::of(format!("pk.{}", name.to_lowercase()));
         Self {
             spec: spec.clone(),

@@ -4,7 +4,7 @@
 //! Each format is an `envelope::Envelope`.
 
 mod canal;
-pub mod charset;
+pub(crate) mod charset;
 mod column;
 mod debezium;
 mod declaration;
@@ -16,7 +16,7 @@ mod jdbc_type;
 mod json_writer;
 mod maxwell;
 mod oversized;
-pub mod partition;
+pub(crate) mod partition;
 pub mod record;
 mod row_writer;
 pub mod spec;

@@ -21,7 +21,7 @@ pub(super) struct Shortening {
 
 impl Shortening {
     /// Returns the attempts that a policy allows, the mildest first. The first one leaves out only the statement.
-    pub fn attempts(policy: Oversized, record_bytes_max: usize) -> impl Iterator<Item = Self> {
+    pub(crate) fn attempts(policy: Oversized, record_bytes_max: usize) -> impl Iterator<Item = Self> {
         let keeps_beginnings = policy == Oversized::Truncate;
         let next = move |bytes: &usize| {
             let shorter = if keeps_beginnings { bytes / 4 * 3 } else { 0 };
@@ -34,7 +34,7 @@ impl Shortening {
     }
 
     /// Lets `encode` make the record of the shortened event, and names the shortened columns in a header.
-    pub fn apply(
+    pub(crate) fn apply(
         self,
         event: &DataEvent<'_>,
         encode: impl FnOnce(&DataEvent<'_>) -> Result<Record, ValueError>,

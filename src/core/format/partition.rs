@@ -2,7 +2,7 @@
 
 /// Returns the number whose remainder by the count of partitions is the partition of this key.
 #[must_use]
-pub fn partition_hash(key: &[u8]) -> u32 {
+pub(crate) fn partition_hash(key: &[u8]) -> u32 {
     murmur2(key) & 0x7fff_ffff
 }
 

@@ -25,7 +25,7 @@ pub(super) struct RowRecordWriter {
 }
 
 impl RowRecordWriter {
-    pub fn new(oversized: Oversized) -> Self {
+    pub(crate) fn new(oversized: Oversized) -> Self {
         Self {
             oversized,
             json: JsonWriter::default(),
@@ -34,7 +34,12 @@ impl RowRecordWriter {
     }
 
     /// Returns the record of a row. It exceeds `bytes_max` only if `oversized` allows nothing smaller.
-    pub fn record(&mut self, format: &dyn Envelope, event: &DataEvent<'_>, bytes_max: usize) -> Result<Record, ValueError> {
+    pub(crate) fn record(
+        &mut self,
+        format: &dyn Envelope,
+        event: &DataEvent<'_>,
+        bytes_max: usize,
+    ) -> Result<Record, ValueError> {
         let mut record = self.whole_record(format, event)?;
         for attempt in Shortening::attempts(self.oversized, bytes_max) {
             if record.bytes() + format.reserved_bytes() <= bytes_max {
@@ -46,7 +51,7 @@ impl RowRecordWriter {
     }
 
     /// Tells whether an update must be written as a delete and an insert, because its row moves to another key or partition.
-    pub fn moves_row(
+    pub(crate) fn moves_row(
         &mut self,
         format: &dyn Envelope,
         table: &RecordTable,

@@ -41,7 +41,12 @@ pub(super) struct RecordTable {
 
 impl RecordTable {
     /// Prepares the table at `index` of an encoder's tables, and adds its topic.
-    pub fn new(index: usize, schema: &TableSchema, spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
+    pub(crate) fn new(
+        index: usize,
+        schema: &TableSchema,
+        spec: &RecordSpec,
+        topics: &mut TopicList,
+    ) -> Result<Self, FormatError> {
         let name = &schema.name;
         let declared = schema.columns.iter().zip(TableDeclaration::of(schema).columns);
         let columns = declared.map(|(column, declaration)| RecordColumn::new(name, column, declaration));
@@ -68,51 +73,51 @@ impl RecordTable {
     }
 
     /// Returns its place among the encoder's tables, under which a format keeps what it has prepared.
-    pub fn index(&self) -> usize {
+    pub(crate) fn index(&self) -> usize {
         self.index
     }
 
-    pub fn schema(&self) -> &TableSchema {
+    pub(crate) fn schema(&self) -> &TableSchema {
         &self.schema
     }
 
-    pub fn name(&self) -> &TableName {
+    pub(crate) fn name(&self) -> &TableName {
         &self.schema.name
     }
 
     /// Returns `schema.table`.
-    pub fn full_name(&self) -> &str {
+    pub(crate) fn full_name(&self) -> &str {
         &self.full_name
     }
 
-    pub fn columns(&self) -> &[RecordColumn] {
+    pub(crate) fn columns(&self) -> &[RecordColumn] {
         &self.columns
     }
 
     /// Returns the ordinals of the columns in a record's key. There are none if the table has no key.
-    pub fn key(&self) -> &[usize] {
+    pub(crate) fn key(&self) -> &[usize] {
         &self.key
     }
 
-    pub fn key_names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn key_names(&self) -> impl Iterator<Item = &str> {
         self.key.iter().map(|at| self.columns[*at].name())
     }
 
-    pub fn partition_rule(&self) -> &PartitionRule {
+    pub(crate) fn partition_rule(&self) -> &PartitionRule {
         &self.partition_rule
     }
 
     /// Returns the hash of the records that are partitioned by table.
-    pub fn partition_hash(&self) -> u32 {
+    pub(crate) fn partition_hash(&self) -> u32 {
         partition_hash(self.full_name.as_bytes())
     }
 
-    pub fn topic(&self) -> usize {
+    pub(crate) fn topic(&self) -> usize {
         self.topic
     }
 
     /// Returns the ordinals of the columns that key and partition depend on.
-    pub fn routing_columns(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn routing_columns(&self) -> impl Iterator<Item = usize> {
         let chosen = match &self.partition_rule {
             PartitionRule::Columns(columns) => columns.as_slice(),
             PartitionRule::Table | PartitionRule::Key => &[],
@@ -120,14 +125,14 @@ impl RecordTable {
         self.key.iter().chain(chosen).copied()
     }
 
-    pub fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, FormatError> {
+    pub(crate) fn split<'a>(&self, row: &'a Row) -> Result<Vec<Option<&'a [u8]>>, FormatError> {
         let mut values = Vec::with_capacity(self.columns.len());
         self.layout.split(&row.0, &mut values).map_err(|error| self.damaged(error))?;
         Ok(values)
     }
 
     /// Returns a record that is about the whole table. It stays in order with the rows if they are partitioned by table.
-    pub fn control_record(&self, key: Option<JsonWriter>, value: JsonWriter) -> Record {
+    pub(crate) fn control_record(&self, key: Option<JsonWriter>, value: JsonWriter) -> Record {
         Record {
             topic: self.topic,
             partition_hash: match self.partition_rule {
@@ -140,7 +145,7 @@ impl RecordTable {
         }
     }
 
-    pub fn damaged(&self, reason: impl Display) -> FormatError {
+    pub(crate) fn damaged(&self, reason: impl Display) -> FormatError {
         FormatError::DamagedRow {
             table: self.name().clone(),
             reason: reason.to_string(),
@@ -148,7 +153,7 @@ impl RecordTable {
     }
 
     /// Returns what may surprise consumers in any format.
-    pub fn warnings(&self) -> impl Iterator<Item = FormatWarning> {
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = FormatWarning> {
         let fix = "convert the column to utf8mb4 if it holds the characters that docs/kafka-formats.md names";
         let of_charsets = self.columns.iter().filter_map(RecordColumn::charset_warning);
         of_charsets

@@ -21,7 +21,7 @@ pub(super) enum TemporalKind {
 
 impl TemporalKind {
     /// Returns the kind of a column and its digits after the second. `None` if it is of another type.
-    pub fn of(kind: &ColumnKind) -> Option<(Self, u8)> {
+    pub(crate) fn of(kind: &ColumnKind) -> Option<(Self, u8)> {
         match *kind {
             ColumnKind::Date => Some((Self::Date, 0)),
             ColumnKind::Time { fsp } => Some((Self::Time, fsp)),
@@ -43,7 +43,7 @@ pub(super) struct TemporalValue {
 }
 
 impl TemporalValue {
-    pub fn new(kind: TemporalKind, (year, month, day, hours, minutes, seconds, micros): DateTimeParts) -> Self {
+    pub(crate) fn new(kind: TemporalKind, (year, month, day, hours, minutes, seconds, micros): DateTimeParts) -> Self {
         let seconds = (i64::from(hours) * 60 + i64::from(minutes)) * 60 + i64::from(seconds);
         Self {
             kind,
@@ -52,11 +52,11 @@ impl TemporalValue {
         }
     }
 
-    pub fn epoch(kind: TemporalKind) -> Self {
+    pub(crate) fn epoch(kind: TemporalKind) -> Self {
         Self::new(kind, (1970, 1, 1, 0, 0, 0, 0))
     }
 
-    pub fn time(time_us: i64) -> Self {
+    pub(crate) fn time(time_us: i64) -> Self {
         Self {
             time_us,
             ..Self::epoch(TemporalKind::Time)
@@ -64,7 +64,7 @@ impl TemporalValue {
     }
 
     /// Reads a literal as MySQL prints it. What is no valid date or time becomes zero.
-    pub fn parse(kind: TemporalKind, text: &str) -> Self {
+    pub(crate) fn parse(kind: TemporalKind, text: &str) -> Self {
         match kind {
             TemporalKind::Time => Self::time(parse_time(text).unwrap_or_default()),
             _ => Self::new(kind, parse_date_time(text).unwrap_or_default()),
@@ -72,7 +72,7 @@ impl TemporalValue {
     }
 
     /// Returns the microseconds since the epoch. `None` if the calendar has no such day.
-    pub fn since_epoch_us(self) -> Option<i64> {
+    pub(crate) fn since_epoch_us(self) -> Option<i64> {
         let (year, month, day) = self.date;
         let date = Date::from_calendar_date(year.into(), Month::try_from(month).ok()?, day).ok()?;
         let days = date.to_julian_day() - const { OffsetDateTime::UNIX_EPOCH.to_julian_day() };
@@ -80,18 +80,18 @@ impl TemporalValue {
     }
 
     /// Returns hours, minutes, seconds and microseconds, each with the sign of the time.
-    pub fn clock(self) -> [i64; 4] {
+    pub(crate) fn clock(self) -> [i64; 4] {
         let seconds = self.time_us / SECOND_US;
         [seconds / 3600, seconds / 60 % 60, seconds % 60, self.time_us % SECOND_US]
     }
 
     /// Returns the fewest digits after the second that hold the value.
-    pub fn digits_needed(self) -> u8 {
+    pub(crate) fn digits_needed(self) -> u8 {
         (0..6).find(|digits| self.time_us % last_digit_us(*digits) == 0).unwrap_or(6)
     }
 
     /// Writes the text that MySQL prints.
-    pub fn write_sql(self, digits: u8, zero_dates: ZeroDates, json: &mut JsonWriter) -> &mut JsonWriter {
+    pub(crate) fn write_sql(self, digits: u8, zero_dates: ZeroDates, json: &mut JsonWriter) -> &mut JsonWriter {
         if zero_dates == ZeroDates::Null && self.date == (0, 0, 0) {
             return json.raw("null");
         }
@@ -99,7 +99,7 @@ impl TemporalValue {
     }
 
     /// Writes the text of ISO 8601.
-    pub fn write_iso(self, digits: u8, json: &mut JsonWriter) -> &mut JsonWriter {
+    pub(crate) fn write_iso(self, digits: u8, json: &mut JsonWriter) -> &mut JsonWriter {
         self.write_parts("T", digits, json.raw("\"")).raw("Z\"")
     }
 

@@ -79,7 +79,7 @@ pub(super) struct TopicList {
 
 impl TopicList {
     /// Adds a topic for `content`, unless it is there already, and returns its index.
-    pub fn add(&mut self, name: String, content: &str, needs_one_partition: bool) -> Result<usize, FormatError> {
+    pub(crate) fn add(&mut self, name: String, content: &str, needs_one_partition: bool) -> Result<usize, FormatError> {
         if !is_topic_name(&name) {
             return Err(FormatError::TopicName { topic: name });
         }
@@ -102,25 +102,25 @@ impl TopicList {
         Ok(*at)
     }
 
-    pub fn as_slice(&self) -> &[TopicUse] {
+    pub(crate) fn as_slice(&self) -> &[TopicUse] {
         &self.topics
     }
 
-    pub fn note_keyless_records(&mut self, topic: usize) {
+    pub(crate) fn note_keyless_records(&mut self, topic: usize) {
         self.topics[topic].has_keyless_records = true;
     }
 
-    pub fn limit(&mut self, topic: usize, bytes_max: usize) {
+    pub(crate) fn limit(&mut self, topic: usize, bytes_max: usize) {
         self.record_bytes_max.insert(topic, bytes_max);
     }
 
     /// Returns the limit of a topic, which is `usize::MAX` unless one was set.
-    pub fn bytes_max(&self, topic: usize) -> usize {
+    pub(crate) fn bytes_max(&self, topic: usize) -> usize {
         self.record_bytes_max.get(&topic).copied().unwrap_or(usize::MAX)
     }
 
     /// Refuses the first record that exceeds the limit of its topic.
-    pub fn check_sizes(&self, records: &[Record]) -> Result<(), FormatError> {
+    pub(crate) fn check_sizes(&self, records: &[Record]) -> Result<(), FormatError> {
         match records.iter().find(|record| record.bytes() > self.bytes_max(record.topic)) {
             None => Ok(()),
             Some(record) => Err(FormatError::TooLarge {

@@ -22,7 +22,7 @@ pub(super) struct EventOrder<'a> {
 }
 
 impl TransactionEvents {
-    pub fn new(source: &RecordSource<'_>) -> Self {
+    pub(crate) fn new(source: &RecordSource<'_>) -> Self {
         let id = match source.gtid {
             Some(gtid) => gtid.to_string(),
             None => format!("file={},pos={}", source.file, source.position),
@@ -35,7 +35,7 @@ impl TransactionEvents {
     }
 
     /// Counts an event. Tables are told by name, so that merged shards count as one.
-    pub fn count(&mut self, table: &str) -> EventOrder<'_> {
+    pub(crate) fn count(&mut self, table: &str) -> EventOrder<'_> {
         let in_table = match self.events_by_table.get_mut(table) {
             Some(events) => events,
             None => self.events_by_table.entry(table.to_owned()).or_default(),
@@ -49,15 +49,15 @@ impl TransactionEvents {
         }
     }
 
-    pub fn id(&self) -> &JsonWriter {
+    pub(crate) fn id(&self) -> &JsonWriter {
         &self.id
     }
 
-    pub fn events(&self) -> u64 {
+    pub(crate) fn events(&self) -> u64 {
         self.events
     }
 
-    pub fn events_by_table(&self) -> &BTreeMap<String, u64> {
+    pub(crate) fn events_by_table(&self) -> &BTreeMap<String, u64> {
         &self.events_by_table
     }
 }

@@ -11,7 +11,7 @@ use crate::core::ids::JobName;
 use crate::core::job::register::Register;
 
 /// Stands before a group's name, in `host` and in the job table.
-pub const GROUP_PREFIX: &str = "group:";
+pub(crate) const GROUP_PREFIX: &str = "group:";
 
 /// One group. A removed one has no members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ impl Register for DatabaseGroup {
 
 /// Returns the refusal of a name that no group has.
 #[must_use]
-pub fn unknown_group(name: &str) -> Fault {
+pub(crate) fn unknown_group(name: &str) -> Fault {
     let fix = format!("peer group set {name} --members m1=HOST:PORT,m2=HOST:PORT --primary m1");
     Fault::new(
         "PEER2070",

@@ -16,7 +16,7 @@ use crate::core::job::update_plan::fixed_part;
 use crate::core::stable_hash::hash64;
 
 /// Moves kept per job, newest first: about 400 bytes each. `config` allows half as many.
-pub const MOVES_MAX: usize = 32;
+pub(crate) const MOVES_MAX: usize = 32;
 /// Most characters of a text that a record keeps of an error; `reason` of the hold has all of it.
 const TEXT_CHARS_MAX: usize = 1000;
 /// Most characters of the reason of one move.
@@ -65,17 +65,17 @@ impl RunId {
 }
 
 /// Code of the end of a job that has nothing more to do: the sink reports it like an error, and it is none.
-pub const COMPLETED: &str = "PEER1110";
+pub(crate) const COMPLETED: &str = "PEER1110";
 
 /// Code of a row that does not fit: the job pauses until an operator decides, and has not failed.
-pub const CONFLICT: &str = "PEER1314";
+pub(crate) const CONFLICT: &str = "PEER1314";
 /// The reason of the hold it puts.
-pub const CONFLICT_REASON: &str = "conflict";
+pub(crate) const CONFLICT_REASON: &str = "conflict";
 
 /// Code of a schema change that `on_ddl` leaves to an operator: the job pauses before it, and has not failed.
-pub const SCHEMA_CHANGE: &str = "PEER1322";
+pub(crate) const SCHEMA_CHANGE: &str = "PEER1322";
 /// The reason of the hold it puts.
-pub const SCHEMA_CHANGE_REASON: &str = "schema change";
+pub(crate) const SCHEMA_CHANGE_REASON: &str = "schema change";
 
 /// Why a job failed, and which one that was.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -130,7 +130,7 @@ impl Move {
 
 /// Returns how many moves of this run were made within the interval before `now_ms`.
 #[must_use]
-pub fn moves_of(record: &JobRecord, run: &RunId, now_ms: u64, interval: Duration) -> u32 {
+pub(crate) fn moves_of(record: &JobRecord, run: &RunId, now_ms: u64, interval: Duration) -> u32 {
     let since = now_ms.saturating_sub(u64::try_from(interval.as_millis()).unwrap_or(u64::MAX));
     let counts = |made: &&Move| made.run == *run && made.at_ms > since;
     u32::try_from(record.moves.iter().filter(counts).count()).unwrap_or(u32::MAX)

@@ -11,7 +11,7 @@ use crate::core::format::spec::RecordSpec;
 use crate::core::job::spec::DatabaseSpec;
 
 /// Bytes of a batch that every version of Kafka takes unless it is told otherwise.
-pub const MESSAGE_BYTES_DEFAULT: usize = 1_000_000;
+pub(crate) const MESSAGE_BYTES_DEFAULT: usize = 1_000_000;
 
 /// A Kafka cluster that a job writes to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,21 +1,21 @@
 //! Jobs: what an operator asks for, the record that peers share, and what may happen to it.
 
-pub mod database_group;
-pub mod failure;
-pub mod kafka_sink;
+pub(crate) mod database_group;
+pub(crate) mod failure;
+pub(crate) mod kafka_sink;
 pub mod merge;
 pub mod operations;
-pub mod pair;
-pub mod policy;
+pub(crate) mod pair;
+pub(crate) mod policy;
 pub mod record;
-pub mod register;
-pub mod setting;
+pub(crate) mod register;
+pub(crate) mod setting;
 pub mod skip;
 pub mod spec;
-pub mod spec_diff;
-pub mod stages;
+pub(crate) mod spec_diff;
+pub(crate) mod stages;
 pub mod status;
 pub mod task_report;
-pub mod timeline;
-pub mod update_plan;
+pub(crate) mod timeline;
+pub(crate) mod update_plan;
 pub mod versions;

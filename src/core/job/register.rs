@@ -12,7 +12,7 @@ use crate::core::job::merge::merge_extra;
 use crate::core::job::record::{Extra, JobRecord};
 
 /// A value that is kept in a register.
-pub trait Register: Serialize + DeserializeOwned {
+pub(crate) trait Register: Serialize + DeserializeOwned {
     /// The field of the record.
     const FIELD: &'static str;
 

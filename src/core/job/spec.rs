@@ -19,7 +19,7 @@ use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::scope::selection::Selection;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::position::BinlogPosition;
-use crate::core::table::schema::TableName;
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::continuous::ContinuousSpec;
 
 /// A valid job.
@@ -134,7 +134,10 @@ impl JobSpec {
     #[must_use]
     pub fn conflict_policy(&self) -> ConflictPolicy {
         ConflictPolicy {
-            on_conflict: self.sink.as_mysql().map_or(OnConflict::Pause, |sink| sink.on_conflict),
+            on_conflict: match &self.sink.kind {
+                SinkSpec::Mysql(sink) => sink.on_conflict,
+                SinkSpec::Kafka(_) => OnConflict::Pause,
+            },
             check: self.apply.check,
         }
     }
@@ -307,10 +310,41 @@ impl SinkSpec {
     /// Returns the schema in which the job expects peer's own tables, on the source too.
     #[must_use]
     pub fn meta_schema(&self) -> &str {
-        self.as_mysql().map_or(META_SCHEMA_DEFAULT, |sink| &sink.meta_schema)
+        match self {
+            Self::Mysql(sink) => &sink.meta_schema,
+            Self::Kafka(_) => META_SCHEMA_DEFAULT,
+        }
     }
 
-    /// Returns the MySQL server; `None` if the target is of another kind.
+    /// Returns whether the target creates the source's tables and executes their schema changes. For other targets the source
+    /// task works out the definitions that follow a schema change.
+    #[must_use]
+    pub fn executes_ddl(&self) -> bool {
+        match self {
+            Self::Mysql(_) => true,
+            Self::Kafka(_) => false,
+        }
+    }
+
+    /// Returns whether the target repeats the cascades of foreign keys, whose rows the source does not log.
+    #[must_use]
+    pub fn repeats_cascades(&self) -> bool {
+        match self {
+            Self::Mysql(_) => true,
+            Self::Kafka(_) => false,
+        }
+    }
+
+    /// Returns the topic that the rows of a table go to; `None` if the target has no topics.
+    #[must_use]
+    pub fn topic_of(&self, table: &TableSchema) -> Option<String> {
+        match self {
+            Self::Mysql(_) => None,
+            Self::Kafka(sink) => Some(sink.records.topic.render(&sink.records.topic_prefix, &table.on_target().name)),
+        }
+    }
+
+    /// Returns the MySQL server, for settings that only it has; `None` if the target is of another kind.
     #[must_use]
     pub fn as_mysql(&self) -> Option<&MysqlSink> {
         match self {
@@ -325,24 +359,6 @@ impl SinkSpec {
             Self::Mysql(sink) => Some(sink),
             Self::Kafka(_) => None,
         }
-    }
-
-    /// Returns the Kafka cluster; `None` if the target is of another kind.
-    #[must_use]
-    pub fn as_kafka(&self) -> Option<&KafkaSink> {
-        match self {
-            Self::Mysql(_) => None,
-            Self::Kafka(sink) => Some(sink),
-        }
-    }
-
-    /// Returns the MySQL server, for the MySQL sink and its checks.
-    ///
-    /// # Panics
-    /// The target is of another kind. `actors::targets` never gives them such a job.
-    #[must_use]
-    pub fn mysql(&self) -> &MysqlSink {
-        self.as_mysql().expect("only jobs into MySQL reach the MySQL sink")
     }
 }
 

@@ -18,7 +18,7 @@ const DIFFERENCES_MAX: usize = 20;
 
 /// One field of a job that differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FieldDifference {
+pub(crate) struct FieldDifference {
     /// Where it is in the stored form, `link.rate_bytes`.
     pub path: String,
     /// As a line for people, with the key and the units of job.toml: `link.rate: 0 -> 3 MB/s`.
@@ -27,7 +27,7 @@ pub struct FieldDifference {
 
 /// Returns every differing field, in the order of paths.
 #[must_use]
-pub fn field_differences(old: &Value, new: &Value) -> Vec<FieldDifference> {
+pub(crate) fn field_differences(old: &Value, new: &Value) -> Vec<FieldDifference> {
     let mut found = Vec::new();
     compare("", old, new, &mut found);
     found
@@ -35,7 +35,7 @@ pub fn field_differences(old: &Value, new: &Value) -> Vec<FieldDifference> {
 
 /// Returns one line per differing field, `link.rate: 0 -> 3 MB/s`.
 #[must_use]
-pub fn differences(old: &Value, new: &Value) -> Vec<String> {
+pub(crate) fn differences(old: &Value, new: &Value) -> Vec<String> {
     let mut found: Vec<String> = field_differences(old, new).into_iter().map(|field| field.text).collect();
     let more = found.len().saturating_sub(DIFFERENCES_MAX);
     found.truncate(DIFFERENCES_MAX);
@@ -90,7 +90,7 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<FieldDifference
 
 /// The key of job.toml that stands for a field of the stored form: `link.rate` for `link.rate_bytes`, `sink.host` for `sink.endpoint.host`.
 #[must_use]
-pub fn key_in_file(path: &str) -> String {
+pub(crate) fn key_in_file(path: &str) -> String {
     match path {
         RATE => return "link.rate".to_owned(),
         "source.standbys" => return "source.hosts after the first".to_owned(),

@@ -85,7 +85,7 @@ impl RetryReport {
 }
 
 /// The value of a sink's gossip key: a line of `peer jobs`. At most 1 KiB as JSON.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskBrief {
     /// Incarnation it works for.
     #[serde(rename = "inc")]

@@ -7,9 +7,9 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 /// Time between two samples.
-pub const STEP: Duration = Duration::from_secs(5);
+pub(crate) const STEP: Duration = Duration::from_secs(5);
 /// Samples of one minute.
-pub const STEPS_PER_MINUTE: usize = 60 / STEP.as_secs() as usize;
+pub(crate) const STEPS_PER_MINUTE: usize = 60 / STEP.as_secs() as usize;
 /// Samples that are kept: an hour, which takes 8 KB.
 const STEPS_MAX: usize = 60 * STEPS_PER_MINUTE;
 /// The lag's trend is taken over so many steps. Trades a steady value against a late one; a guess.
@@ -118,7 +118,7 @@ impl Timeline {
 
 /// Returns the largest value of every `steps` values. The last group is complete, the first one may not be.
 #[must_use]
-pub fn peaks(values: &[Option<u64>], steps: usize) -> Vec<Option<u64>> {
+pub(crate) fn peaks(values: &[Option<u64>], steps: usize) -> Vec<Option<u64>> {
     values
         .rchunks(steps)
         .rev()

@@ -70,7 +70,7 @@ const OF_DATABASES: [&str; 18] = [
 
 /// Where the job stands that would be updated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UpdateBase {
+pub(crate) enum UpdateBase {
     /// Nobody ever owned it: the target holds nothing of it.
     Fresh,
     /// The target holds progress of it, and nobody runs it now.
@@ -81,7 +81,7 @@ pub enum UpdateBase {
 
 /// What a difference costs. The worst one comes last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Impact {
+pub(crate) enum Impact {
     /// Nothing is stopped for it.
     Live,
     /// Both tasks end and start again where they were.
@@ -96,11 +96,11 @@ pub enum Impact {
 
 impl Impact {
     /// Every class, the mildest first.
-    pub const ALL: [Self; 5] = [Self::Live, Self::Restart, Self::CopyTables, Self::NewCopy, Self::Refused];
+    pub(crate) const ALL: [Self; 5] = [Self::Live, Self::Restart, Self::CopyTables, Self::NewCopy, Self::Refused];
 
     /// The name in JSON.
     #[must_use]
-    pub fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Live => "live",
             Self::Restart => "restart",
@@ -112,13 +112,13 @@ impl Impact {
 
     /// An update with such a difference is turned down.
     #[must_use]
-    pub fn is_refused(self) -> bool {
+    pub(crate) fn is_refused(self) -> bool {
         self >= Self::NewCopy
     }
 
     /// The words for people.
     #[must_use]
-    pub fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Self::Live => "live",
             Self::Restart => "restarts the tasks",
@@ -131,7 +131,7 @@ impl Impact {
 
 /// One difference between the job as it is and as it would be.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
+pub(crate) struct Difference {
     /// Where, in the stored form: `link.rate_bytes`.
     pub path: String,
     /// `link.rate: 0 -> 3 MB/s`; a password is only said to differ.
@@ -147,7 +147,7 @@ const TEXT_CHARS_MAX: usize = 400;
 
 /// Returns every difference, the costliest first and within a class in the order of paths.
 #[must_use]
-pub fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Difference> {
+pub(crate) fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Difference> {
     let classed = |field: FieldDifference| {
         // The first of `hosts` may change like the others, as long as one server stays.
         let is_of_hosts = field.path.starts_with("source.endpoint.") && have_common_server(old, new);
@@ -206,13 +206,13 @@ fn have_common_server(old: &Value, new: &Value) -> bool {
 
 /// The part of a spec by which one task is told from another: two specs with the same one differ live only.
 #[must_use]
-pub fn fixed_part(spec: &Value) -> Value {
+pub(crate) fn fixed_part(spec: &Value) -> Value {
     without("", spec, &is_live)
 }
 
 /// The part of a spec that tasks take when they start, and keep: they end for another one.
 #[must_use]
-pub fn restarting_part(spec: &Value) -> Value {
+pub(crate) fn restarting_part(spec: &Value) -> Value {
     without("", spec, &|path| is_live(path) || is_of_scope(path))
 }
 
@@ -247,7 +247,7 @@ pub enum Recheck {
 
 /// Returns what has to be checked again for an update with these differences.
 #[must_use]
-pub fn recheck(differences: &[Difference], standing: UpdateBase) -> Recheck {
+pub(crate) fn recheck(differences: &[Difference], standing: UpdateBase) -> Recheck {
     let mut paths = differences.iter().map(|difference| difference.path.as_str());
     if !paths.clone().any(is_of_databases) {
         return Recheck::None;

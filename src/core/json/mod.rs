@@ -1,7 +1,7 @@
 //! JSON documents: trees, text, paths and differences. `core::row::jsonb` reads MySQL's binary form.
 
 pub mod diff;
-pub mod json_path;
-pub mod scalar_order;
+pub(crate) mod json_path;
+pub(crate) mod scalar_order;
 pub mod text;
 pub mod tree;

@@ -7,7 +7,7 @@
 use crate::core::row::value::ValueError;
 
 /// Between the letters of cells and those of members.
-pub const PARTS_MARK: u8 = b'|';
+pub(crate) const PARTS_MARK: u8 = b'|';
 
 const TYPE_MISMATCH: ValueError = ValueError::Content {
     expected: "as many types as a json text has values",

@@ -9,7 +9,7 @@ use crate::core::placement::reach::address;
 
 /// Returns the command that creates a topic.
 #[must_use]
-pub fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>, config: &BTreeMap<String, String>) -> String {
+pub(crate) fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>, config: &BTreeMap<String, String>) -> String {
     let mut words = vec![format!("{} --create --topic {}", tool("topics", sink), shell_word(name))];
     words.extend(partitions.map(|count| format!("--partitions {count}")));
     words.extend(sink.topics.replication.map(|count| format!("--replication-factor {count}")));
@@ -23,7 +23,7 @@ pub fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>, confi
 
 /// Returns the commands that grant the job's user the least rights that it needs.
 #[must_use]
-pub fn grant_rights(sink: &KafkaSink) -> Vec<String> {
+pub(crate) fn grant_rights(sink: &KafkaSink) -> Vec<String> {
     let user = Some(sink.endpoint.user.as_str())
         .filter(|user| !user.is_empty())
         .unwrap_or("ANONYMOUS");

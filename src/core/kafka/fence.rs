@@ -13,7 +13,7 @@ use crate::core::wall_time::rfc3339;
 
 /// Who owns the job. The fields that [`FenceRow`] has too mean the same as there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FenceRecord {
+pub(crate) struct FenceRecord {
     job: JobName,
     incarnation: Incarnation,
     cluster_id: ClusterId,
@@ -58,7 +58,7 @@ impl FenceRecord {
     ///
     /// # Errors
     /// The peer must leave the job alone.
-    pub fn acquired(found: Option<&Self>, request: &AcquireRequest, now_ms: u64) -> Result<Self, FenceRefusal> {
+    pub(crate) fn acquired(found: Option<&Self>, request: &AcquireRequest, now_ms: u64) -> Result<Self, FenceRefusal> {
         let own = match found {
             Some(found) if found.is_of(request) => Some(found),
             Some(found) => found.require_free_for(request).map(|()| None)?,
@@ -95,25 +95,25 @@ impl FenceRecord {
 
     /// Whether the job that asks made it, so that the progress beside it is that job's.
     #[must_use]
-    pub fn is_of(&self, request: &AcquireRequest) -> bool {
+    pub(crate) fn is_of(&self, request: &AcquireRequest) -> bool {
         self.job() == request.job && self.cluster_id == request.cluster_id && self.instance == request.instance
     }
 
     /// Whether it holds progress of a job of this name.
     #[must_use]
-    pub fn holds(&self, job: &JobName) -> bool {
+    pub(crate) fn holds(&self, job: &JobName) -> bool {
         self.job == *job && !self.is_purged
     }
 
     /// Whether the job was purged.
     #[must_use]
-    pub fn is_purged(&self) -> bool {
+    pub(crate) fn is_purged(&self) -> bool {
         self.is_purged
     }
 
     /// Returns the job that made it.
     #[must_use]
-    pub fn job(&self) -> JobId {
+    pub(crate) fn job(&self) -> JobId {
         JobId {
             name: self.job.clone(),
             incarnation: self.incarnation,
@@ -122,19 +122,19 @@ impl FenceRecord {
 
     /// Returns the newest epoch.
     #[must_use]
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.epoch
     }
 
     /// Returns how many owners before this one ended right after they took the job.
     #[must_use]
-    pub fn deaths(&self) -> u32 {
+    pub(crate) fn deaths(&self) -> u32 {
         self.deaths
     }
 
     /// Returns the fence as every kind of sink shows it.
     #[must_use]
-    pub fn row(&self, now_ms: u64) -> FenceRow {
+    pub(crate) fn row(&self, now_ms: u64) -> FenceRow {
         FenceRow {
             cluster_id: self.cluster_id.clone(),
             instance: self.instance.clone(),
@@ -150,19 +150,19 @@ impl FenceRecord {
     }
 
     /// Notes that the owner of `epoch` committed progress at this time.
-    pub fn note_commit(&mut self, epoch: Epoch, at_ms: u64) {
+    pub(crate) fn note_commit(&mut self, epoch: Epoch, at_ms: u64) {
         self.committed_ms = (epoch == self.epoch).then_some(at_ms);
     }
 
     /// Names the peer of the next source task, and returns the number of that task.
-    pub fn record_source(&mut self, source: NodeId) -> SourceEpoch {
+    pub(crate) fn record_source(&mut self, source: NodeId) -> SourceEpoch {
         (self.source, self.src_epoch) = (Some(source), SourceEpoch(self.src_epoch.0 + 1));
         self.src_epoch
     }
 
     /// Returns the fence after its owner gave the job up.
     #[must_use]
-    pub fn released(&self) -> Self {
+    pub(crate) fn released(&self) -> Self {
         Self {
             owner: None,
             owner_name: String::new(),
@@ -172,7 +172,7 @@ impl FenceRecord {
 
     /// Returns the fence after `stop --fence` on the peer that asks.
     #[must_use]
-    pub fn shut(&self, request: &AcquireRequest) -> Self {
+    pub(crate) fn shut(&self, request: &AcquireRequest) -> Self {
         Self {
             owner_name: format!("stop --fence on {}", request.owner_name),
             ..self.ended()
@@ -181,7 +181,7 @@ impl FenceRecord {
 
     /// Returns the fence after the job that asks took its progress over.
     #[must_use]
-    pub fn adopted(&self, request: &AcquireRequest) -> Self {
+    pub(crate) fn adopted(&self, request: &AcquireRequest) -> Self {
         Self {
             incarnation: request.job.incarnation,
             cluster_id: request.cluster_id.clone(),
@@ -192,7 +192,7 @@ impl FenceRecord {
 
     /// Returns the fence after the job was purged.
     #[must_use]
-    pub fn purged(&self) -> Self {
+    pub(crate) fn purged(&self) -> Self {
         Self {
             is_purged: true,
             ..self.ended()
@@ -210,7 +210,7 @@ impl FenceRecord {
     ///
     /// # Errors
     /// The topic is not free for the job that asks.
-    pub fn require_free_for(&self, request: &AcquireRequest) -> Result<(), FenceRefusal> {
+    pub(crate) fn require_free_for(&self, request: &AcquireRequest) -> Result<(), FenceRefusal> {
         let is_same_job = self.cluster_id == request.cluster_id && self.job == request.job.name;
         if is_same_job && self.incarnation > request.job.incarnation && request.epoch_seen > Epoch(0) {
             Err(FenceRefusal::Superseded {
@@ -254,7 +254,7 @@ fn between(one_ms: u64, other_ms: u64) -> Duration {
 pub(super) mod tests {
     use super::*;
 
-    pub fn request(owner: &str, incarnation: u64, epoch_seen: u64) -> AcquireRequest {
+    pub(crate) fn request(owner: &str, incarnation: u64, epoch_seen: u64) -> AcquireRequest {
         AcquireRequest {
             job: JobId {
                 name: JobName("orders".into()),
@@ -270,7 +270,7 @@ pub(super) mod tests {
         }
     }
 
-    pub fn first() -> FenceRecord {
+    pub(crate) fn first() -> FenceRecord {
         FenceRecord::acquired(None, &request("a", 1, 0), 0).unwrap()
     }
 

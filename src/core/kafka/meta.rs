@@ -18,17 +18,17 @@ use crate::core::table::definition::quoted;
 use crate::core::table::schema::TableName;
 
 /// The key of the record by which a new owner finds the end of the topic. Its value is the transactional id and a random number.
-pub const TAKEOVER: &str = "takeover";
+pub(crate) const TAKEOVER: &str = "takeover";
 const FENCE: &str = "fence";
 const PROGRESS: &str = "progress";
 const TABLES: &str = "tables";
 const PARTITIONS: &str = "partitions";
 
 /// A record to write: its key, and its value or `None` for a tombstone.
-pub type MetaRecord = (String, Option<Bytes>);
+pub(crate) type MetaRecord = (String, Option<Bytes>);
 
 /// Source transactions of which a part is committed, by GTID: how many changes of each table that part had.
-pub type SplitTransactions = BTreeMap<String, Vec<(TableName, u64)>>;
+pub(crate) type SplitTransactions = BTreeMap<String, Vec<(TableName, u64)>>;
 
 /// A record that must be there is missing, or cannot be read.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,7 +37,7 @@ pub struct DamagedMeta(String);
 
 /// The last value of each key of a meta topic.
 #[derive(Clone, Debug, Default)]
-pub struct MetaContent(BTreeMap<String, Bytes>);
+pub(crate) struct MetaContent(BTreeMap<String, Bytes>);
 
 #[derive(Serialize, Deserialize)]
 struct ProgressValue {
@@ -71,7 +71,7 @@ impl MetaContent {
     ///
     /// # Errors
     /// The topic has records but no fence, so it is not known to be peer's.
-    pub fn fence(&self) -> Result<Option<FenceRecord>, DamagedMeta> {
+    pub(crate) fn fence(&self) -> Result<Option<FenceRecord>, DamagedMeta> {
         if self.0.is_empty() {
             return Ok(None);
         }
@@ -86,7 +86,7 @@ impl MetaContent {
     ///
     /// # Errors
     /// A record is missing or cannot be read.
-    pub fn progress(&self) -> Result<(Progress, SplitTransactions), DamagedMeta> {
+    pub(crate) fn progress(&self) -> Result<(Progress, SplitTransactions), DamagedMeta> {
         if self.0.keys().all(|key| key == FENCE) {
             return Ok(Default::default());
         }
@@ -115,13 +115,13 @@ impl MetaContent {
 
     /// Returns how many partitions each topic had when the job first wrote to it.
     #[must_use]
-    pub fn partitions(&self) -> BTreeMap<String, u32> {
+    pub(crate) fn partitions(&self) -> BTreeMap<String, u32> {
         self.value(PARTITIONS).unwrap_or_default()
     }
 
     /// Returns the tombstones that leave nothing but the fence.
     #[must_use]
-    pub fn tombstones(&self) -> Vec<MetaRecord> {
+    pub(crate) fn tombstones(&self) -> Vec<MetaRecord> {
         self.0
             .keys()
             .filter(|key| *key != FENCE)
@@ -131,7 +131,7 @@ impl MetaContent {
 
     /// Returns the records after which the topic has the tables and copies of `progress` and no others, and knows these partition counts.
     #[must_use]
-    pub fn table_records(&self, progress: &Progress, mut partitions: BTreeMap<String, u32>) -> Vec<MetaRecord> {
+    pub(crate) fn table_records(&self, progress: &Progress, mut partitions: BTreeMap<String, u32>) -> Vec<MetaRecord> {
         let names = TablesValue {
             tables: progress.tables.iter().map(|table| table.name.clone()).collect(),
             copied: progress.copy.iter().map(|row| row.table.clone()).collect(),
@@ -157,7 +157,7 @@ impl MetaContent {
     }
 
     /// Takes records that were committed.
-    pub fn apply(&mut self, records: Vec<MetaRecord>) {
+    pub(crate) fn apply(&mut self, records: Vec<MetaRecord>) {
         for (key, value) in records {
             match value {
                 Some(value) => self.0.insert(key, value),
@@ -174,25 +174,25 @@ impl MetaContent {
 
 /// Returns the transactions of which a part is committed.
 #[must_use]
-pub fn gtids_of(split: &SplitTransactions) -> GtidSet {
+pub(crate) fn gtids_of(split: &SplitTransactions) -> GtidSet {
     GtidSet::parse(&Vec::from_iter(split.keys().map(String::as_str)).join(",")).unwrap_or_default()
 }
 
 /// Returns the record of a fence.
 #[must_use]
-pub fn fence_record(fence: &FenceRecord) -> MetaRecord {
+pub(crate) fn fence_record(fence: &FenceRecord) -> MetaRecord {
     record(FENCE, fence)
 }
 
 /// Returns the record of how far the copy of a table is.
 #[must_use]
-pub fn copy_record(row: &CopyRow) -> MetaRecord {
+pub(crate) fn copy_record(row: &CopyRow) -> MetaRecord {
     record(&key_of("copy", &row.table), row)
 }
 
 /// Returns the record of how far the stream is, as the owner of `epoch` writes it at this time.
 #[must_use]
-pub fn progress_record(progress: &Progress, split: &SplitTransactions, epoch: Epoch, at_ms: u64) -> MetaRecord {
+pub(crate) fn progress_record(progress: &Progress, split: &SplitTransactions, epoch: Epoch, at_ms: u64) -> MetaRecord {
     let value = ProgressValue {
         seq: progress.seq,
         epoch,

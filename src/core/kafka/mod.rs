@@ -2,9 +2,9 @@
 //!
 //! `kafka` carries them out. What the records look like is in `core::format`.
 
-pub mod commands;
-pub mod fence;
-pub mod hanging;
-pub mod meta;
-pub mod split;
-pub mod table_changes;
+pub(crate) mod commands;
+pub(crate) mod fence;
+pub(crate) mod hanging;
+pub(crate) mod meta;
+pub(crate) mod split;
+pub(crate) mod table_changes;

@@ -8,7 +8,7 @@ use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 
 /// How far one transaction is.
 #[derive(Debug, Default)]
-pub struct ChangeCounts(BTreeMap<SchemaId, Count>);
+pub(crate) struct ChangeCounts(BTreeMap<SchemaId, Count>);
 
 #[derive(Debug, Default)]
 struct Count {
@@ -19,7 +19,7 @@ struct Count {
 impl ChangeCounts {
     /// The counts at the beginning of a transaction of which an earlier stream `committed` so many changes.
     #[must_use]
-    pub fn resuming(committed: &[(TableName, u64)], tables: &[TableSchema]) -> Self {
+    pub(crate) fn resuming(committed: &[(TableName, u64)], tables: &[TableSchema]) -> Self {
         let count = |(name, changes): &(TableName, u64)| {
             let (id, _) = (0..).zip(tables).find(|(_, table)| table.name == *name)?;
             Some((
@@ -34,7 +34,7 @@ impl ChangeCounts {
     }
 
     /// Counts the next change of a table. Returns false if an earlier stream committed it.
-    pub fn is_next_new(&mut self, table: SchemaId) -> bool {
+    pub(crate) fn is_next_new(&mut self, table: SchemaId) -> bool {
         let count = self.0.entry(table).or_default();
         count.seen += 1;
         count.seen > count.committed_before
@@ -42,13 +42,13 @@ impl ChangeCounts {
 
     /// Returns how many changes were counted.
     #[must_use]
-    pub fn seen(&self) -> u64 {
+    pub(crate) fn seen(&self) -> u64 {
         self.0.values().map(|count| count.seen).sum()
     }
 
     /// Returns how many changes of each table are written, by this stream or an earlier one.
     #[must_use]
-    pub fn written(&self, tables: &[TableSchema]) -> Vec<(TableName, u64)> {
+    pub(crate) fn written(&self, tables: &[TableSchema]) -> Vec<(TableName, u64)> {
         let named = |(id, count): (&SchemaId, &Count)| {
             Some((
                 tables.get(id.0 as usize)?.name.clone(),

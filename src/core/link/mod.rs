@@ -1,6 +1,6 @@
 //! How fast a link may carry bytes: token bucket, window, recent rate.
 
-pub mod recent_rate;
-pub mod token_bucket;
-pub mod wait_clock;
-pub mod window;
+pub(crate) mod recent_rate;
+pub(crate) mod token_bucket;
+pub(crate) mod wait_clock;
+pub(crate) mod window;

@@ -16,13 +16,13 @@ const STEP: Duration = Duration::from_millis(100);
 
 /// A count and its recent past.
 #[derive(Clone, Debug, Default)]
-pub struct RecentRate {
+pub(crate) struct RecentRate {
     points: VecDeque<(Duration, u64)>,
 }
 
 impl RecentRate {
     /// Notes what the count is now. It only grows; one that fell begins anew.
-    pub fn note(&mut self, now: Duration, count: u64) {
+    pub(crate) fn note(&mut self, now: Duration, count: u64) {
         if self.points.back().is_some_and(|(_, before)| *before > count) {
             self.points.clear();
         }
@@ -38,7 +38,7 @@ impl RecentRate {
 
     /// Growth per second over the last seconds; None: not known yet.
     #[must_use]
-    pub fn per_s(&self) -> Option<f64> {
+    pub(crate) fn per_s(&self) -> Option<f64> {
         let (since, before) = self.points.front()?;
         let (now, count) = self.points.back()?;
         let span = now.saturating_sub(*since);
@@ -46,7 +46,7 @@ impl RecentRate {
     }
 
     /// Forgets everything.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.points.clear();
     }
 }

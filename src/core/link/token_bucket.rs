@@ -10,7 +10,7 @@ const BURST_PER_SECOND: u64 = 20;
 
 /// A budget of bytes that refills with time. Rate 0 means unlimited.
 #[derive(Clone, Debug)]
-pub struct TokenBucket {
+pub(crate) struct TokenBucket {
     rate: u64,
     burst: u64,
     /// Bytes that may leave now; negative: a debt.
@@ -21,7 +21,7 @@ pub struct TokenBucket {
 impl TokenBucket {
     /// A full bucket of `burst` bytes that refills by `rate` bytes per second.
     #[must_use]
-    pub fn new(rate: u64, burst: u64) -> Self {
+    pub(crate) fn new(rate: u64, burst: u64) -> Self {
         Self {
             rate,
             burst,
@@ -32,18 +32,12 @@ impl TokenBucket {
 
     /// A bucket whose burst is the twentieth part of a second.
     #[must_use]
-    pub fn of_rate(rate: u64) -> Self {
+    pub(crate) fn of_rate(rate: u64) -> Self {
         Self::new(rate, rate / BURST_PER_SECOND)
     }
 
-    /// Bytes per second; 0: unlimited.
-    #[must_use]
-    pub fn rate(&self) -> u64 {
-        self.rate
-    }
-
     /// Takes `bytes` and returns how long to wait before they may leave.
-    pub fn take(&mut self, bytes: u64, now: Duration) -> Duration {
+    pub(crate) fn take(&mut self, bytes: u64, now: Duration) -> Duration {
         self.refill(now);
         if self.rate > 0 {
             self.tokens -= bytes as f64;
@@ -53,7 +47,7 @@ impl TokenBucket {
 
     /// How long until what was taken is paid for. Ask again after `set_rate`.
     #[must_use]
-    pub fn wait(&self, now: Duration) -> Duration {
+    pub(crate) fn wait(&self, now: Duration) -> Duration {
         if self.rate == 0 || self.tokens >= 0.0 {
             return Duration::ZERO;
         }
@@ -62,7 +56,7 @@ impl TokenBucket {
     }
 
     /// Changes the rate from `now` on, with the burst of `of_rate`. What is owed stays owed, at the new rate.
-    pub fn set_rate(&mut self, rate: u64, now: Duration) {
+    pub(crate) fn set_rate(&mut self, rate: u64, now: Duration) {
         if rate == self.rate {
             return;
         }

@@ -10,7 +10,7 @@ use crate::core::link::recent_rate::RecentRate;
 
 /// A stopwatch that runs while a stage waits.
 #[derive(Debug, Default)]
-pub struct WaitClock {
+pub(crate) struct WaitClock {
     ended: Duration,
     /// When the present wait began; `None` if the stage does not wait.
     since: Option<Duration>,
@@ -28,13 +28,13 @@ pub struct WaitTime {
 
 impl WaitClock {
     /// Notes whether the stage waits from now on.
-    pub fn set(&mut self, now: Duration, is_waiting: bool) {
+    pub(crate) fn set(&mut self, now: Duration, is_waiting: bool) {
         self.ended = self.total(now);
         self.since = is_waiting.then_some(now);
     }
 
     /// Reads the clock. The share is taken between readings, so it should be read at least each second.
-    pub fn read(&mut self, now: Duration) -> WaitTime {
+    pub(crate) fn read(&mut self, now: Duration) -> WaitTime {
         let total_ms = u64::try_from(self.total(now).as_millis()).unwrap_or(u64::MAX);
         self.recent.note(now, total_ms);
         let percent = self.recent.per_s().map(|ms_per_s| (ms_per_s / 10.0).round() as u8);

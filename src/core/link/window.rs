@@ -11,7 +11,7 @@ const GROWTH_MIN_PART: u64 = 8;
 
 /// What one job's stream may have under way. It grows and never shrinks: its end is the end of the stream.
 #[derive(Clone, Debug)]
-pub struct GrantWindow {
+pub(crate) struct GrantWindow {
     bytes: u64,
     round_began: Duration,
     /// Given back since.
@@ -21,7 +21,7 @@ pub struct GrantWindow {
 impl GrantWindow {
     /// A window of so many bytes.
     #[must_use]
-    pub fn new(bytes: u64, now: Duration) -> Self {
+    pub(crate) fn new(bytes: u64, now: Duration) -> Self {
         Self {
             bytes,
             round_began: now,
@@ -31,7 +31,7 @@ impl GrantWindow {
 
     /// Notes bytes that are given back; answers what the window lacks to be twice what comes back within `delay`: the round trip and
     /// the time that credit waits for company. Once for each `delay`, which bounds how fast it grows to a doubling.
-    pub fn gave_back(&mut self, bytes: u64, delay: Duration, now: Duration) -> u64 {
+    pub(crate) fn gave_back(&mut self, bytes: u64, delay: Duration, now: Duration) -> u64 {
         self.returned += bytes;
         let elapsed = now.saturating_sub(self.round_began);
         if elapsed < delay || elapsed.is_zero() {
@@ -44,7 +44,7 @@ impl GrantWindow {
     }
 
     /// What is added was granted.
-    pub fn grow(&mut self, bytes: u64) {
+    pub(crate) fn grow(&mut self, bytes: u64) {
         self.bytes += bytes;
     }
 }
@@ -52,7 +52,7 @@ impl GrantWindow {
 /// Bytes that a connection keeps until they are acknowledged: those in flight, and as many behind them, so that congestion control
 /// always has something to send. More would only wait here, in front of what is sent later: a second of a slow line is a second of lag.
 #[must_use]
-pub fn send_window(congestion_window: u64, (min, max): (u64, u64)) -> u64 {
+pub(crate) fn send_window(congestion_window: u64, (min, max): (u64, u64)) -> u64 {
     congestion_window.saturating_mul(2).clamp(min, max.max(min))
 }
 

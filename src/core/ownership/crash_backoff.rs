@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 /// An owner that had the job for longer did not die of taking it.
-pub const DEATH_AFTER_MAX: Duration = Duration::from_secs(120);
+pub(crate) const DEATH_AFTER_MAX: Duration = Duration::from_secs(120);
 
 /// Deaths in a row before the job is held: one may be a machine that failed.
 const DEATHS_MIN: u32 = 2;
@@ -19,7 +19,7 @@ const HOLD_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns how long the next owner waits before it begins to work; `None` if it need not wait.
 #[must_use]
-pub fn hold_after(deaths: u32) -> Option<Duration> {
+pub(crate) fn hold_after(deaths: u32) -> Option<Duration> {
     let more = deaths.checked_sub(DEATHS_MIN)?;
     Some(HOLD_MIN.saturating_mul(HOLD_GROWTH.saturating_pow(more)).min(HOLD_MAX))
 }

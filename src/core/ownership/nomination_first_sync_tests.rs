@@ -47,7 +47,7 @@ fn a_peer_that_is_as_wise_as_the_others_goes_on_at_once_with_what_is_its_own() {
 }
 
 #[test]
-fn a_peer_that_nobody_answers_looks_for_an_owner_on_the_target_first() {
+fn a_peer_that_nobody_answers_probes_the_target_for_an_owner_first() {
     let mut peer = started(released(4));
     peer.at(3000, NominationEvent::FirstSync(FirstSync::Missed));
     assert_eq!(peer.did, [NominationEffect::SeekOwner(None)]);

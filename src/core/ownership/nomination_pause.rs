@@ -13,7 +13,7 @@ const HEARTBEATS_MIN: u8 = 2;
 
 /// After waking late: nominations wait for fresh gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NominationPause {
+pub(crate) struct NominationPause {
     until: Duration,
     wanted: BTreeMap<NodeId, u8>,
 }
@@ -21,7 +21,7 @@ pub struct NominationPause {
 impl NominationPause {
     /// Begins now and waits for heartbeats of these peers.
     #[must_use]
-    pub fn new(live: &[NodeId], now: Duration) -> Self {
+    pub(crate) fn new(live: &[NodeId], now: Duration) -> Self {
         Self {
             until: now + HOLD,
             wanted: live.iter().map(|id| (id.clone(), 0)).collect(),
@@ -29,7 +29,7 @@ impl NominationPause {
     }
 
     /// Counts a heartbeat of that peer.
-    pub fn count_heartbeat(&mut self, id: &NodeId) {
+    pub(crate) fn count_heartbeat(&mut self, id: &NodeId) {
         if let Some(times) = self.wanted.get_mut(id) {
             *times = times.saturating_add(1);
         }
@@ -37,13 +37,13 @@ impl NominationPause {
 
     /// Every peer sent enough heartbeats.
     #[must_use]
-    pub fn is_answered(&self) -> bool {
+    pub(crate) fn is_answered(&self) -> bool {
         self.wanted.values().all(|times| *times >= HEARTBEATS_MIN)
     }
 
     /// It has lasted long enough, whoever is silent.
     #[must_use]
-    pub fn is_over(&self, now: Duration) -> bool {
+    pub(crate) fn is_over(&self, now: Duration) -> bool {
         now >= self.until
     }
 }

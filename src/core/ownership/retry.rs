@@ -12,19 +12,19 @@ use std::time::Duration;
 use crate::core::job::policy::{Policy, RestartPolicy};
 
 /// First time a peer avoids a task. Long enough that another rank (1 s each) has acquired; a guess.
-pub const AVOID_MIN: Duration = Duration::from_secs(30);
+pub(crate) const AVOID_MIN: Duration = Duration::from_secs(30);
 /// Longest time a peer avoids a task.
-pub const AVOID_MAX: Duration = Duration::from_secs(300);
+pub(crate) const AVOID_MAX: Duration = Duration::from_secs(300);
 
 /// First time a peer leaves to others what it cannot do. Longer than two more ranks (1 s each) need to try; when they fail
 /// too, the database itself is down, and whoever comes back first serves it.
-pub const CANNOT_MIN: Duration = Duration::from_secs(4);
+pub(crate) const CANNOT_MIN: Duration = Duration::from_secs(4);
 /// Longest such time: how late a database that comes back after an hour may be found.
-pub const CANNOT_MAX: Duration = Duration::from_secs(30);
+pub(crate) const CANNOT_MAX: Duration = Duration::from_secs(30);
 
 /// What to do after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Next {
+pub(crate) enum Next {
     /// Try again here after this delay.
     Again(Duration),
     /// Leave it to others for this time.
@@ -35,7 +35,7 @@ pub enum Next {
 
 /// How one job's failures on this peer are answered: its policy, what happened, and what follows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Retry {
+pub(crate) struct Retry {
     policy: Policy,
     attempts: Attempts,
     /// Moves of all peers that count, as the job's record had them last.
@@ -60,12 +60,12 @@ pub struct RetryStatus {
 
 impl Retry {
     /// Takes the policy in force, and how many moves count by now.
-    pub fn judge_by(&mut self, policy: Policy, moves: u32) {
+    pub(crate) fn judge_by(&mut self, policy: Policy, moves: u32) {
         (self.policy, self.moves_seen) = (policy, moves);
     }
 
     /// Notes a failure; `is_here` when a new try on this peer may mend it.
-    pub fn failed(&mut self, is_here: bool, now: Duration, random: u64) -> Next {
+    pub(crate) fn failed(&mut self, is_here: bool, now: Duration, random: u64) -> Next {
         let restart = &self.policy.restart;
         let next = if is_here {
             self.attempts.failed(restart, now, random)
@@ -85,37 +85,37 @@ impl Retry {
     }
 
     /// Notes how long the task ran with the fence before it ended.
-    pub fn ran_for(&mut self, time: Duration) {
+    pub(crate) fn ran_for(&mut self, time: Duration) {
         self.attempts.ran_for(&self.policy.restart, time);
     }
 
     /// Begins anew: an operator asked, or the job changed.
-    pub fn begin_anew(&mut self) {
+    pub(crate) fn begin_anew(&mut self) {
         self.attempts.reset();
         self.not_before = Duration::ZERO;
     }
 
     /// Nothing is tried before.
     #[must_use]
-    pub fn not_before(&self) -> Duration {
+    pub(crate) fn not_before(&self) -> Duration {
         self.not_before
     }
 
     /// Moves are counted in the job's record.
     #[must_use]
-    pub fn has_limit(&self) -> bool {
+    pub(crate) fn has_limit(&self) -> bool {
         self.policy.reschedule.attempts.is_some()
     }
 
     /// Moves that counted at the last failure.
     #[must_use]
-    pub fn moves(&self) -> u32 {
+    pub(crate) fn moves(&self) -> u32 {
         self.moves_seen
     }
 
     /// Why the job failed, for people; `text` is the last error.
     #[must_use]
-    pub fn given_up(&self, text: &str) -> String {
+    pub(crate) fn given_up(&self, text: &str) -> String {
         format!(
             "given up after {} moves, as many as `reschedule` allows: {text}",
             self.moves_seen
@@ -124,7 +124,7 @@ impl Retry {
 
     /// None: nothing failed since it began anew.
     #[must_use]
-    pub fn standing(&self, now: Duration) -> Option<RetryStatus> {
+    pub(crate) fn standing(&self, now: Duration) -> Option<RetryStatus> {
         let moves_max = self.policy.reschedule.attempts;
         let standing = RetryStatus {
             attempts: self.attempts.failures(&self.policy.restart, now),
@@ -143,14 +143,14 @@ impl Retry {
 
 /// The failures of one task on one peer; at most `attempts` + 1 of them are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Attempts {
+pub(crate) struct Attempts {
     failures: VecDeque<Duration>,
     moves: u32,
 }
 
 impl Attempts {
     /// Notes a failure that a new try may mend.
-    pub fn failed(&mut self, policy: &RestartPolicy, now: Duration, random: u64) -> Next {
+    pub(crate) fn failed(&mut self, policy: &RestartPolicy, now: Duration, random: u64) -> Next {
         self.forget(policy, now);
         self.failures.push_back(now);
         let failures = count(&self.failures);
@@ -161,25 +161,25 @@ impl Attempts {
     }
 
     /// Notes a failure that only another peer may mend.
-    pub fn cannot(&mut self, policy: &RestartPolicy, now: Duration) -> Next {
+    pub(crate) fn cannot(&mut self, policy: &RestartPolicy, now: Duration) -> Next {
         self.forget(policy, now);
         self.moved(CANNOT_MIN, CANNOT_MAX)
     }
 
     /// Failures that count at `now`; 0 after a move.
     #[must_use]
-    pub fn failures(&self, policy: &RestartPolicy, now: Duration) -> u32 {
+    pub(crate) fn failures(&self, policy: &RestartPolicy, now: Duration) -> u32 {
         let counts = |at: &&Duration| now.saturating_sub(**at) <= policy.interval();
         u32::try_from(self.failures.iter().filter(counts).count()).unwrap_or(u32::MAX)
     }
 
     /// Begins anew: an operator asked, or the job changed.
-    pub fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = Self::default();
     }
 
     /// Notes how long the task ran before it ended: a whole interval of health forgives everything.
-    pub fn ran_for(&mut self, policy: &RestartPolicy, time: Duration) {
+    pub(crate) fn ran_for(&mut self, policy: &RestartPolicy, time: Duration) {
         if time >= policy.interval() {
             self.reset();
         }

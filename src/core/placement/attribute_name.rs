@@ -42,13 +42,13 @@ const FOREIGN: [(&str, &str); 4] = [
 ];
 
 /// What a name may be; the `expected` of a fault.
-pub const EXPECTED: &str = "node.unique.id, node.unique.name, node.datacenter, node.class, attr.cpu.arch, attr.cpu.numcores, \
+pub(crate) const EXPECTED: &str = "node.unique.id, node.unique.name, node.datacenter, node.class, attr.cpu.arch, attr.cpu.numcores, \
      attr.kernel.arch, attr.kernel.name, attr.kernel.version, attr.memory.totalbytes, attr.os.name, attr.os.version, \
      attr.peer.features, attr.peer.version, attr.unique.hostname, attr.reach.HOST:PORT or meta.KEY";
 
 /// Returns the one name that a name stands for; a name nobody knows stands for itself.
 #[must_use]
-pub fn canonical(name: &str) -> &str {
+pub(crate) fn canonical(name: &str) -> &str {
     ALIASES
         .iter()
         .find(|(alias, _)| *alias == name)
@@ -56,7 +56,7 @@ pub fn canonical(name: &str) -> &str {
 }
 
 /// Ok for a name that some peer may publish, else what to write instead.
-pub fn check(name: &str) -> Result<(), &'static str> {
+pub(crate) fn check(name: &str) -> Result<(), &'static str> {
     let rest = |prefix: &str| name.strip_prefix(prefix).filter(|rest| !rest.is_empty());
     let is_known = KNOWN.contains(&canonical(name)) || rest("meta.").is_some() || rest("attr.reach.").is_some_and(is_address);
     if is_known {
@@ -76,7 +76,7 @@ pub fn check(name: &str) -> Result<(), &'static str> {
 
 /// The address in `${attr.reach.<host:port>}`; None for any other text.
 #[must_use]
-pub fn reach_of(side: &str) -> Option<&str> {
+pub(crate) fn reach_of(side: &str) -> Option<&str> {
     side.strip_prefix("${attr.reach.")?.strip_suffix('}')
 }
 

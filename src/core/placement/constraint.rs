@@ -24,7 +24,7 @@ const SEARCH_BYTES_MAX: usize = 128 << 10;
 /// none is compiled twice in a ranking; typical ones take a few KiB, 40 MB are the worst.
 const REMEMBERED_MAX: usize = 5 * CONSTRAINTS_MAX;
 /// Most constraints, and most affinities and spreads, that one level of a job has. A guess, far above what people write.
-pub const CONSTRAINTS_MAX: usize = 32;
+pub(crate) const CONSTRAINTS_MAX: usize = 32;
 
 /// The operators; the `expected` of a fault.
 const OPERATORS: &str = "one of =, ==, is, !=, not, <, <=, >, >=, regexp, set_contains, set_contains_all, set_contains_any, \
@@ -51,7 +51,7 @@ const GRADED: [&str; 15] = [
 
 /// A constraint that makes sense, ready to be asked.
 #[derive(Clone, Debug)]
-pub struct Rule {
+pub(crate) struct Rule {
     text: String,
     left: Side,
     right: Side,
@@ -91,7 +91,7 @@ fn refusal(found: impl Into<String>, expected: impl Into<String>, fix: impl Into
 
 /// Everything that is wrong with a constraint that an operator has just written.
 #[must_use]
-pub fn check(constraint: &Constraint) -> Vec<Fault> {
+pub(crate) fn check(constraint: &Constraint) -> Vec<Fault> {
     let sides = [&constraint.attribute, &constraint.value];
     let mut faults: Vec<Fault> = sides.into_iter().filter_map(|side| check_name(constraint, side)).collect();
     faults.extend(compile(constraint).err());
@@ -100,7 +100,7 @@ pub fn check(constraint: &Constraint) -> Vec<Fault> {
 
 /// Everything that is wrong with the test of an affinity.
 #[must_use]
-pub fn check_graded(constraint: &Constraint) -> Vec<Fault> {
+pub(crate) fn check_graded(constraint: &Constraint) -> Vec<Fault> {
     let mut faults = check(constraint);
     let operator = constraint.operator.as_str();
     if !GRADED.contains(&operator) && OPERATORS.split([' ', ',']).any(|word| word == operator) {
@@ -117,7 +117,7 @@ pub fn check_graded(constraint: &Constraint) -> Vec<Fault> {
 
 /// What is wrong with a variable by its name; None for a literal.
 #[must_use]
-pub fn check_name(constraint: &Constraint, side: &str) -> Option<Fault> {
+pub(crate) fn check_name(constraint: &Constraint, side: &str) -> Option<Fault> {
     let name = side.strip_prefix("${")?.strip_suffix('}')?;
     let fix = attribute_name::check(name).err()?;
     Some(fault(
@@ -131,7 +131,7 @@ fn fault(constraint: &Constraint, (found, expected, fix): Refusal) -> Fault {
 }
 
 /// Gives a constraint its meaning, or says what is wrong with it. Takes names it does not know: a newer peer may.
-pub fn compile(constraint: &Constraint) -> Result<Rule, Fault> {
+pub(crate) fn compile(constraint: &Constraint) -> Result<Rule, Fault> {
     let refuse = |refused: Refusal| fault(constraint, refused);
     let operator = constraint.operator.as_str();
     check_attribute(constraint).map_err(refuse)?;
@@ -157,9 +157,9 @@ fn check_attribute(constraint: &Constraint) -> Result<(), Refusal> {
     if attribute.is_empty() {
         return Err(refusal("no attribute", "an attribute", "attribute = \"${node.datacenter}\""));
     }
-    let looks_bare = ["node.", "meta.", "attr."].iter().any(|prefix| attribute.starts_with(prefix));
+    let is_bare_attribute = ["node.", "meta.", "attr."].iter().any(|prefix| attribute.starts_with(prefix));
     let must_vary = constraint.operator == "distinct_property" && !attribute.starts_with("${");
-    if looks_bare || must_vary {
+    if is_bare_attribute || must_vary {
         let found = format!("`{attribute}`, a literal");
         let fix = format!("attribute = \"${{{attribute}}}\"");
         return Err(refusal(found, "a variable in `${…}`", fix));
@@ -236,7 +236,7 @@ fn checked_pattern(pattern: &str) -> Result<Regex, Refusal> {
 impl Rule {
     /// True when a peer with these attributes satisfies it, whatever runs elsewhere.
     #[must_use]
-    pub fn holds(&self, attributes: &Attributes) -> bool {
+    pub(crate) fn holds(&self, attributes: &Attributes) -> bool {
         let (left, right) = (self.left.resolve(attributes), self.right.resolve(attributes));
         match &self.test {
             Test::IsSet | Test::DistinctProperty(_) => left.is_some(),
@@ -253,7 +253,7 @@ impl Rule {
 
     /// True when one task of the job may run on a peer with these attributes beside the other one's peer.
     #[must_use]
-    pub fn holds_beside(&self, own: &Attributes, other: &Attributes) -> bool {
+    pub(crate) fn holds_beside(&self, own: &Attributes, other: &Attributes) -> bool {
         const ID: &str = "node.unique.id";
         match &self.test {
             Test::DistinctHosts(is_on) => !is_on || own.get(ID) != other.get(ID),
@@ -264,13 +264,13 @@ impl Rule {
 
     /// True for the rules that look at both tasks of a job.
     #[must_use]
-    pub fn is_about_both(&self) -> bool {
+    pub(crate) fn is_about_both(&self) -> bool {
         matches!(self.test, Test::DistinctHosts(_) | Test::DistinctProperty(_))
     }
 
     /// True for `distinct_hosts`, switched on or off.
     #[must_use]
-    pub fn is_about_hosts(&self) -> bool {
+    pub(crate) fn is_about_hosts(&self) -> bool {
         matches!(self.test, Test::DistinctHosts(_))
     }
 
@@ -292,13 +292,13 @@ impl Rule {
 
     /// The value of the left side at a peer with these attributes.
     #[must_use]
-    pub fn left_of<'a>(&'a self, attributes: &'a Attributes) -> Option<&'a str> {
+    pub(crate) fn left_of<'a>(&'a self, attributes: &'a Attributes) -> Option<&'a str> {
         self.left.resolve(attributes)
     }
 
     /// The constraint as people wrote it.
     #[must_use]
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         &self.text
     }
 }
@@ -328,7 +328,7 @@ impl Side {
 
 /// Returns the constraint in one line.
 #[must_use]
-pub fn show(constraint: &Constraint) -> String {
+pub(crate) fn show(constraint: &Constraint) -> String {
     let parts = [&constraint.attribute, &constraint.operator, &constraint.value];
     let written: Vec<&str> = parts
         .into_iter()

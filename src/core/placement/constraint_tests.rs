@@ -186,7 +186,7 @@ const BESIDE: &[(&str, &str, &str, &str, bool, bool)] = &[
 ];
 
 #[test]
-fn distinct_rules_look_at_the_other_task() {
+fn distinct_rules_consider_the_other_task() {
     for (operator, value, own, other, is_same, expected) in BESIDE {
         let attribute = if *operator == "distinct_hosts" { "" } else { "${meta.rack}" };
         let rule = compile(&constraint(attribute, operator, value)).expect("compiles");

@@ -11,7 +11,7 @@ use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking};
 use crate::core::placement::summary::{Placed, VerdictTotals};
 
 /// Explanations kept per job.
-pub const EXPLANATIONS_MAX: usize = 5;
+pub(crate) const EXPLANATIONS_MAX: usize = 5;
 /// Peers named in one of them; the rest is counted. A guess at what is read.
 const NAMED_MAX: usize = 6;
 
@@ -29,14 +29,14 @@ type Line = (String, Outcome, String);
 
 /// What is known of one job, and what changed lately.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Explanations {
+pub(crate) struct Explanations {
     known: Option<BTreeMap<(Task, NodeId), Line>>,
     kept: VecDeque<Explanation>,
 }
 
 impl Explanations {
-    /// Looks at the tables of the moment; `at` is asked only when they changed.
-    pub fn look(&mut self, placed: &Placed, at: impl FnOnce() -> String) {
+    /// Records the current tables; `at` is asked only when they changed.
+    pub(crate) fn observe(&mut self, placed: &Placed, at: impl FnOnce() -> String) {
         let now = lines(placed);
         let text = match &self.known {
             None => first(placed),
@@ -50,7 +50,7 @@ impl Explanations {
 
     /// The last ones, newest first.
     #[must_use]
-    pub fn latest(&self) -> Vec<Explanation> {
+    pub(crate) fn latest(&self) -> Vec<Explanation> {
         self.kept.iter().cloned().collect()
     }
 }
@@ -121,20 +121,20 @@ mod tests {
     use crate::core::member::{Member, MemberState};
     use crate::core::placement::ranking::tests::{member, spec};
 
-    fn look(explanations: &mut Explanations, roster: &[Member], at: &str) {
-        explanations.look(&Placed::of(&spec("orders"), roster, None, None), || at.to_owned());
+    fn observe(explanations: &mut Explanations, roster: &[Member], at: &str) {
+        explanations.observe(&Placed::of(&spec("orders"), roster, None, None), || at.to_owned());
     }
 
     #[test]
     fn only_a_changed_table_is_explained_and_by_what_changed() {
         let mut roster = vec![member("sh-1", "shanghai"), member("bj-1", "beijing")];
         let mut explanations = Explanations::default();
-        look(&mut explanations, &roster, "t1");
-        look(&mut explanations, &roster, "t2");
+        observe(&mut explanations, &roster, "t1");
+        observe(&mut explanations, &roster, "t2");
         roster[0].state = MemberState::Dead;
-        look(&mut explanations, &roster, "t3");
+        observe(&mut explanations, &roster, "t3");
         roster.pop();
-        look(&mut explanations, &roster, "t4");
+        observe(&mut explanations, &roster, "t4");
         let entries: Vec<(String, String)> = explanations
             .latest()
             .into_iter()
@@ -156,7 +156,7 @@ mod tests {
         let mut roster: Vec<Member> = (0..9).map(|n| member(&format!("p{n}"), "shanghai")).collect();
         let mut explanations = Explanations::default();
         for n in 0..9 {
-            look(&mut explanations, &roster, &n.to_string());
+            observe(&mut explanations, &roster, &n.to_string());
             for member in &mut roster {
                 member.is_draining = !member.is_draining;
             }

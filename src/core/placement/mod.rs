@@ -1,10 +1,10 @@
 //! Which peers may run a task, in which order, and why not the others.
 
-pub mod attribute_name;
-pub mod constraint;
-pub mod explanation;
-pub mod preference;
-pub mod ranking;
-pub mod reach;
-pub mod summary;
-pub mod version_constraint;
+pub(crate) mod attribute_name;
+pub(crate) mod constraint;
+pub(crate) mod explanation;
+pub(crate) mod preference;
+pub(crate) mod ranking;
+pub(crate) mod reach;
+pub(crate) mod summary;
+pub(crate) mod version_constraint;

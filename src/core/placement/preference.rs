@@ -16,7 +16,7 @@ const THOUSAND: i64 = 1000;
 
 /// How well one peer suits; larger is better. The parts behind it are for people, in thousandths from -1000 to 1000.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Preference {
+pub(crate) struct Preference {
     /// Sum of the weights that match.
     affinity_points: i64,
     /// Weighted room in each spread, times all tasks of the cluster.
@@ -29,7 +29,7 @@ pub struct Preference {
 
 /// The wishes for one task, with what the roster of the moment runs.
 #[derive(Debug)]
-pub struct Wishes {
+pub(crate) struct Wishes {
     /// None: a test of a newer version, which matches nobody.
     affinities: Vec<(Option<Rule>, i64)>,
     spreads: Vec<Shares>,
@@ -48,7 +48,7 @@ struct Shares {
 impl Wishes {
     /// Reads the wishes for a task: the job's and its own. `running` has the task now, and it does not count against it.
     #[must_use]
-    pub fn new(spec: &JobSpec, task: Task, roster: &[Member], running: Option<&NodeId>) -> Self {
+    pub(crate) fn new(spec: &JobSpec, task: Task, roster: &[Member], running: Option<&NodeId>) -> Self {
         let own = match task {
             Task::Source => &spec.source.preferences,
             Task::Sink => &spec.sink.preferences,
@@ -79,7 +79,7 @@ impl Wishes {
 
     /// How well a peer with these attributes suits.
     #[must_use]
-    pub fn of(&self, attributes: &Attributes) -> Preference {
+    pub(crate) fn of(&self, attributes: &Attributes) -> Preference {
         let matches = |rule: &Option<Rule>| rule.as_ref().is_some_and(|rule| rule.holds(attributes));
         let matching = self.affinities.iter().filter(|(rule, _)| matches(rule));
         let affinity_points = matching.map(|(_, weight)| weight).sum();

@@ -118,7 +118,7 @@ impl Ranking {
 
 /// What is known beside the roster.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Circumstances<'a> {
+pub(crate) struct Circumstances<'a> {
     /// Peers that failed at this task lately: ranked behind all others.
     pub avoid: &'a [NodeId],
     /// The peer that runs the task now: capacity does not push it out.
@@ -129,13 +129,13 @@ pub struct Circumstances<'a> {
 
 /// Ranks the roster for a task.
 #[must_use]
-pub fn rank(spec: &JobSpec, task: Task, roster: &[Member]) -> Ranking {
+pub(crate) fn rank(spec: &JobSpec, task: Task, roster: &[Member]) -> Ranking {
     rank_with(spec, task, roster, Circumstances::default())
 }
 
 /// Ranks the roster for a task under circumstances.
 #[must_use]
-pub fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], circumstances: Circumstances<'_>) -> Ranking {
+pub(crate) fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], circumstances: Circumstances<'_>) -> Ranking {
     let rules = Rules::of(spec, task);
     let wishes = Wishes::new(spec, task, roster, circumstances.running);
     let facts: Vec<Attributes> = roster.iter().map(Member::attributes).collect();

@@ -11,20 +11,20 @@ use crate::core::job::spec::{DatabaseSpec, JobSpec, SinkSpec};
 use crate::core::placement::attribute_name::reach_of;
 
 /// How long a session counts as recent. Trades a fact that is true against tasks that stop for a short outage of the database.
-pub const RECENT: Duration = Duration::from_secs(120);
+pub(crate) const RECENT: Duration = Duration::from_secs(120);
 /// Time from a session that was opened to the next try. Trades a session per peer and database against freshness; a guess.
 const AGAIN: Duration = Duration::from_secs(30);
 /// First and longest wait after a try that failed; doubles. A database that comes back is found within the longest.
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// How long one try may take.
-pub const TRY_MAX: Duration = Duration::from_secs(5);
+pub(crate) const TRY_MAX: Duration = Duration::from_secs(5);
 /// Databases that are tried and told; the first by address. Their names must fit one value of gossip (8 KiB).
-pub const DATABASES_MAX: usize = 30;
+pub(crate) const DATABASES_MAX: usize = 30;
 /// Longest address that is tried: a host name of 253 bytes and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
 /// Tries at once.
-pub const TRIES_MAX: usize = 4;
+pub(crate) const TRIES_MAX: usize = 4;
 
 // Each address with its quotes and comma fits, and one that is reached is tried again before it is forgotten, however many
 // others hang meanwhile.
@@ -33,7 +33,7 @@ const _: () = assert!(AGAIN.as_secs() + (DATABASES_MAX / TRIES_MAX + 2) as u64 *
 
 /// Everything that is needed to log in to a source or a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ServerLogin {
+pub(crate) enum ServerLogin {
     /// To a MySQL server.
     Mysql(DatabaseSpec),
     /// To a Kafka cluster, which goes by the address of its first broker.
@@ -43,7 +43,7 @@ pub enum ServerLogin {
 impl ServerLogin {
     /// The login to a job's target.
     #[must_use]
-    pub fn of_sink(sink: &SinkSpec) -> Self {
+    pub(crate) fn of_sink(sink: &SinkSpec) -> Self {
         match sink {
             SinkSpec::Mysql(sink) => Self::Mysql(sink.endpoint.clone()),
             SinkSpec::Kafka(sink) => Self::Kafka(sink.clone()),
@@ -60,7 +60,7 @@ impl ServerLogin {
 
 /// A database's address as constraints write it.
 #[must_use]
-pub fn address(database: &DatabaseSpec) -> String {
+pub(crate) fn address(database: &DatabaseSpec) -> String {
     let host = &database.host;
     if database.group().is_some() {
         return host.clone();
@@ -73,7 +73,7 @@ pub fn address(database: &DatabaseSpec) -> String {
 
 /// The addresses that the constraints and wishes of a job ask about.
 #[must_use]
-pub fn named(spec: &JobSpec) -> BTreeSet<&str> {
+pub(crate) fn named(spec: &JobSpec) -> BTreeSet<&str> {
     let wishes = [&spec.preferences, &spec.source.preferences, &spec.sink.preferences];
     let constraints = [&spec.constraints, &spec.source.constraints, &spec.sink.constraints];
     let affinities = wishes.iter().flat_map(|wishes| &wishes.affinities);
@@ -91,7 +91,7 @@ pub fn named(spec: &JobSpec) -> BTreeSet<&str> {
 
 /// The databases that a job uses and asks about, by address.
 #[must_use]
-pub fn databases(spec: &JobSpec) -> Vec<(String, ServerLogin)> {
+pub(crate) fn databases(spec: &JobSpec) -> Vec<(String, ServerLogin)> {
     let named = named(spec);
     let own = [
         ServerLogin::Mysql(spec.source.endpoint.clone()),
@@ -105,14 +105,14 @@ pub fn databases(spec: &JobSpec) -> Vec<(String, ServerLogin)> {
 
 /// The addresses that a job may ask about. A source with standbys is not among them: the job must outlive each of its servers.
 #[must_use]
-pub fn own(spec: &JobSpec) -> Vec<String> {
+pub(crate) fn own(spec: &JobSpec) -> Vec<String> {
     let source = spec.source.standbys.is_empty().then_some(&spec.source.endpoint);
     source.into_iter().chain([spec.sink.endpoint()]).map(address).collect()
 }
 
 /// An address that a job asks about although it does not use it: nobody would ever try it.
 #[must_use]
-pub fn foreign(spec: &JobSpec) -> Option<&str> {
+pub(crate) fn foreign(spec: &JobSpec) -> Option<&str> {
     let own = own(spec);
     named(spec).into_iter().find(|named| !own.iter().any(|own| own == named))
 }
@@ -131,13 +131,13 @@ struct Entry {
 
 /// What is known of all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReachTable {
+pub(crate) struct ReachTable {
     entries: BTreeMap<String, Entry>,
 }
 
 impl ReachTable {
     /// Takes the databases that matter now and forgets all others; new ones are due at once.
-    pub fn want(&mut self, wanted: impl IntoIterator<Item = (String, ServerLogin)>) {
+    pub(crate) fn want(&mut self, wanted: impl IntoIterator<Item = (String, ServerLogin)>) {
         let mut accounts: BTreeMap<String, Vec<ServerLogin>> = BTreeMap::new();
         for (address, database) in wanted {
             let known = accounts.entry(address).or_default();
@@ -157,14 +157,14 @@ impl ReachTable {
     }
 
     /// Counts a session of an earlier start of this peer as one of now, until a try says otherwise.
-    pub fn presume(&mut self, address: &str, now: Duration) {
+    pub(crate) fn presume(&mut self, address: &str, now: Duration) {
         if let Some(entry) = self.entries.get_mut(address) {
             entry.reached_at = Some(now);
         }
     }
 
     /// The next database to try, the one that waits longest; None: nothing is due, or enough are being tried.
-    pub fn next(&mut self, now: Duration) -> Option<(String, ServerLogin)> {
+    pub(crate) fn next(&mut self, now: Duration) -> Option<(String, ServerLogin)> {
         if self.entries.values().filter(|entry| entry.is_busy).count() >= TRIES_MAX {
             return None;
         }
@@ -180,7 +180,7 @@ impl ReachTable {
     }
 
     /// A try ended; `is_open`: it opened a session.
-    pub fn tried(&mut self, address: &str, is_open: bool, now: Duration) {
+    pub(crate) fn tried(&mut self, address: &str, is_open: bool, now: Duration) {
         let Some(entry) = self.entries.get_mut(address) else { return };
         entry.is_busy = false;
         if is_open {
@@ -193,7 +193,7 @@ impl ReachTable {
 
     /// The databases to which a session was opened recently.
     #[must_use]
-    pub fn reached(&self, now: Duration) -> BTreeSet<String> {
+    pub(crate) fn reached(&self, now: Duration) -> BTreeSet<String> {
         let is_recent = |entry: &Entry| entry.reached_at.is_some_and(|at| now.saturating_sub(at) < RECENT);
         let recent = self.entries.iter().filter(|(_, entry)| is_recent(entry));
         recent.map(|(address, _)| address.clone()).collect()

@@ -73,7 +73,7 @@ impl Placed {
 
 /// Says in words which peer runs the task, or would, and why.
 #[must_use]
-pub fn why(ranking: &Ranking, task: Task, roster: &[Member], running: Option<&NodeId>) -> String {
+pub(crate) fn why(ranking: &Ranking, task: Task, roster: &[Member], running: Option<&NodeId>) -> String {
     let best = ranking.eligible.first().map(|(id, _)| name_of(roster, id));
     let Some(best) = best else {
         return ranking.why_nobody(task);

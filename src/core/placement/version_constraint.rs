@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 
 /// Which of the two operators reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialect {
+pub(crate) enum Dialect {
     /// Pre-releases only beside pre-releases of the same base; knows `~>`.
     Version,
     /// Pre-releases are ordinary; no `~>`; asked versions write `-` before a pre-release.
@@ -18,7 +18,7 @@ pub enum Dialect {
 
 /// A comma list of terms, all of which must hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VersionRule {
+pub(crate) struct VersionRule {
     terms: Vec<(Term, Version)>,
     dialect: Dialect,
 }
@@ -56,7 +56,7 @@ struct Version {
 
 impl VersionRule {
     /// Reads `>= 1.2, < 2`. Err holds the term that makes no sense.
-    pub fn parse(text: &str, dialect: Dialect) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, dialect: Dialect) -> Result<Self, String> {
         let read = |term: &str| read_term(term.trim(), dialect).ok_or_else(|| term.trim().to_owned());
         let terms = text.split(',').map(read).collect::<Result<Vec<_>, _>>()?;
         Ok(Self { terms, dialect })
@@ -64,7 +64,7 @@ impl VersionRule {
 
     /// True when `text` is a version that satisfies every term.
     #[must_use]
-    pub fn holds(&self, text: &str) -> bool {
+    pub(crate) fn holds(&self, text: &str) -> bool {
         let Some(version) = Version::parse(text.trim(), false) else {
             return false;
         };

@@ -14,7 +14,7 @@ use crate::core::table::schema::{Cascade, SchemaId, TableName, TableSchema};
 
 /// Who cascades to whom among the tables of a job.
 #[derive(Clone, Debug, Default)]
-pub struct Family {
+pub(crate) struct Family {
     /// Children of each parent, at any distance; a parent may be among its own.
     children: BTreeMap<SchemaId, BTreeSet<SchemaId>>,
 }
@@ -22,7 +22,7 @@ pub struct Family {
 impl Family {
     /// The family of these tables, numbered by their place.
     #[must_use]
-    pub fn of(tables: &[TableSchema]) -> Self {
+    pub(crate) fn of(tables: &[TableSchema]) -> Self {
         let id = |at: usize| SchemaId(u32::try_from(at).expect("a job has fewer than 2^32 tables"));
         let mut children: BTreeMap<SchemaId, BTreeSet<SchemaId>> = BTreeMap::new();
         for (child, table) in tables.iter().enumerate() {
@@ -55,12 +55,12 @@ impl Family {
     }
 
     /// The tables whose rows may change when rows of this one do, at any distance.
-    pub fn children(&self, parent: SchemaId) -> impl Iterator<Item = SchemaId> {
+    pub(crate) fn children(&self, parent: SchemaId) -> impl Iterator<Item = SchemaId> {
         self.children.get(&parent).into_iter().flatten().copied()
     }
 
     /// The tables that must be copied before this one: its parents, but for those that are its children too.
-    pub fn before(&self, child: SchemaId) -> impl Iterator<Item = SchemaId> {
+    pub(crate) fn before(&self, child: SchemaId) -> impl Iterator<Item = SchemaId> {
         let is_child = move |parent: &SchemaId| self.children.get(&child).is_some_and(|children| children.contains(parent));
         let of_child = self.children.iter().filter(move |(_, children)| children.contains(&child));
         of_child
@@ -121,7 +121,7 @@ impl<'a> Rules<'a> {
 /// The first table whose rows such a server would not all reach when it is to do what the source's engine did and did not log; `None` if it
 /// reaches all.
 #[must_use]
-pub fn beyond_the_server(tables: &[TableSchema]) -> Option<&TableSchema> {
+pub(crate) fn beyond_the_server(tables: &[TableSchema]) -> Option<&TableSchema> {
     let mut children: HashMap<&TableName, Vec<Rules<'_>>> = HashMap::new();
     for table in tables {
         for key in table.cascades.iter().filter(|key| key.is_unlogged) {
@@ -155,7 +155,7 @@ fn unreached<'a>(
 
 /// The columns of `parent` that `others` refer to, by ordinal; None: nothing cascades from it.
 #[must_use]
-pub fn referenced<'a>(parent: &TableSchema, others: impl Iterator<Item = &'a TableSchema>) -> Option<BTreeSet<usize>> {
+pub(crate) fn referenced<'a>(parent: &TableSchema, others: impl Iterator<Item = &'a TableSchema>) -> Option<BTreeSet<usize>> {
     let mut is_parent = false;
     let mut columns = BTreeSet::new();
     for cascade in others
@@ -179,7 +179,7 @@ pub fn referenced<'a>(parent: &TableSchema, others: impl Iterator<Item = &'a Tab
 ///
 /// # Errors
 /// A row does not fit its table.
-pub fn is_cascading(change: &Change, columns: &BTreeSet<usize>, layout: &RowLayout) -> Result<bool, RowError> {
+pub(crate) fn is_cascading(change: &Change, columns: &BTreeSet<usize>, layout: &RowLayout) -> Result<bool, RowError> {
     Ok(match change {
         Change::Insert { .. } => false,
         Change::Delete { .. } | Change::Partial { after: None, .. } | Change::Cascade(_) => true,

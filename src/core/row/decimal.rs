@@ -76,7 +76,7 @@ fn take_group<'a>(digits: &mut String, group: u8, bytes: &'a [u8]) -> Result<&'a
 
 /// Precision and scale that hold exactly this text, no digit more.
 #[must_use]
-pub fn precision_of(text: &str) -> Option<(u8, u8)> {
+pub(crate) fn precision_of(text: &str) -> Option<(u8, u8)> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
     let whole = whole.trim_start_matches('0').len();
@@ -91,7 +91,7 @@ pub fn precision_of(text: &str) -> Option<(u8, u8)> {
 ///
 /// # Errors
 /// The text is no decimal of that precision and scale.
-pub fn push(out: &mut Vec<u8>, text: &[u8], precision: u8, scale: u8) -> Result<(), ValueError> {
+pub(crate) fn push(out: &mut Vec<u8>, text: &[u8], precision: u8, scale: u8) -> Result<(), ValueError> {
     const EXPECTED: ValueError = ValueError::Content {
         expected: "a decimal of the column's precision",
     };

@@ -17,20 +17,20 @@ const TEXT_BYTES_BASE: usize = 4096;
 
 /// The first byte of a value.
 pub(crate) mod kinds {
-    pub const SMALL_OBJECT: u8 = 0;
-    pub const LARGE_OBJECT: u8 = 1;
-    pub const SMALL_ARRAY: u8 = 2;
-    pub const LARGE_ARRAY: u8 = 3;
-    pub const LITERAL: u8 = 4;
-    pub const INT16: u8 = 5;
-    pub const UINT16: u8 = 6;
-    pub const INT32: u8 = 7;
-    pub const UINT32: u8 = 8;
-    pub const INT64: u8 = 9;
-    pub const UINT64: u8 = 10;
-    pub const DOUBLE: u8 = 11;
-    pub const STRING: u8 = 12;
-    pub const OPAQUE: u8 = 15;
+    pub(crate) const SMALL_OBJECT: u8 = 0;
+    pub(crate) const LARGE_OBJECT: u8 = 1;
+    pub(crate) const SMALL_ARRAY: u8 = 2;
+    pub(crate) const LARGE_ARRAY: u8 = 3;
+    pub(crate) const LITERAL: u8 = 4;
+    pub(crate) const INT16: u8 = 5;
+    pub(crate) const UINT16: u8 = 6;
+    pub(crate) const INT32: u8 = 7;
+    pub(crate) const UINT32: u8 = 8;
+    pub(crate) const INT64: u8 = 9;
+    pub(crate) const UINT64: u8 = 10;
+    pub(crate) const DOUBLE: u8 = 11;
+    pub(crate) const STRING: u8 = 12;
+    pub(crate) const OPAQUE: u8 = 15;
 }
 use kinds::{
     DOUBLE, INT16, INT32, INT64, LARGE_ARRAY, LARGE_OBJECT, LITERAL, OPAQUE, SMALL_ARRAY, SMALL_OBJECT, STRING, UINT16, UINT32,
@@ -72,7 +72,7 @@ pub(crate) struct Container<'a> {
 }
 
 impl<'a> Container<'a> {
-    pub fn open(kind: u8, bytes: &'a [u8]) -> Result<Self, ValueError> {
+    pub(crate) fn open(kind: u8, bytes: &'a [u8]) -> Result<Self, ValueError> {
         let width = if matches!(kind, SMALL_OBJECT | SMALL_ARRAY) { 2 } else { 4 };
         let count = number(bytes, 0, width)?;
         let size = number(bytes, width, width)?;
@@ -85,7 +85,7 @@ impl<'a> Container<'a> {
         })
     }
 
-    pub fn key(&self, at: usize) -> Result<&'a [u8], ValueError> {
+    pub(crate) fn key(&self, at: usize) -> Result<&'a [u8], ValueError> {
         let entry = 2 * self.width + at * (self.width + 2);
         let offset = number(self.bytes, entry, self.width)?;
         let length = number(self.bytes, entry + self.width, 2)?;
@@ -96,7 +96,7 @@ impl<'a> Container<'a> {
     }
 
     /// Type and bytes of an element; small ones stand in the entry itself.
-    pub fn element(&self, at: usize) -> Result<(u8, &'a [u8]), ValueError> {
+    pub(crate) fn element(&self, at: usize) -> Result<(u8, &'a [u8]), ValueError> {
         let keys = if self.is_object { self.count * (self.width + 2) } else { 0 };
         let entry = 2 * self.width + keys + at * (self.width + 1);
         let kind = *self.bytes.get(entry).ok_or(damaged("a json entry within its container"))?;
@@ -358,7 +358,7 @@ pub(crate) mod tests {
     }
 
     /// Documents that MySQL 9.7.4 wrote into its binlog, and what SELECT showed of them.
-    pub const FROM_THE_SERVER: &[(&str, &str)] = &[
+    pub(crate) const FROM_THE_SERVER: &[(&str, &str)] = &[
         (
             "0003009400190001001a0001001b000100001c000239000c880061627303001d0019000000190001001a00030004000004010004020078226b0a09004f0005010005feff0b1f000b27000b2f00073700073b000a3f000a47000000000000000c407dc39425ad49b254000000000000f03f7011010090eefeff00f2052a01000000ffffffffffffffff0b71225c200109f09f98802f",
             r#"{"a": {"": null, "x": true, "\"k\n": false}, "b": [1, -2, 3.5, 1e100, 1.0, 70000, -70000, 5000000000, 18446744073709551615], "s": "q\"\\ \u0001\t😀/"}"#,
@@ -369,11 +369,8 @@ pub(crate) mod tests {
         ),
     ];
 
-    pub fn bytes(hex: &str) -> Vec<u8> {
-        (0..hex.len())
-            .step_by(2)
-            .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-            .collect()
+    pub(crate) fn bytes(hex: &str) -> Vec<u8> {
+        data_encoding::HEXLOWER.decode(hex.as_bytes()).unwrap()
     }
 
     #[test]

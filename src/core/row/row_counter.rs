@@ -14,7 +14,7 @@ const OPTION: &str = " AUTO_INCREMENT=";
 
 /// The number of the next row as `SHOW CREATE TABLE` prints it; `None` if the table has no counter, or never had a row.
 #[must_use]
-pub fn next_number(create_sql: &str) -> Option<u64> {
+pub(crate) fn next_number(create_sql: &str) -> Option<u64> {
     let (_, options) = create_sql.split_at(create_sql.rfind("\n)")?);
     let (_, number) = before_texts(options).0.split_once(OPTION)?;
     let digits = number.bytes().take_while(u8::is_ascii_digit).count();
@@ -23,7 +23,7 @@ pub fn next_number(create_sql: &str) -> Option<u64> {
 
 /// The definition with another number of the next row.
 #[must_use]
-pub fn with_next_number(create_sql: &str, next: u64) -> String {
+pub(crate) fn with_next_number(create_sql: &str, next: u64) -> String {
     let options_at = create_sql.rfind("\n)").map_or(create_sql.len(), |at| at + 2);
     let (columns, options) = create_sql.split_at(options_at);
     let (options, texts) = before_texts(options);
@@ -41,7 +41,7 @@ fn before_texts(definition: &str) -> (&str, &str) {
 
 /// The number of the next row in `now`, if that is all that changed in the table. `None` if more changed.
 #[must_use]
-pub fn moved(known: &TableSchema, now: &TableSchema) -> Option<u64> {
+pub(crate) fn moved(known: &TableSchema, now: &TableSchema) -> Option<u64> {
     let next = next_number(&now.create_sql)?;
     let aligned = |table: &TableSchema| TableSchema {
         create_sql: with_next_number(&table.create_sql, 0),
@@ -52,7 +52,7 @@ pub fn moved(known: &TableSchema, now: &TableSchema) -> Option<u64> {
 
 /// The column that gets the numbers; `None` if there is none.
 #[must_use]
-pub fn counted_column(table: &TableSchema) -> Option<usize> {
+pub(crate) fn counted_column(table: &TableSchema) -> Option<usize> {
     let is_counted = |line: &&str| {
         line.starts_with("  `")
             && before_texts(line)
@@ -72,7 +72,7 @@ pub fn counted_column(table: &TableSchema) -> Option<usize> {
 ///
 /// # Errors
 /// The row does not fit its layout.
-pub fn number_of(row: &Row, column: usize, table: &TableSchema, layout: &RowLayout) -> Result<u64, RowError> {
+pub(crate) fn number_of(row: &Row, column: usize, table: &TableSchema, layout: &RowLayout) -> Result<u64, RowError> {
     let mut values = Vec::new();
     layout.split(&row.0, &mut values)?;
     let value = values[column].map(|raw| Value::decode(&table.columns[column].kind, raw));

@@ -261,6 +261,7 @@ fn padded(raw: &[u8], bytes: u32) -> Cow<'_, [u8]> {
 
 #[cfg(test)]
 mod tests {
+    use data_encoding::HEXLOWER;
     use proptest::prelude::*;
 
     use super::*;
@@ -355,17 +356,10 @@ mod tests {
         (ColumnKind::Date, "00d00f", "2024-00-00 00:00:00.000000"),
     ];
 
-    fn bytes(hex: &str) -> Vec<u8> {
-        (0..hex.len())
-            .step_by(2)
-            .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-            .collect()
-    }
-
     #[test]
     fn what_the_server_wrote_is_what_it_shows() {
         for (kind, hex, text) in FROM_THE_SERVER {
-            let found = match decode(kind.clone(), &bytes(hex)) {
+            let found = match decode(kind.clone(), &HEXLOWER.decode(hex.as_bytes()).unwrap()) {
                 Value::Decimal(v) => v,
                 Value::Time(v) => {
                     let sign = if v.is_negative { "-" } else { "" };

@@ -51,7 +51,7 @@ impl<'p> Name<'p> {
 }
 
 impl<'p> Matcher<'p> {
-    pub fn of(pattern: &'p TablePattern) -> Result<Self, BadPattern> {
+    pub(crate) fn of(pattern: &'p TablePattern) -> Result<Self, BadPattern> {
         Ok(Self {
             schema: Name::of(&pattern.schema)?,
             table: pattern.table.as_ref().map(Name::of).transpose()?,
@@ -59,7 +59,7 @@ impl<'p> Matcher<'p> {
     }
 
     /// The one table it can mean.
-    pub fn exact(&self) -> Option<TableName> {
+    pub(crate) fn exact(&self) -> Option<TableName> {
         match (&self.schema, &self.table) {
             (Name::Exact(schema), Some(Name::Exact(table))) => Some(TableName {
                 schema: (*schema).to_owned(),
@@ -69,7 +69,7 @@ impl<'p> Matcher<'p> {
         }
     }
 
-    pub fn captures<'a>(&self, name: &'a TableName) -> Option<Groups<'a>> {
+    pub(crate) fn captures<'a>(&self, name: &'a TableName) -> Option<Groups<'a>> {
         let is_match = self.schema.is_match(&name.schema) && self.table.as_ref().is_none_or(|table| table.is_match(&name.table));
         let schema = self.schema.captures(&name.schema);
         let table = self.table.as_ref().and_then(|table| table.captures(&name.table));
@@ -85,7 +85,7 @@ pub(crate) struct Groups<'a> {
 
 impl Groups<'_> {
     /// A schema's name takes the schema's groups first, a table's the table's.
-    pub fn renamed(&self, name: &TableName, to: &Renaming) -> TableName {
+    pub(crate) fn renamed(&self, name: &TableName, to: &Renaming) -> TableName {
         let (schema, table) = (self.schema.as_ref(), self.table.as_ref());
         let part = |template: &Option<String>, old: &str, groups: Option<&Captures<'_>>| match (template, groups) {
             (None, _) => old.to_owned(),

@@ -107,7 +107,7 @@ impl Rows {
 
 /// A column of the target that no row of both has the same number in, in lower case. Only of use when it is part of the key.
 #[must_use]
-pub fn apart_by(one: &Rows, other: &Rows) -> Option<String> {
+pub(crate) fn apart_by(one: &Rows, other: &Rows) -> Option<String> {
     apart_in(&one.ranges(), &other.ranges())
 }
 
@@ -119,7 +119,7 @@ fn apart_in(one: &BTreeMap<String, Range>, other: &BTreeMap<String, Range>) -> O
 /// A table and another one that go into one table of the target: a key may come from both, and nobody says that none does. `key` are the
 /// columns of the first one's key on the target, in lower case; None: not known.
 #[must_use]
-pub fn may_clash(is_merged: bool, rows: &Rows, key: Option<&[String]>, other: &Rows) -> bool {
+pub(crate) fn may_clash(is_merged: bool, rows: &Rows, key: Option<&[String]>, other: &Rows) -> bool {
     let is_of_key = |column: String| key.is_none_or(|key| key.contains(&column));
     !is_merged && !apart_by(rows, other).is_some_and(is_of_key)
 }

@@ -2,11 +2,11 @@
 
 pub mod job_scope;
 pub(crate) mod matcher;
-pub mod merge;
-pub mod name_regex;
-pub mod online_tool;
-pub mod projection;
-pub mod protected_schemas;
+pub(crate) mod merge;
+pub(crate) mod name_regex;
+pub(crate) mod online_tool;
+pub(crate) mod projection;
+pub(crate) mod protected_schemas;
 pub mod selection;
-pub mod table_map;
-pub mod wanted;
+pub(crate) mod table_map;
+pub(crate) mod wanted;

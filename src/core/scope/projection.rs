@@ -13,7 +13,7 @@ use crate::core::table::schema::TableSchema;
 
 /// A change that has no form for the target. Nothing of its transaction may be emitted: an operator must act.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProjectionError {
+pub(crate) enum ProjectionError {
     /// A row does not fit its table.
     #[error(transparent)]
     Row(#[from] RowError),
@@ -35,7 +35,7 @@ pub enum ProjectionError {
 
 /// What happens to the rows of one table.
 #[derive(Clone, Debug)]
-pub struct Projection {
+pub(crate) struct Projection {
     source: RowLayout,
     target: RowLayout,
     /// Ordinals on the source, in the order of the target. `None` if the row stays as it is.
@@ -49,7 +49,7 @@ impl Projection {
     ///
     /// # Errors
     /// The filter does not fit the table.
-    pub fn of(table: &TableSchema) -> Result<Option<Self>, String> {
+    pub(crate) fn of(table: &TableSchema) -> Result<Option<Self>, String> {
         let Some(map) = &table.map else { return Ok(None) };
         let columns: Vec<usize> = map.columns.iter().map(|mapped| mapped.at).collect();
         let is_same = columns.is_empty() || columns.iter().copied().eq(0..table.columns.len());
@@ -67,7 +67,7 @@ impl Projection {
 
     /// The filter of the table. `None` if all rows pass.
     #[must_use]
-    pub fn filter(&self) -> Option<&RowFilter> {
+    pub(crate) fn filter(&self) -> Option<&RowFilter> {
         self.filter.as_ref()
     }
 
@@ -75,7 +75,7 @@ impl Projection {
     ///
     /// # Errors
     /// The row does not fit the table.
-    pub fn row(&self, row: Row) -> Result<Row, RowError> {
+    pub(crate) fn row(&self, row: Row) -> Result<Row, RowError> {
         let Some(columns) = &self.columns else {
             return Ok(row);
         };
@@ -102,7 +102,7 @@ impl Projection {
     ///
     /// # Errors
     /// A row does not fit the table, or lacks a column that the filter names.
-    pub fn judged(&self, change: &Change) -> Result<Vec<Row>, ProjectionError> {
+    pub(crate) fn judged(&self, change: &Change) -> Result<Vec<Row>, ProjectionError> {
         let Some(filter) = &self.filter else {
             return Ok(Vec::new());
         };
@@ -125,7 +125,7 @@ impl Projection {
     ///
     /// # Errors
     /// A row does not fit the table, or lacks columns that are needed.
-    pub fn change(
+    pub(crate) fn change(
         &self,
         change: Change,
         passes: impl Fn(&Row) -> Result<bool, RowError>,

@@ -19,7 +19,7 @@ const BAD_FILTER: &str = "PEER1124";
 ///
 /// # Errors
 /// Every column that is missing, needed, or would have the name of another.
-pub fn map_of(table: &TableSchema, chosen: &Chosen, skip: &[RowKind]) -> Result<Option<TableMap>, Vec<Fault>> {
+pub(crate) fn map_of(table: &TableSchema, chosen: &Chosen, skip: &[RowKind]) -> Result<Option<TableMap>, Vec<Fault>> {
     map_without(table, chosen, skip, &[])
 }
 
@@ -27,7 +27,7 @@ pub fn map_of(table: &TableSchema, chosen: &Chosen, skip: &[RowKind]) -> Result<
 ///
 /// # Errors
 /// As `map_of`.
-pub fn map_without(
+pub(crate) fn map_without(
     table: &TableSchema,
     chosen: &Chosen,
     skip: &[RowKind],

@@ -1,5 +1,5 @@
 //! The text of SQL statements: tokens, versioned comments, client character sets.
 
-pub mod client_charset;
+pub(crate) mod client_charset;
 pub mod token;
-pub mod versioned_comment;
+pub(crate) mod versioned_comment;

@@ -9,7 +9,7 @@ use crate::core::stream::gtid_set::GtidSet;
 
 /// What one server answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServerState {
+pub(crate) struct ServerState {
     /// `host:port`.
     pub address: String,
     /// `read_only` is off.
@@ -20,13 +20,13 @@ pub struct ServerState {
 
 /// Two servers take writes. Even the one that is further may be the wrong one: an old primary comes back with transactions that nobody else has.
 #[derive(Debug, PartialEq, Eq)]
-pub struct SplitBrain<'a>(pub &'a ServerState, pub &'a ServerState);
+pub(crate) struct SplitBrain<'a>(pub &'a ServerState, pub &'a ServerState);
 
 /// Returns the server to read: the writable one, else the first of those that are furthest. `None` if there is none.
 ///
 /// # Errors
 /// See [`SplitBrain`].
-pub fn choose(servers: &[ServerState]) -> Result<Option<&ServerState>, SplitBrain<'_>> {
+pub(crate) fn choose(servers: &[ServerState]) -> Result<Option<&ServerState>, SplitBrain<'_>> {
     let Some(best) = servers
         .iter()
         .min_by_key(|server| Reverse((server.is_writable, server.executed.count())))
@@ -43,7 +43,7 @@ impl ServerState {
     /// Whether a job should leave this server for the one that was chosen a while ago. Comparing with an older answer keeps it from hopping between
     /// servers that overtake each other.
     #[must_use]
-    pub fn is_superseded_by(&self, chosen_before: &Self) -> bool {
+    pub(crate) fn is_superseded_by(&self, chosen_before: &Self) -> bool {
         let is_behind = self.executed.count() < chosen_before.executed.count();
         self.address != chosen_before.address
             && if self.is_writable == chosen_before.is_writable {

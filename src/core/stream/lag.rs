@@ -28,7 +28,7 @@ struct Heartbeat {
 
 /// Follows heartbeats, received and applied transactions. Its queue is bounded by what the receiver may hold.
 #[derive(Debug, Default)]
-pub struct LagClock {
+pub(crate) struct LagClock {
     last: Option<Heartbeat>,
     /// By the source's clock, up to when all is applied: the last heartbeat that was reached or transaction that was applied,
     /// or when the source was first heard.
@@ -41,7 +41,7 @@ pub struct LagClock {
 
 impl LagClock {
     /// The source said what it has executed at `source_now_us`; `applied` is what the target has.
-    pub fn heartbeat(&mut self, executed: GtidSet, source_now_us: u64, applied: &GtidSet, now: Duration) {
+    pub(crate) fn heartbeat(&mut self, executed: GtidSet, source_now_us: u64, applied: &GtidSet, now: Duration) {
         let is_reached = executed.is_subset_of(applied);
         if is_reached || self.level_us.is_none() {
             self.level_us = Some(source_now_us);
@@ -56,12 +56,12 @@ impl LagClock {
     }
 
     /// A transaction arrived that was committed on the source at `commit_us`.
-    pub fn received(&mut self, commit_us: u64) {
+    pub(crate) fn received(&mut self, commit_us: u64) {
         self.pending_us.push_back(commit_us);
     }
 
     /// The `transactions` oldest received ones are done with; `applied` is what the target has now.
-    pub fn applied(&mut self, transactions: usize, applied: &GtidSet, now: Duration) {
+    pub(crate) fn applied(&mut self, transactions: usize, applied: &GtidSet, now: Duration) {
         let mut done = self.pending_us.drain(..transactions.min(self.pending_us.len()));
         self.level_us = done.next_back().or(self.level_us);
         self.still_since = self.still_since.map(|_| now);
@@ -76,19 +76,19 @@ impl LagClock {
     }
 
     /// What was received and not applied is gone with its stream; it will come again.
-    pub fn forget_received(&mut self) {
+    pub(crate) fn forget_received(&mut self) {
         self.pending_us.clear();
     }
 
     /// Something was received and is not applied.
     #[must_use]
-    pub fn is_waiting(&self) -> bool {
+    pub(crate) fn is_waiting(&self) -> bool {
         !self.pending_us.is_empty()
     }
 
     /// The lag; None before the first heartbeat.
     #[must_use]
-    pub fn lag_ms(&self, now: Duration) -> Option<u64> {
+    pub(crate) fn lag_ms(&self, now: Duration) -> Option<u64> {
         let last = self.last.as_ref()?;
         let silence = now.saturating_sub(last.at);
         if last.is_reached {
@@ -112,7 +112,7 @@ impl LagClock {
 
     /// All that the source had at the last heartbeat is applied, and that heartbeat is fresh.
     #[must_use]
-    pub fn is_caught_up(&self, now: Duration) -> bool {
+    pub(crate) fn is_caught_up(&self, now: Duration) -> bool {
         self.last
             .as_ref()
             .is_some_and(|last| last.is_reached && now.saturating_sub(last.at) < SILENCE_MAX)

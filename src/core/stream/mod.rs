@@ -1,14 +1,14 @@
 //! What the source sends in one order, and how far it is: transactions, schema changes, GTID sets, progress, lag.
 
-pub mod failover;
+pub(crate) mod failover;
 pub mod gtid_set;
 pub mod item;
-pub mod lag;
-pub mod log_details;
+pub(crate) mod lag;
+pub(crate) mod log_details;
 pub mod origin;
 pub mod position;
 pub mod progress;
 pub mod reader_event;
-pub mod retention;
+pub(crate) mod retention;
 pub mod schema_change;
-pub mod scope_change;
+pub(crate) mod scope_change;

@@ -25,6 +25,13 @@ impl Position {
         set
     }
 
+    /// Returns whether the transaction is behind this position.
+    #[must_use]
+    pub fn contains(&self, gtid: &Gtid) -> bool {
+        let Self::MySql(set) = self;
+        set.contains(gtid)
+    }
+
     /// Adds one transaction. Returns false if it was there.
     pub fn add(&mut self, gtid: &Gtid) -> bool {
         let Self::MySql(set) = self;

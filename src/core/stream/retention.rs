@@ -9,7 +9,7 @@ const WARNING_MS: (u64, u64) = (3 * 3_600_000, 24 * 3_600_000);
 
 /// What a server says of its binlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BinlogExtent {
+pub(crate) struct BinlogExtent {
     /// Who it is.
     pub server_uuid: String,
     /// `gtid_executed`.
@@ -27,7 +27,7 @@ impl BinlogExtent {
     /// A server on which a script or a size limit purges keeps about as many transactions as it has now. Those that the job has passed go first, at
     /// the rate at which new ones have come since.
     #[must_use]
-    pub fn time_left_ms(&self, applied: &GtidSet, lag_ms: u64) -> Option<u64> {
+    pub(crate) fn time_left_ms(&self, applied: &GtidSet, lag_ms: u64) -> Option<u64> {
         if !self.purged.is_subset_of(applied) {
             return Some(0);
         }

@@ -12,7 +12,7 @@ use crate::core::table::schema::{TableName, TableSchema};
 
 /// The tables that a change of scope concerns; all others stream on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ConcernedTables {
+pub(crate) struct ConcernedTables {
     /// Tables that are copied, or copied again.
     pub copied: Vec<TableName>,
     /// Tables that are let go.
@@ -26,7 +26,7 @@ impl ConcernedTables {
     /// stream, or was skipped. Tables whose rows the engine of the source changes without a word in its log, because rows of a copied table
     /// changed, are copied behind that one.
     #[must_use]
-    pub fn of(before: &JobScope, next: &JobScope, known: &[TableSchema], found: &[TableName]) -> Self {
+    pub(crate) fn of(before: &JobScope, next: &JobScope, known: &[TableSchema], found: &[TableName]) -> Self {
         let mut concerned = Self::default();
         for table in known {
             match before.effect(next, &table.name) {

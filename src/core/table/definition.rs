@@ -7,7 +7,7 @@ use crate::core::table::schema::TableName;
 
 /// The columns a target gets.
 #[derive(Clone, Debug)]
-pub struct Columns<'a> {
+pub(crate) struct Columns<'a> {
     /// Every column of the source.
     pub all: Vec<&'a str>,
     /// Old and new name, in the order of the target.
@@ -31,7 +31,12 @@ impl Columns<'_> {
 ///
 /// # Errors
 /// Says what of the definition cannot be kept: it speaks of a column that is left out.
-pub fn rewritten(create_sql: &str, name: &TableName, to: &TableName, columns: Option<&Columns<'_>>) -> Result<String, String> {
+pub(crate) fn rewritten(
+    create_sql: &str,
+    name: &TableName,
+    to: &TableName,
+    columns: Option<&Columns<'_>>,
+) -> Result<String, String> {
     let head = format!("CREATE TABLE {}", quoted(&name.table));
     let Some((lines, options)) = create_sql.strip_prefix(&head).and_then(split_body) else {
         return Err(format!("a definition that does not begin with `{head} (`"));
@@ -100,7 +105,7 @@ pub(crate) fn is_foreign_key(line: &str) -> bool {
 
 /// The definition with these generated columns as plain ones of the same type: their values are written like all others.
 #[must_use]
-pub fn with_plain_columns(create_sql: &str, columns: &[String]) -> String {
+pub(crate) fn with_plain_columns(create_sql: &str, columns: &[String]) -> String {
     let is_named = |line: &str| {
         let name = line
             .strip_prefix("  ")
@@ -116,7 +121,7 @@ pub fn with_plain_columns(create_sql: &str, columns: &[String]) -> String {
 
 /// The expression from which a column is made; `None`: it is a plain one.
 #[must_use]
-pub fn generated_from<'a>(create_sql: &'a str, column: &str) -> Option<&'a str> {
+pub(crate) fn generated_from<'a>(create_sql: &'a str, column: &str) -> Option<&'a str> {
     let head = format!("  {} ", quoted(column));
     let line = create_sql.lines().find(|line| line.starts_with(&head))?;
     let (from, to) = generated_part(line)?;
@@ -163,7 +168,7 @@ fn outside_quotes(text: &str) -> impl Iterator<Item = usize> + '_ {
 /// The lines of checks and generated columns that speak of one of these columns or convert with the session's time zone, each with its own
 /// name.
 #[must_use]
-pub fn speaking_of<'a>(create_sql: &'a str, columns: &[&str]) -> Vec<SpeakingOf<'a>> {
+pub(crate) fn speaking_of<'a>(create_sql: &'a str, columns: &[&str]) -> Vec<SpeakingOf<'a>> {
     let columns = Columns {
         all: columns.to_vec(),
         chosen: Vec::new(),
@@ -195,7 +200,7 @@ fn converts_time(text: &str) -> bool {
 
 /// A check or a generated column.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SpeakingOf<'a> {
+pub(crate) struct SpeakingOf<'a> {
     /// Of the constraint or the column.
     pub name: String,
     /// It is a check.
@@ -206,7 +211,7 @@ pub struct SpeakingOf<'a> {
 impl SpeakingOf<'_> {
     /// It is a check that refuses rows.
     #[must_use]
-    pub fn is_enforced_check(&self) -> bool {
+    pub(crate) fn is_enforced_check(&self) -> bool {
         self.is_check && !self.line.ends_with("NOT ENFORCED */")
     }
 }
@@ -214,7 +219,7 @@ impl SpeakingOf<'_> {
 /// The definition with the checks that speak of these columns not enforced: the server evaluates them in the time zone of whoever
 /// writes, and the rows have passed them on the source already.
 #[must_use]
-pub fn with_loose_checks(create_sql: &str, columns: &[&str]) -> String {
+pub(crate) fn with_loose_checks(create_sql: &str, columns: &[&str]) -> String {
     const LOOSE: &str = " /*!80016 NOT ENFORCED */";
     let mut sql = create_sql.to_owned();
     for check in speaking_of(create_sql, columns)
@@ -233,7 +238,7 @@ fn is_check(line: &str) -> bool {
 
 /// The definition without its foreign keys.
 #[must_use]
-pub fn without_foreign_keys(create_sql: &str) -> String {
+pub(crate) fn without_foreign_keys(create_sql: &str) -> String {
     let Some((lines, options)) = split_definition(create_sql) else {
         return create_sql.to_owned();
     };
@@ -245,7 +250,7 @@ pub fn without_foreign_keys(create_sql: &str) -> String {
 /// The definition under another name, with other names of constraints and parents: `constraint` and `parent` tell them, the latter from
 /// the name as it stands there, with a schema or without.
 #[must_use]
-pub fn relocated(
+pub(crate) fn relocated(
     create_sql: &str,
     table: &str,
     mut constraint: impl FnMut(&str) -> String,
@@ -283,7 +288,7 @@ pub fn relocated(
 
 /// Something stands in it that one server takes and another may not.
 #[must_use]
-pub fn is_risky(create_sql: &str) -> bool {
+pub(crate) fn is_risky(create_sql: &str) -> bool {
     const RISKY: [&str; 9] = [
         "GENERATED ALWAYS AS",
         "\n  CONSTRAINT ",
@@ -300,7 +305,7 @@ pub fn is_risky(create_sql: &str) -> bool {
 
 /// The names of its foreign keys and checks.
 #[must_use]
-pub fn constraints(create_sql: &str) -> Vec<String> {
+pub(crate) fn constraints(create_sql: &str) -> Vec<String> {
     let mut names = Vec::new();
     let note = |name: &str| {
         names.push(name.to_owned());
@@ -312,7 +317,7 @@ pub fn constraints(create_sql: &str) -> Vec<String> {
 
 /// The parents of its foreign keys as they stand there, with a schema or without.
 #[must_use]
-pub fn parents(create_sql: &str) -> Vec<(Option<String>, String)> {
+pub(crate) fn parents(create_sql: &str) -> Vec<(Option<String>, String)> {
     let found = std::cell::RefCell::new(Vec::new());
     let note = |schema: Option<&str>, table: &str| {
         found.borrow_mut().push((schema.map(str::to_owned), table.to_owned()));
@@ -324,7 +329,7 @@ pub fn parents(create_sql: &str) -> Vec<(Option<String>, String)> {
 
 /// Name and definition of each foreign key with CASCADE or SET NULL.
 #[must_use]
-pub fn cascading_keys(create_sql: &str) -> Vec<(&str, &str)> {
+pub(crate) fn cascading_keys(create_sql: &str) -> Vec<(&str, &str)> {
     let is_cascading = |(_, key): &(&str, &str)| {
         let rules = key.rsplit_once(')').map_or("", |(_, rules)| rules);
         rules.contains(" CASCADE") || rules.contains(" SET NULL")
@@ -334,7 +339,7 @@ pub fn cascading_keys(create_sql: &str) -> Vec<(&str, &str)> {
 
 /// Name and definition of each foreign key.
 #[must_use]
-pub fn foreign_keys(create_sql: &str) -> Vec<(&str, &str)> {
+pub(crate) fn foreign_keys(create_sql: &str) -> Vec<(&str, &str)> {
     let lines = split_definition(create_sql).map(|(lines, _)| lines).unwrap_or_default();
     fn key(line: &str) -> Option<(&str, &str)> {
         let (_, rest) = line.split_once("CONSTRAINT ")?;
@@ -346,7 +351,7 @@ pub fn foreign_keys(create_sql: &str) -> Vec<(&str, &str)> {
 
 /// The names in the first list in brackets of a key's definition, as long as they are whole columns.
 #[must_use]
-pub fn listed_columns(definition: &str) -> Vec<String> {
+pub(crate) fn listed_columns(definition: &str) -> Vec<String> {
     let mut names = Vec::new();
     let mut rest = definition.split_once('(').map_or("", |(_, rest)| rest);
     while let Some(bytes) = identifier_bytes(rest) {
@@ -419,7 +424,7 @@ pub(crate) fn renamed(text: &str, columns: &Columns<'_>) -> Result<String, Strin
 
 /// The default of a column as the printed definition writes it: `'…'`, `0x…` or `b'…'`; `None` if it has none, or an expression.
 #[must_use]
-pub fn literal_default<'a>(create_sql: &'a str, column: &str) -> Option<&'a str> {
+pub(crate) fn literal_default<'a>(create_sql: &'a str, column: &str) -> Option<&'a str> {
     let (lines, _) = split_definition(create_sql)?;
     let is_it = |line: &&str| identifier_bytes(line).is_some_and(|bytes| unquoted(&line[..bytes]) == column);
     let line = lines.into_iter().map(str::trim_start).find(is_it)?;
@@ -503,7 +508,7 @@ pub(crate) fn quoted(name: &str) -> String {
 
 /// A plain index: it only makes reading faster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlainIndex {
+pub(crate) struct PlainIndex {
     /// Its name.
     pub name: String,
     /// What stands behind `ADD` to make it.
@@ -512,7 +517,7 @@ pub struct PlainIndex {
 
 /// All plain indexes of a definition. Those of expressions are not: no server builds them while rows are written.
 #[must_use]
-pub fn plain_indexes(create_sql: &str) -> Vec<PlainIndex> {
+pub(crate) fn plain_indexes(create_sql: &str) -> Vec<PlainIndex> {
     let read = |line: &str| {
         let quoted = line.strip_prefix("  KEY ")?;
         let (name, parts) = quoted.split_at(identifier_bytes(quoted)?);

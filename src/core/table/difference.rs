@@ -8,7 +8,7 @@ use crate::core::table::definition::{Columns, identifier_bytes, renamed, split_d
 
 /// A column of the new definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ColumnOutcome {
+pub(crate) struct ColumnOutcome {
     /// Its name in the old one; None: it comes.
     pub before: Option<String>,
     /// Its name in the new one.
@@ -57,7 +57,7 @@ impl<'a> Definition<'a> {
 ///
 /// # Errors
 /// Says what it cannot express.
-pub fn clauses(before: &str, after: &str, columns: &[ColumnOutcome]) -> Result<Option<String>, String> {
+pub(crate) fn clauses(before: &str, after: &str, columns: &[ColumnOutcome]) -> Result<Option<String>, String> {
     let (before, after) = (Definition::of(before)?, Definition::of(after)?);
     let names: Vec<(&str, &str)> = columns
         .iter()
@@ -212,7 +212,7 @@ fn quoted(name: &str) -> String {
 
 /// The same definition, whatever the order of its indexes and constraints.
 #[must_use]
-pub fn is_same(one: &str, other: &str) -> bool {
+pub(crate) fn is_same(one: &str, other: &str) -> bool {
     let (Ok(mut one), Ok(mut other)) = (Definition::of(one), Definition::of(other)) else {
         return false;
     };
@@ -227,7 +227,7 @@ pub fn is_same(one: &str, other: &str) -> bool {
 /// `now` shows what makes `after` of `before`: what came is there as it came, what went is not, the columns are those of `after`. What
 /// only `now` has does not matter. False when the two are the same: then nothing shows.
 #[must_use]
-pub fn shows_effect(before: &str, after: &str, now: &str) -> bool {
+pub(crate) fn shows_effect(before: &str, after: &str, now: &str) -> bool {
     let (Ok(before), Ok(after), Ok(now)) = (Definition::of(before), Definition::of(after), Definition::of(now)) else {
         return false;
     };

@@ -8,7 +8,7 @@ use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
 
 /// A table that can be made beside others, and what makes it the wanted one then.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Alike {
+pub(crate) struct Alike {
     /// The definition with columns that are like those of the other tables.
     pub create_sql: String,
     /// The wanted definitions of these columns.
@@ -18,7 +18,7 @@ pub struct Alike {
 /// The table with the columns of its foreign keys like those that they refer to, and referred columns like those that refer to them. `made`
 /// are the tables that are there. `None` if all are alike already.
 #[must_use]
-pub fn alike(table: &TableSchema, made: &[TableSchema]) -> Option<Alike> {
+pub(crate) fn alike(table: &TableSchema, made: &[TableSchema]) -> Option<Alike> {
     let mut found = Alike {
         create_sql: table.create_sql.clone(),
         wanted: Vec::new(),

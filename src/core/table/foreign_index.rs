@@ -9,7 +9,7 @@ use crate::core::table::definition::{
 
 /// Indexes as a server makes them for a foreign key, for which another index serves too: it may have taken them away.
 #[must_use]
-pub fn dispensable(create_sql: &str) -> Vec<PlainIndex> {
+pub(crate) fn dispensable(create_sql: &str) -> Vec<PlainIndex> {
     let all = indexes(create_sql);
     let is_served = |index: &PlainIndex| {
         let columns = columns_of(&index.definition);
@@ -21,7 +21,7 @@ pub fn dispensable(create_sql: &str) -> Vec<PlainIndex> {
 
 /// Indexes as a server makes them for a foreign key.
 #[must_use]
-pub fn made_for_keys(create_sql: &str) -> Vec<PlainIndex> {
+pub(crate) fn made_for_keys(create_sql: &str) -> Vec<PlainIndex> {
     let keys: Vec<Vec<String>> = foreign_keys(create_sql).iter().map(|(_, key)| listed_columns(key)).collect();
     let is_made = |index: &PlainIndex| {
         let columns = columns_of(&index.definition);
@@ -33,7 +33,7 @@ pub fn made_for_keys(create_sql: &str) -> Vec<PlainIndex> {
 /// What stands behind `ADD` to make the index that a server made under this name for a foreign key of the table; `None` if it would give none
 /// this name.
 #[must_use]
-pub fn remade(create_sql: &str, name: &str) -> Option<String> {
+pub(crate) fn remade(create_sql: &str, name: &str) -> Option<String> {
     let is_named = |(constraint, key): &(&str, &str)| {
         let first = listed_columns(key).into_iter().next();
         constraint.eq_ignore_ascii_case(name) || first.is_some_and(|first| first.eq_ignore_ascii_case(name))
@@ -46,7 +46,7 @@ pub fn remade(create_sql: &str, name: &str) -> Option<String> {
 /// An index of this table that the source's server has made under another name, with that name: it takes a new key's own one where an index of
 /// an earlier key serves here. `there` are the source's indexes.
 #[must_use]
-pub fn renamed(create_sql: &str, there: &[String]) -> Option<(String, String)> {
+pub(crate) fn renamed(create_sql: &str, there: &[String]) -> Option<(String, String)> {
     let is_there = |name: &str| there.iter().any(|other| other.eq_ignore_ascii_case(name));
     let own = made_for_keys(create_sql);
     let is_own = |name: &str| {

@@ -1,10 +1,10 @@
 //! Tables: their schema, their definition as text, and the form that they have on the target.
 
-pub mod definition;
-pub mod difference;
-pub mod fit;
-pub mod foreign_charset;
-pub mod foreign_index;
-pub mod mapping;
-pub mod reshape;
+pub(crate) mod definition;
+pub(crate) mod difference;
+pub(crate) mod fit;
+pub(crate) mod foreign_charset;
+pub(crate) mod foreign_index;
+pub(crate) mod mapping;
+pub(crate) mod reshape;
 pub mod schema;

@@ -12,7 +12,7 @@ const LOGGED_KEY: &str = "primary";
 
 /// Returns the same table under another name.
 #[must_use]
-pub fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
+pub(crate) fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
     TableSchema {
         name: name.clone(),
         create_sql: table.create_sql.replacen(&quoted(&table.name.table), &quoted(&name.table), 1),
@@ -23,7 +23,7 @@ pub fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
 
 /// Returns the table without these columns; `None` if it lacks one of them, or if its key or another column needs one.
 #[must_use]
-pub fn without_columns(table: &TableSchema, names: &[String]) -> Option<TableSchema> {
+pub(crate) fn without_columns(table: &TableSchema, names: &[String]) -> Option<TableSchema> {
     let all: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
     let stays = |at: &usize| !names.iter().any(|name| name.to_lowercase() == all[*at].to_lowercase());
     let kept: Vec<usize> = (0..all.len()).filter(stays).collect();
@@ -53,7 +53,7 @@ pub fn without_columns(table: &TableSchema, names: &[String]) -> Option<TableSch
 
 /// A table as a table map describes it under `binlog_row_metadata = FULL`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LoggedTable {
+pub(crate) struct LoggedTable {
     /// Each column with its type as SQL. Whether it is generated is not logged.
     pub columns: Vec<(Column, String)>,
     /// The columns of the primary key, or of the unique key that InnoDB uses in its place; empty if there is neither.
@@ -66,7 +66,7 @@ impl LoggedTable {
     /// Returns the whole definition. What the binlog lacks, such as defaults and comments, comes from the first of `known` that has the same
     /// column.
     #[must_use]
-    pub fn definition(&self, name: &TableName, known: &[&TableSchema]) -> TableSchema {
+    pub(crate) fn definition(&self, name: &TableName, known: &[&TableSchema]) -> TableSchema {
         if let Some(same) = known.iter().find(|table| self.describes(table)) {
             return renamed(same, name);
         }

@@ -126,7 +126,7 @@ impl PassResult {
 
 /// What a comparison knows for as long as it runs. A sink that starts again beside it knows none of that.
 #[derive(Clone, Debug, Default)]
-pub struct KnownResults {
+pub(crate) struct KnownResults {
     /// The last comparison of all rows that came to its end. `None` if none has.
     pub last_pass: Option<PassResult>,
     /// Changed rows that differ, by their tables and keys.
@@ -135,7 +135,7 @@ pub struct KnownResults {
 
 impl KnownResults {
     /// Puts all of it into the report of the sink that runs now.
-    pub fn tell(&self, report: &mut ContinuousReport, now_ms: u64) {
+    pub(crate) fn tell(&self, report: &mut ContinuousReport, now_ms: u64) {
         report.last_pass = self.last_pass.clone().map(|last| PassResult {
             age_s: now_ms.saturating_sub(last.ended_ms) / 1000,
             ..last
@@ -158,7 +158,7 @@ impl ContinuousReport {
 /// What is kept in the target, so that another peer goes on with it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ContinuousState {
+pub(crate) struct ContinuousState {
     /// The comparison of all rows that runs, or ran last, with where it goes on.
     pub pass: VerifyReport,
     /// When it began, in milliseconds since 1970.

@@ -8,9 +8,9 @@ use crate::core::row::change::Key;
 use crate::core::stream::gtid_set::GtidSet;
 
 /// Keys in one question: each becomes a condition of its own.
-pub const KEYS_MAX: usize = 500;
+pub(crate) const KEYS_MAX: usize = 500;
 /// Rows whose digests are listed in one answer. A range with more of them must be divided.
-pub const ROWS_MAX: usize = 2000;
+pub(crate) const ROWS_MAX: usize = 2000;
 
 /// A question about rows of one table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

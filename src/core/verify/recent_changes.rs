@@ -19,7 +19,7 @@ const BYTES_MAX: u64 = 4 << 20;
 
 /// Rows that wait to be compared again.
 #[derive(Debug, Default)]
-pub struct RecentChanges {
+pub(crate) struct RecentChanges {
     /// The oldest first.
     waiting: VecDeque<ChangedRow>,
     bytes: u64,
@@ -39,7 +39,7 @@ struct ChangedRow {
 
 impl RecentChanges {
     /// How many rows are compared in a second. With 0 nothing is noted.
-    pub fn set_rate(&mut self, rows_per_s: u64) {
+    pub(crate) fn set_rate(&mut self, rows_per_s: u64) {
         self.rows_per_s = rows_per_s;
         if rows_per_s == 0 {
             *self = Self::default();
@@ -48,12 +48,12 @@ impl RecentChanges {
 
     /// Rows that changed in tables with a key.
     #[must_use]
-    pub fn seen(&self) -> u64 {
+    pub(crate) fn seen(&self) -> u64 {
         self.seen
     }
 
     /// A group was applied. Its tables have their names on the target.
-    pub fn note(&mut self, group: &Group, tables: &GroupTables, now: Duration) {
+    pub(crate) fn note(&mut self, group: &Group, tables: &GroupTables, now: Duration) {
         if self.rows_per_s == 0 {
             return;
         }
@@ -104,7 +104,7 @@ impl RecentChanges {
     }
 
     /// Takes the rows that changed at least `delay` ago, by their tables. A row that changed several times comes once.
-    pub fn due(&mut self, now: Duration, delay: Duration) -> BTreeMap<TableName, Vec<Key>> {
+    pub(crate) fn due(&mut self, now: Duration, delay: Duration) -> BTreeMap<TableName, Vec<Key>> {
         let mut due: BTreeMap<TableName, BTreeSet<Key>> = BTreeMap::new();
         while self.waiting.front().is_some_and(|row| row.at + delay <= now) {
             if let Some(row) = self.pop() {

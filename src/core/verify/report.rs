@@ -8,15 +8,15 @@ use crate::core::table::schema::TableName;
 use crate::core::verify::suspects::DifferenceKind;
 
 /// Differing rows of each table that are named unless more are asked for. All are counted.
-pub const NAMED: usize = 20;
+pub(crate) const NAMED: usize = 20;
 /// The most that can be asked for.
-pub const NAMED_MAX: usize = 10_000;
+pub(crate) const NAMED_MAX: usize = 10_000;
 /// Characters of all named rows of a report: it has to fit a message between peers, beside what it says of thousands of tables.
 const NAMED_CHARS_MAX: usize = 500 << 10;
 
 /// What a session needs in which an operator runs the statements of a report: times are in UTC, and rows that other tables refer to must not take
 /// those with them.
-pub const REPAIR_SESSION: &str = "SET time_zone = '+00:00', foreign_key_checks = 0";
+pub(crate) const REPAIR_SESSION: &str = "SET time_zone = '+00:00', foreign_key_checks = 0";
 
 /// What to verify, and how.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

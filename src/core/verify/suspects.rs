@@ -31,7 +31,7 @@ pub enum DifferenceKind {
 
 /// A row that differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RowDifference {
+pub(crate) struct RowDifference {
     /// Its key. `None` if the table has none.
     pub key: Option<Key>,
     /// The digest that its rows have in common, of a table without a key; else empty.
@@ -57,7 +57,7 @@ struct Seen {
 
 /// Rows of one table that differed at the last look.
 #[derive(Debug, Default)]
-pub struct Suspects {
+pub(crate) struct Suspects {
     rows: BTreeMap<Identity, Suspect>,
     proven: Vec<RowDifference>,
 }
@@ -80,7 +80,7 @@ fn by_identity(rows: &[RowDigest]) -> BTreeMap<Identity, Seen> {
 
 impl Suspects {
     /// Adds the rows that differ between two lists of the same range. The target was read after it had applied what the source's list shows.
-    pub fn add(&mut self, source: &[RowDigest], target: &[RowDigest]) {
+    pub(crate) fn add(&mut self, source: &[RowDigest], target: &[RowDigest]) {
         let (source, mut target) = (by_identity(source), by_identity(target));
         let mut suspect = |identity: Identity, source: Option<Seen>, target: Option<Seen>| {
             let suspect = Suspect {
@@ -103,24 +103,24 @@ impl Suspects {
 
     /// Nothing is left to be looked at again.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         self.rows.is_empty()
     }
 
     /// Rows that are still to be looked at.
     #[must_use]
-    pub fn open(&self) -> u64 {
+    pub(crate) fn open(&self) -> u64 {
         self.rows.len() as u64
     }
 
     /// Their keys; empty for a table without a key, which is looked at as a whole.
     #[must_use]
-    pub fn keys(&self) -> Vec<Key> {
+    pub(crate) fn keys(&self) -> Vec<Key> {
         self.rows.keys().filter_map(|(key, _)| key.clone()).collect()
     }
 
     /// Takes the source's rows as they were after the target's were read last.
-    pub fn look_at_source(&mut self, source: &[RowDigest]) {
+    pub(crate) fn observe_source(&mut self, source: &[RowDigest]) {
         let source = by_identity(source);
         self.rows.retain(|identity, suspect| {
             let now = source.get(identity).cloned();
@@ -139,7 +139,7 @@ impl Suspects {
     }
 
     /// Takes the target's rows as they are after it had applied what the source's last ones show.
-    pub fn look_at_target(&mut self, target: &[RowDigest]) {
+    pub(crate) fn observe_target(&mut self, target: &[RowDigest]) {
         let target = by_identity(target);
         self.rows.retain(|identity, suspect| {
             let now = target.get(identity).cloned();
@@ -153,7 +153,7 @@ impl Suspects {
 
     /// The rows that differ, proven.
     #[must_use]
-    pub fn into_differences(self) -> Vec<RowDifference> {
+    pub(crate) fn into_differences(self) -> Vec<RowDifference> {
         self.proven
     }
 }
@@ -214,8 +214,8 @@ mod tests {
         assert_eq!(suspects.open(), 3);
         for _ in 0..PROOFS {
             assert!(!suspects.is_settled());
-            suspects.look_at_source(&source);
-            suspects.look_at_target(&target);
+            suspects.observe_source(&source);
+            suspects.observe_target(&target);
         }
         assert!(suspects.is_settled());
         let expected = [
@@ -230,8 +230,8 @@ mod tests {
     fn a_row_on_its_way_is_no_difference() {
         let mut suspects = between(&[row(1, "old"), row(2, "old")], &[row(1, "new"), row(2, "old1")]);
         // The target was ahead of the first reading of row 1; row 2 arrives.
-        suspects.look_at_source(&[row(1, "new"), row(2, "new")]);
-        suspects.look_at_target(&[row(2, "new")]);
+        suspects.observe_source(&[row(1, "new"), row(2, "new")]);
+        suspects.observe_target(&[row(2, "new")]);
         assert!(suspects.is_settled() && kinds(suspects).is_empty());
     }
 
@@ -239,8 +239,8 @@ mod tests {
     fn a_row_that_never_stands_still_is_never_called_different() {
         let mut suspects = between(&[row(1, "0")], &[row(1, "x")]);
         for number in 1..100 {
-            suspects.look_at_source(&[row(1, &format!("{number}"))]);
-            suspects.look_at_target(&[row(1, &format!("behind {number}"))]);
+            suspects.observe_source(&[row(1, &format!("{number}"))]);
+            suspects.observe_target(&[row(1, &format!("behind {number}"))]);
         }
         assert_eq!(suspects.open(), 1);
         assert!(kinds(suspects).is_empty());
@@ -252,8 +252,8 @@ mod tests {
         let mut suspects = between(&source, &target);
         assert!(suspects.keys().is_empty());
         for _ in 0..PROOFS {
-            suspects.look_at_source(&source);
-            suspects.look_at_target(&target);
+            suspects.observe_source(&source);
+            suspects.observe_target(&target);
         }
         let expected = [
             (None, DifferenceKind::Extra, 3),

@@ -50,7 +50,7 @@ pub(super) struct DecisionRow<'a> {
 
 impl<'a> DecisionRow<'a> {
     /// Locks and reads the row, and makes it if it is not there.
-    pub async fn lock(session: &'a mut Session, terms: &'a CutoverTerms) -> Result<Self, Error> {
+    pub(crate) async fn lock(session: &'a mut Session, terms: &'a CutoverTerms) -> Result<Self, Error> {
         if session.first::<Option<bool>>("SELECT GET_LOCK('peer-cutover', 2)").await? != Some(Some(true)) {
             return Err(Error::Lost {
                 address: session.address().to_owned(),
@@ -97,7 +97,7 @@ impl<'a> DecisionRow<'a> {
     }
 
     /// Holds the writes unless the cut-over is decided. Returns the decision, if there is one.
-    pub async fn hold(mut self) -> Result<Option<bool>, Error> {
+    pub(crate) async fn hold(mut self) -> Result<Option<bool>, Error> {
         if self.is_committed.is_some() || !self.terms.holds_writes {
             return Ok(self.is_committed);
         }
@@ -124,7 +124,7 @@ impl<'a> DecisionRow<'a> {
     }
 
     /// Decides unless that was done, and returns whether the cut-over is committed. `drained` is what the target has; `None` asks for an abort.
-    pub async fn decide(mut self, drained: Option<&GtidSet>) -> Result<bool, Error> {
+    pub(crate) async fn decide(mut self, drained: Option<&GtidSet>) -> Result<bool, Error> {
         let is_committed = match (self.is_committed, drained) {
             (Some(decided), _) => decided,
             (None, Some(drained)) if self.terms.holds_writes => self.is_held_at(drained).await?,
@@ -164,7 +164,7 @@ impl<'a> DecisionRow<'a> {
     }
 
     /// Returns what the target had executed when this was first asked.
-    pub async fn mark_start(mut self) -> Result<Option<String>, Error> {
+    pub(crate) async fn mark_start(mut self) -> Result<Option<String>, Error> {
         if !self.is_settled {
             self.update("way_back_start = COALESCE(way_back_start, CONVERT(@@GLOBAL.gtid_executed USING ascii))")
                 .await?;
@@ -179,7 +179,7 @@ impl<'a> DecisionRow<'a> {
     }
 
     /// Opens the target, unless that was done before.
-    pub async fn open(mut self) -> Result<(), Error> {
+    pub(crate) async fn open(mut self) -> Result<(), Error> {
         if self.is_settled {
             return Ok(());
         }

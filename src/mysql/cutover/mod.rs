@@ -18,7 +18,7 @@ const SETTINGS: &str = "SET NAMES utf8mb4; SET SESSION autocommit = 1, lock_wait
 ///
 /// # Errors
 /// The server is not reached, or refuses. The order may be carried out in part then, and is to be given again.
-pub async fn carry_out(database: &DatabaseSpec, order: &ServerOrder) -> Result<ServerAnswer, Error> {
+pub(crate) async fn carry_out(database: &DatabaseSpec, order: &ServerOrder) -> Result<ServerAnswer, Error> {
     let mut session = Session::connect(database).await?;
     session.execute(SETTINGS).await?;
     let mut answer = ServerAnswer {

@@ -137,7 +137,7 @@ async fn source_details(
     findings.extend(access::settle(source_server::START, start)?);
     let prepared = source_server::check_prepared(session).await;
     findings.extend(access::settle(source_server::PREPARED, prepared)?);
-    if spec.sink.as_mysql().is_some() {
+    if spec.sink.executes_ddl() {
         findings.extend(source_tables::check_programs(session, tables, grants).await?);
         findings.extend(source_tables::check_parents(session, tables).await?);
         findings.push(source_tables::check_places(found));

@@ -6,7 +6,7 @@ use crate::core::apply::concurrent::is_newest_column;
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::TableFacts;
 use crate::core::check::report::{ServerFacts, SourceFacts};
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::printable::some_of;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::access::numbers;
@@ -41,7 +41,12 @@ pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
 }
 
 /// Every comparison of the two.
-pub(in crate::mysql) async fn check(session: &mut Session, spec: &JobSpec, source: &SourceFacts) -> Result<Vec<Finding>, Error> {
+pub(in crate::mysql) async fn check(
+    session: &mut Session,
+    spec: &JobSpec,
+    sink: &MysqlSink,
+    source: &SourceFacts,
+) -> Result<Vec<Finding>, Error> {
     let target = facts(session).await?;
     let mut findings = vec![
         check_pair(&source.server.uuid, &target.uuid),
@@ -52,7 +57,7 @@ pub(in crate::mysql) async fn check(session: &mut Session, spec: &JobSpec, sourc
     ];
     if spec.has_loop_guard() {
         findings.extend(check_generated_keys(source, &target));
-        findings.extend(check_unresolved(spec, source));
+        findings.extend(check_unresolved(sink, source));
     }
     findings.push(check_collations(session, source).await?);
     findings.push(check_schemas(session, source).await?);
@@ -131,7 +136,7 @@ fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Fi
 }
 
 /// Warns of the tables in which a conflict between two sites is not resolved as the job's policy suggests.
-fn check_unresolved(spec: &JobSpec, source: &SourceFacts) -> Vec<Finding> {
+fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
     let warning = |object: &str, concerns: &dyn Fn(&TableFacts) -> bool, expected: &str, fix: &str| {
         let names: Vec<String> = source
             .tables
@@ -142,7 +147,7 @@ fn check_unresolved(spec: &JobSpec, source: &SourceFacts) -> Vec<Finding> {
         (!names.is_empty()).then(|| Finding::bad(Severity::Warn, "PEER2069", object, some_of(&names), expected, fix))
     };
     let count = |table: &TableFacts, word: &str| table.definition.as_deref().map_or(0, |sql| sql.matches(word).count());
-    let newest = spec.sink.mysql().newest_column.as_deref();
+    let newest = sink.newest_column.as_deref();
     let warnings = [
         warning(
             "unique keys that both sites may take",

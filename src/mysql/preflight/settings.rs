@@ -62,7 +62,10 @@ const CHECKSUM: Setting = Setting {
 /// What a job cannot be begun without.
 pub(super) async fn check(session: &mut Session, sink: &SinkSpec) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
-    let of_sink: &[Setting] = if sink.as_kafka().is_some() { &KAFKA_SETTINGS } else { &[] };
+    let of_sink: &[Setting] = match sink {
+        SinkSpec::Mysql(_) => &[],
+        SinkSpec::Kafka(_) => &KAFKA_SETTINGS,
+    };
     let is_replaced = |setting: &Setting| of_sink.iter().any(|own| own.id == setting.id);
     for setting in SOURCE_SETTINGS.iter().filter(|setting| !is_replaced(setting)).chain(of_sink) {
         findings.push(check_setting(session, setting).await?);

@@ -71,7 +71,7 @@ pub(super) async fn check(
         let Some(mut schema) = check_table(session, &table.name, known, grants, findings).await? else {
             continue;
         };
-        if spec.sink.as_kafka().is_some() {
+        if !spec.sink.repeats_cascades() {
             findings.extend(unlogged_cascade(&schema));
             schema.cascades.clear();
         }

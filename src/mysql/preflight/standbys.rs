@@ -17,7 +17,7 @@ use crate::mysql::source::session;
 
 const STANDBY: &str = "PEER2065";
 /// How long one of them may take: a small part of what the whole check has.
-const LOOK_TIME_MAX: Duration = Duration::from_secs(3);
+const INSPECTION_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// What is wrong with a standby, and its fix.
 type Obstacle = (String, String);
@@ -29,7 +29,7 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
     let answers = join_all(
         others
             .iter()
-            .map(|server| timeout(LOOK_TIME_MAX, inspect(server, &spec.sink))),
+            .map(|server| timeout(INSPECTION_TIME_MAX, inspect(server, &spec.sink))),
     )
     .await;
     let mut findings = Vec::new();

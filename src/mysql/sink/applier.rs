@@ -59,7 +59,7 @@ pub(super) struct Applier<'a> {
 
 impl<'a> Applier<'a> {
     /// An applier of a stream that starts at the target's progress.
-    pub fn new(target: &'a mut Target, job: &'a ApplyJob, report: &'a SinkReporter) -> Self {
+    pub(crate) fn new(target: &'a mut Target, job: &'a ApplyJob, report: &'a SinkReporter) -> Self {
         let mut grouper = Grouper::new(job.limits.now());
         for (id, table) in (0..).map(SchemaId).zip(&target.progress().tables) {
             grouper.set_table(id, table.on_target().into_owned());
@@ -78,7 +78,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Applies until the items end, the target fails or `stop`. What is being committed then is finished.
-    pub async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<StreamEnd, FlowError> {
+    pub(crate) async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<StreamEnd, FlowError> {
         self.target.set_conflict_policy(self.job.limits.conflict_policy());
         self.settle_tables(stop).await?;
         self.find_row_event_tables().await?;
@@ -545,7 +545,10 @@ impl<'a> Applier<'a> {
     async fn change_schema(&mut self, ddl: &Ddl) -> Result<(), FlowError> {
         self.commit_empty().await?;
         self.build_indexes(&|row| ddl.needs_indexes(row)).await?;
-        let seq = match self.job.spec.sink.mysql().on_ddl.action(ddl.kind) {
+        // The policy is read from the job of this stream, which may be newer than the one that the target was acquired with.
+        let sink = self.job.spec.require_mysql("on_ddl").map_err(Error::unsuitable)?;
+        let action = sink.on_ddl.action(ddl.kind);
+        let seq = match action {
             _ if self.target.is_returning(ddl) => self.run_schema_change(ddl, None).await?,
             _ if self.target.is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
             DdlAction::Skip => self.target.skip_ddl(ddl, &self.wanted()).await?,

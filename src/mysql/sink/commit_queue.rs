@@ -141,12 +141,12 @@ pub(super) struct CommitQueue {
 
 impl CommitQueue {
     /// Nothing is in flight.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.in_flight.is_empty() && self.ended.is_none()
     }
 
     /// Chunks are in flight.
-    pub fn has_chunks(&self) -> bool {
+    pub(crate) fn has_chunks(&self) -> bool {
         self.newest().is_some_and(|ticket| ticket.next.copied.is_some())
     }
 
@@ -157,37 +157,37 @@ impl CommitQueue {
     }
 
     /// Another group can be submitted now.
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.in_flight.len() < GROUPS_MAX
     }
 
     /// Another chunk can be submitted now.
-    pub fn has_room_for_chunk(&self) -> bool {
+    pub(crate) fn has_room_for_chunk(&self) -> bool {
         self.in_flight.len() < CHUNKS_MAX
     }
 
     /// Groups had better be applied one by one.
-    pub fn is_cautious(&self) -> bool {
+    pub(crate) fn is_cautious(&self) -> bool {
         self.groups.one_by_one > 0
     }
 
     /// Chunks had better be applied one by one.
-    pub fn is_cautious_with_chunks(&self) -> bool {
+    pub(crate) fn is_cautious_with_chunks(&self) -> bool {
         self.chunks.one_by_one > 0
     }
 
     /// A group went by itself.
-    pub fn group_went_alone(&mut self) {
+    pub(crate) fn group_went_alone(&mut self) {
         self.groups.one_by_one = self.groups.one_by_one.saturating_sub(1);
     }
 
     /// A chunk went by itself.
-    pub fn chunk_went_alone(&mut self) {
+    pub(crate) fn chunk_went_alone(&mut self) {
         self.chunks.one_by_one = self.chunks.one_by_one.saturating_sub(1);
     }
 
     /// Begins to execute a transaction; it commits behind all that were submitted before it.
-    pub async fn submit(&mut self, work: Work, credit: u64, writer: &mut TransactionWriter) -> Result<(), Error> {
+    pub(crate) async fn submit(&mut self, work: Work, credit: u64, writer: &mut TransactionWriter) -> Result<(), Error> {
         let session = self.connection(writer.owner()).await?;
         let mut next = match self.newest() {
             Some(newest) => newest.next.following(),
@@ -245,7 +245,7 @@ impl CommitQueue {
     }
 
     /// Waits until the oldest transaction has ended; for ever when none is in flight. Cancel safe.
-    pub async fn ended(&mut self) {
+    pub(crate) async fn ended(&mut self) {
         if self.ended.is_some() {
             return;
         }
@@ -257,7 +257,7 @@ impl CommitQueue {
     }
 
     /// Takes what `ended` waited for: what is committed now, in order. After a failure that is everything that was in flight.
-    pub async fn completed(&mut self, writer: &mut TransactionWriter) -> Result<Vec<CompletedWork>, Error> {
+    pub(crate) async fn completed(&mut self, writer: &mut TransactionWriter) -> Result<Vec<CompletedWork>, Error> {
         let Some((ticket, Ended { session, work, outcome })) = self.ended.take() else {
             return Ok(Vec::new());
         };
@@ -318,7 +318,7 @@ impl CommitQueue {
     }
 
     /// A connection on which nothing is open.
-    pub async fn connection(&mut self, owner: &mut Owner) -> Result<ApplySession, Error> {
+    pub(crate) async fn connection(&mut self, owner: &mut Owner) -> Result<ApplySession, Error> {
         match self.idle.pop() {
             Some((session, _)) => Ok(session),
             None => owner.connect().await,
@@ -326,12 +326,12 @@ impl CommitQueue {
     }
 
     /// Takes a connection on which nothing is open any more.
-    pub fn give_back(&mut self, session: ApplySession) {
+    pub(crate) fn give_back(&mut self, session: ApplySession) {
         self.idle.push((session, Instant::now()));
     }
 
     /// Closes connections that were idle for a while.
-    pub async fn close_idle(&mut self, owner: &mut Owner) -> Result<(), Error> {
+    pub(crate) async fn close_idle(&mut self, owner: &mut Owner) -> Result<(), Error> {
         let now = Instant::now();
         let idle = std::mem::take(&mut self.idle);
         let (old, kept) = idle.into_iter().partition::<Vec<_>, _>(|(_, since)| now - *since > IDLE_MAX);
@@ -345,7 +345,7 @@ impl CommitQueue {
     }
 
     /// Closes the idle connections; the others end with their tasks.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         for (session, _) in self.idle {
             session.close().await;
         }

@@ -36,7 +36,7 @@ pub(super) struct NextProgress {
 
 impl NextProgress {
     /// Returns a commit that replaces progress as a whole.
-    pub fn replace(progress: Progress) -> Self {
+    pub(crate) fn replace(progress: Progress) -> Self {
         Self {
             seq: progress.seq,
             executed: progress.executed.clone(),
@@ -49,7 +49,7 @@ impl NextProgress {
     }
 
     /// Returns the commit behind this one, which so far changes nothing else.
-    pub fn following(&self) -> Self {
+    pub(crate) fn following(&self) -> Self {
         Self::behind(self.seq, &self.executed, &self.position, self.acknowledged.clone())
     }
 
@@ -66,7 +66,7 @@ impl NextProgress {
     }
 
     /// Adds transactions that are committed with it.
-    pub fn add(&mut self, group: &Group) {
+    pub(crate) fn add(&mut self, group: &Group) {
         self.executed.union(&group.added);
         self.position.clone_from(&group.position);
         self.origin.clone_from(&group.origin);
@@ -88,7 +88,7 @@ pub(super) struct CommittedProgress {
 
 impl CommittedProgress {
     /// Reads what earlier owners left.
-    pub async fn read(owner: &mut Owner) -> Result<Self, Error> {
+    pub(crate) async fn read(owner: &mut Owner) -> Result<Self, Error> {
         let (meta, job, epoch) = (owner.meta().clone(), owner.job().clone(), owner.epoch());
         let progress = progress_store::read(owner.control(), &meta, &job, epoch).await?;
         let conflicts = conflict_store::recorded(owner.control(), &meta, &job).await?;
@@ -99,27 +99,27 @@ impl CommittedProgress {
             skips: Skips::new(),
             has_notes: false,
         };
-        read.look_for_notes();
+        read.refresh_has_notes();
         Ok(read)
     }
 
     /// Progress as the target has it.
-    pub fn get(&self) -> &Progress {
+    pub(crate) fn get(&self) -> &Progress {
         &self.progress
     }
 
     /// Conflicts of this incarnation so far.
-    pub fn conflicts(&self) -> &RecordedConflicts {
+    pub(crate) fn conflicts(&self) -> &RecordedConflicts {
         &self.conflicts
     }
 
     /// A table has all its rows and may lack indexes.
-    pub fn is_index_due(&self) -> bool {
+    pub(crate) fn is_index_due(&self) -> bool {
         self.is_index_due
     }
 
     /// Returns the next commit, which so far changes nothing but its number.
-    pub fn next(&self) -> NextProgress {
+    pub(crate) fn next(&self) -> NextProgress {
         NextProgress::behind(
             self.progress.seq,
             &self.progress.executed,
@@ -129,14 +129,14 @@ impl CommittedProgress {
     }
 
     /// Returns the commit of this group.
-    pub fn after(&self, group: &Group) -> NextProgress {
+    pub(crate) fn after(&self, group: &Group) -> NextProgress {
         let mut next = self.next();
         next.add(group);
         next
     }
 
     /// Returns the commit of this chunk.
-    pub fn after_chunk(&self, chunk: &Chunk) -> Result<NextProgress, Error> {
+    pub(crate) fn after_chunk(&self, chunk: &Chunk) -> Result<NextProgress, Error> {
         let at = self.copy_at(chunk.table)?;
         let mut next = self.next();
         next.copied = Some((at, copied(&self.progress.copy[at], chunk)));
@@ -144,13 +144,13 @@ impl CommittedProgress {
     }
 
     /// What becomes of rows that the target has in the range of a chunk.
-    pub fn old_rows(&self, chunk: &Chunk) -> OldRows {
+    pub(crate) fn old_rows(&self, chunk: &Chunk) -> OldRows {
         self.copy_at(chunk.table)
             .map_or(OldRows::None, |at| self.progress.copy[at].old_rows)
     }
 
     /// Returns the place of a table's copy row.
-    pub fn copy_at(&self, id: SchemaId) -> Result<usize, Error> {
+    pub(crate) fn copy_at(&self, id: SchemaId) -> Result<usize, Error> {
         let name = &self.table(id)?.name;
         let at = self.progress.copy.iter().position(|row| row.table == *name);
         at.ok_or_else(|| Error::BadRow {
@@ -160,12 +160,12 @@ impl CommittedProgress {
     }
 
     /// Returns a table as the source has it.
-    pub fn table(&self, id: SchemaId) -> Result<&TableSchema, Error> {
+    pub(crate) fn table(&self, id: SchemaId) -> Result<&TableSchema, Error> {
         self.progress.tables.get(id.0 as usize).ok_or_else(|| unknown_table(id))
     }
 
     /// Returns the table of this name on the source, as the target has it.
-    pub fn on_target(&self, name: &TableName) -> Result<TableSchema, Error> {
+    pub(crate) fn on_target(&self, name: &TableName) -> Result<TableSchema, Error> {
         let found = self.progress.tables.iter().find(|table| table.name == *name);
         let found = found.ok_or_else(|| Error::BadRow {
             table: name.to_string(),
@@ -175,7 +175,7 @@ impl CommittedProgress {
     }
 
     /// The target has confirmed a commit. `conflicts` are those that `statements` returned for it.
-    pub fn commit(&mut self, next: NextProgress, conflicts: RecordedConflicts) -> Seq {
+    pub(crate) fn commit(&mut self, next: NextProgress, conflicts: RecordedConflicts) -> Seq {
         let has_other_tables = next.copied.is_some() || next.replaced.is_some();
         match next.replaced {
             Some(progress) => self.progress = *progress,
@@ -191,28 +191,28 @@ impl CommittedProgress {
             self.is_index_due = self.progress.is_index_due();
         }
         self.conflicts = conflicts;
-        self.look_for_notes();
+        self.refresh_has_notes();
         self.progress.seq
     }
 
     /// Transactions that an operator skipped: they are recorded as such when they join progress.
-    pub fn set_skips(&mut self, skips: Skips) {
+    pub(crate) fn set_skips(&mut self, skips: Skips) {
         self.skips = skips;
-        self.look_for_notes();
+        self.refresh_has_notes();
     }
 
     /// An operator skipped this transaction.
-    pub fn is_skipped(&self, gtid: &Gtid) -> bool {
+    pub(crate) fn is_skipped(&self, gtid: &Gtid) -> bool {
         !self.skips.is_empty() && self.skips.contains_key(&gtid.to_string())
     }
 
     /// Returns whether a later commit must write more than progress, in which case each commit has to be checked for that.
-    pub fn has_notes(&self) -> bool {
+    pub(crate) fn has_notes(&self) -> bool {
         self.has_notes
     }
 
     /// The commit of one of these transactions writes more than progress.
-    pub fn has_notes_on(&self, transactions: &GtidSet) -> bool {
+    pub(crate) fn has_notes_on(&self, transactions: &GtidSet) -> bool {
         self.has_notes && self.noted().any(|gtid| transactions.contains(&gtid))
     }
 
@@ -222,14 +222,14 @@ impl CommittedProgress {
         paused.chain(self.skips.keys()).filter_map(|text| Gtid::parse(text).ok())
     }
 
-    fn look_for_notes(&mut self) {
-        let is_to_come = |gtid: Gtid| !self.progress.executed.gtids().contains(&gtid);
+    fn refresh_has_notes(&mut self) {
+        let is_to_come = |gtid: Gtid| !self.progress.executed.contains(&gtid);
         let has_notes = self.noted().any(is_to_come);
         self.has_notes = has_notes;
     }
 
     /// Returns what a transaction with rows must begin with; `None` if the job has no loop guard.
-    pub fn front_mark(&self, owner: &Owner, next: &NextProgress) -> Option<String> {
+    pub(crate) fn front_mark(&self, owner: &Owner, next: &NextProgress) -> Option<String> {
         let origin = || next.origin.through(&self.progress.source_uuid);
         owner
             .has_loop_guard()
@@ -237,7 +237,7 @@ impl CommittedProgress {
     }
 
     /// Returns the values of the progress row.
-    pub fn row(&self, next: &NextProgress, commit_us: u64) -> ProgressCommit {
+    pub(crate) fn row(&self, next: &NextProgress, commit_us: u64) -> ProgressCommit {
         let progress = next.replaced.as_deref().unwrap_or(&self.progress);
         ProgressCommit {
             seq: next.seq,
@@ -252,7 +252,7 @@ impl CommittedProgress {
     /// Returns the statements that accompany the progress row: changed definitions and copy rows, and the records of transactions
     /// that paused the job or were skipped. The second value is the state of the conflicts after the commit. `conflicts` is their
     /// state so far, including those that this commit records.
-    pub fn statements(
+    pub(crate) fn statements(
         &self,
         owner: &Owner,
         conflicts: RecordedConflicts,
@@ -277,7 +277,7 @@ impl CommittedProgress {
     fn notes(&self, owner: &Owner, mut conflicts: RecordedConflicts, next: &NextProgress) -> (Vec<String>, RecordedConflicts) {
         let joins = |text: &String| {
             let gtid = Gtid::parse(text).ok()?;
-            (next.executed.gtids().contains(&gtid) && !self.progress.executed.gtids().contains(&gtid)).then_some(gtid)
+            (next.executed.contains(&gtid) && !self.progress.executed.contains(&gtid)).then_some(gtid)
         };
         let (meta, job) = (owner.meta(), owner.job());
         let mut statements = Vec::new();

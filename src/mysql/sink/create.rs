@@ -28,7 +28,7 @@ const SCHEMA_DENIED: u16 = 1044;
 
 /// What a table must be like before the job starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Content {
+pub(crate) enum Content {
     /// It will be copied: it must be empty.
     Empty,
     /// The job begins at the present: any rows.
@@ -37,7 +37,12 @@ pub enum Content {
 
 /// Makes sure that the table is there, with the columns of the source's and the content that is needed. Returns whether it was made. `there` as
 /// for `make`.
-pub async fn ensure(session: &mut Session, table: &TableSchema, there: &[TableSchema], content: Content) -> Result<bool, Error> {
+pub(crate) async fn ensure(
+    session: &mut Session,
+    table: &TableSchema,
+    there: &[TableSchema],
+    content: Content,
+) -> Result<bool, Error> {
     let name = &table.name;
     if !table_exists(session, name).await? {
         ensure_schema(session, &name.schema, table.schema_collation.as_deref())
@@ -114,7 +119,7 @@ pub(super) fn statement(table: &TableSchema) -> Result<String, Error> {
 }
 
 /// Columns whose text depends on the time zone of the session.
-pub fn zoned_columns(columns: &[Column]) -> Vec<&str> {
+pub(crate) fn zoned_columns(columns: &[Column]) -> Vec<&str> {
     let is_zoned = |column: &&Column| matches!(column.kind, ColumnKind::Timestamp { .. });
     columns.iter().filter(is_zoned).map(|column| column.name.as_str()).collect()
 }
@@ -169,7 +174,7 @@ pub(super) async fn refuse_rows(session: &mut Session, name: &TableName) -> Resu
 }
 
 /// Makes sure that source and target are two servers. On one, each table would be its own target: every change would come back.
-pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Result<(), Error> {
+pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Result<(), Error> {
     let finding = preflight::check_pair(source_uuid, target_uuid);
     if finding.severity != Severity::Fail {
         return Ok(());

@@ -58,7 +58,7 @@ pub(super) struct DdlExpectation {
 
 impl DdlExpectation {
     /// What the journal is to say before the statement is run.
-    pub fn attempt(&self) -> Attempt {
+    pub(crate) fn attempt(&self) -> Attempt {
         Attempt::Begun {
             before: self.before.clone(),
             after: self.after.clone(),

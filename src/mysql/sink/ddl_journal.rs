@@ -22,7 +22,7 @@ const REFUSED: &str = "refused";
 
 /// A change that was begun and not marked done.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Intent {
+pub(crate) struct Intent {
     /// Number of the group that wrote it.
     pub seq: Seq,
     /// Its transaction.
@@ -34,7 +34,7 @@ pub struct Intent {
 }
 
 /// The change of this job that was begun and not marked done.
-pub async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<Intent>, Error> {
+pub(crate) async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<Intent>, Error> {
     let sql = format!(
         "SELECT seq, gtid, statement, before_hash, after_hash FROM {} WHERE {} AND state = 'intent' ORDER BY seq DESC LIMIT 1",
         meta.table("ddl"),
@@ -73,7 +73,7 @@ fn hashes(attempt: &Attempt) -> (&str, String) {
 
 /// Writes an intent in place of what is there; for the transaction of group `seq`.
 #[must_use]
-pub fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, attempt: &Attempt) -> [String; 2] {
+pub(crate) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, attempt: &Attempt) -> [String; 2] {
     let (before, after) = hashes(attempt);
     [
         format!("DELETE FROM {} WHERE {} AND state = 'intent'", meta.table("ddl"), of_job(job)),
@@ -92,7 +92,7 @@ pub fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, attempt:
 
 /// Notes that the target refused the intent of group `seq`.
 #[must_use]
-pub fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
+pub(crate) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
     format!(
         "UPDATE {} SET after_hash = '{REFUSED}' WHERE {} AND seq = {seq} AND state = 'intent'",
         meta.table("ddl"),
@@ -102,7 +102,7 @@ pub fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
 
 /// Marks the intent of group `seq` done and forgets all but it: for the transaction that holds the new definitions.
 #[must_use]
-pub fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &Gtid) -> [String; 2] {
+pub(crate) fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &Gtid) -> [String; 2] {
     let (table, of_job) = (meta.table("ddl"), of_job(job));
     [
         format!("DELETE FROM {table} WHERE {of_job} AND seq < {seq}"),
@@ -115,7 +115,7 @@ pub fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &Gtid) -> [Stri
 
 /// The marker of a job before and after its renames.
 #[derive(Clone, Debug)]
-pub struct Marker {
+pub(crate) struct Marker {
     meta: Meta,
     before: String,
     after: String,
@@ -124,7 +124,7 @@ pub struct Marker {
 impl Marker {
     /// Names the marker of a job.
     #[must_use]
-    pub fn of(meta: &Meta, job: &JobId) -> Self {
+    pub(crate) fn of(meta: &Meta, job: &JobId) -> Self {
         let hash = hex256(job.to_string().as_bytes());
         let name = |state: &str| format!("ddl_{state}_{}", &hash[..24]);
         Self {
@@ -135,7 +135,7 @@ impl Marker {
     }
 
     /// Makes the marker anew.
-    pub async fn lay_out(&self, session: &mut Session) -> Result<(), Error> {
+    pub(crate) async fn lay_out(&self, session: &mut Session) -> Result<(), Error> {
         self.remove(session).await?;
         let sql = format!(
             "CREATE TABLE {} (one INT PRIMARY KEY) ENGINE=InnoDB",
@@ -145,7 +145,7 @@ impl Marker {
     }
 
     /// Returns whether the statement was executed.
-    pub async fn is_renamed(&self, session: &mut Session) -> Result<bool, Error> {
+    pub(crate) async fn is_renamed(&self, session: &mut Session) -> Result<bool, Error> {
         let sql = format!(
             "SELECT 1 FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
             quote::text(self.meta.schema()),
@@ -156,7 +156,7 @@ impl Marker {
 
     /// Returns one atomic statement that renames the pairs and the marker.
     #[must_use]
-    pub fn rename_statement(&self, pairs: &[(TableName, TableName)]) -> String {
+    pub(crate) fn rename_statement(&self, pairs: &[(TableName, TableName)]) -> String {
         let pairs = pairs.iter().map(|(from, to)| (quote::table(from), quote::table(to)));
         let marker = (self.meta.table(&self.before), self.meta.table(&self.after));
         let all: Vec<String> = pairs.chain([marker]).map(|(from, to)| format!("{from} TO {to}")).collect();
@@ -164,7 +164,7 @@ impl Marker {
     }
 
     /// Drops the marker.
-    pub async fn remove(&self, session: &mut Session) -> Result<(), Error> {
+    pub(crate) async fn remove(&self, session: &mut Session) -> Result<(), Error> {
         let (before, after) = (self.meta.table(&self.before), self.meta.table(&self.after));
         session
             .execute(format!("DROP TABLE IF EXISTS {before}, {after}"))

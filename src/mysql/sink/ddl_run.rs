@@ -70,7 +70,12 @@ impl DdlRun {
     /// Opens the session, ends the session of an earlier owner, and reads how far that owner came. `asks` is set if the change
     /// needs an operator's approval. It holds the number of restarts so far, which must have grown since the job paused at this
     /// change.
-    pub async fn begin(ddl: &Ddl, asks: Option<u64>, wanted: &Wanted, writer: &mut TransactionWriter) -> Result<Self, Error> {
+    pub(crate) async fn begin(
+        ddl: &Ddl,
+        asks: Option<u64>,
+        wanted: &Wanted,
+        writer: &mut TransactionWriter,
+    ) -> Result<Self, Error> {
         let (meta, job) = (writer.owner().meta().clone(), writer.owner().job().clone());
         let mut session = writer.owner().connect_for_schema_change().await?;
         let progress = writer.committed().get().clone();
@@ -117,7 +122,7 @@ impl DdlRun {
     }
 
     /// Commits the intent, unless one is there.
-    pub async fn record_intent(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
+    pub(crate) async fn record_intent(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
         if self.is_returning || self.attempt.is_begun() || self.is_executed() {
             return Ok(());
         }
@@ -136,7 +141,7 @@ impl DdlRun {
     }
 
     /// Notes that the target refused the statement, if that is why it failed: whoever tries again need not guess whether it was run.
-    pub async fn record_refusal(&self, writer: &mut TransactionWriter) -> Result<(), Error> {
+    pub(crate) async fn record_refusal(&self, writer: &mut TransactionWriter) -> Result<(), Error> {
         if !self.is_refused {
             return Ok(());
         }
@@ -146,7 +151,7 @@ impl DdlRun {
     }
 
     /// Commits that it is done: the new definitions, the copy, and progress with its GTID.
-    pub async fn commit(mut self, outcome: &DdlOutcome, writer: &mut TransactionWriter) -> Result<Seq, Error> {
+    pub(crate) async fn commit(mut self, outcome: &DdlOutcome, writer: &mut TransactionWriter) -> Result<Seq, Error> {
         let next = next_progress(writer, &self.ddl, outcome);
         let inside = ddl_journal::done_statements(&self.meta, &self.job, self.seq, &self.ddl.gtid);
         let seq = writer.commit(&inside, next, self.ddl.commit_us).await?;
@@ -161,7 +166,7 @@ impl DdlRun {
     }
 
     /// Finds out what comes of it and whether it was run already; the tables of the job stay as they are.
-    pub async fn predict(&mut self) -> Result<(), Error> {
+    pub(crate) async fn predict(&mut self) -> Result<(), Error> {
         let Some(DdlStep::Execute { table }) = self.ddl.steps.first() else {
             return Ok(());
         };
@@ -195,7 +200,7 @@ impl DdlRun {
     }
 
     /// Does what is to be done; may take as long as the server needs.
-    pub async fn run(&mut self) -> Result<DdlOutcome, Error> {
+    pub(crate) async fn run(&mut self) -> Result<DdlOutcome, Error> {
         if let Some(made) = self.made_by_peer.take() {
             let followed = self.follow_made_table(&made).await;
             return followed.map_err(|error| self.explain(error));

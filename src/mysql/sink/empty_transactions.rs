@@ -30,7 +30,7 @@ impl Default for EmptyTransactions {
 
 impl EmptyTransactions {
     /// Adds a group that has nothing to write.
-    pub fn add(&mut self, group: Group) {
+    pub(crate) fn add(&mut self, group: Group) {
         let all = self.group.get_or_insert_default();
         all.added.union(&group.added);
         all.position = group.position;
@@ -39,23 +39,23 @@ impl EmptyTransactions {
     }
 
     /// All of them as one group; `None` if there are none.
-    pub fn group(&self) -> Option<&Group> {
+    pub(crate) fn group(&self) -> Option<&Group> {
         self.group.as_ref()
     }
 
     /// Progress was not written for so long that they are to be committed alone.
-    pub fn are_due(&self) -> bool {
+    pub(crate) fn are_due(&self) -> bool {
         self.group.is_some() && self.written_at.elapsed() >= PROGRESS_EVERY
     }
 
     /// Takes them; whoever does commits them.
-    pub fn take(&mut self) -> Option<Group> {
+    pub(crate) fn take(&mut self) -> Option<Group> {
         self.written_at = Instant::now();
         self.group.take()
     }
 
     /// Adds them to a group that is about to be committed behind them.
-    pub fn join(&mut self, group: &mut Group) {
+    pub(crate) fn join(&mut self, group: &mut Group) {
         if let Some(empty) = self.take() {
             group.added.union(&empty.added);
         }

@@ -28,13 +28,13 @@ const CONTROL_SETTINGS: &str = "SET SESSION autocommit = 1, transaction_isolatio
 pub(super) const DEATHS_COLUMN: &str = "deaths INT UNSIGNED NOT NULL DEFAULT 0";
 
 /// Sets up a session for the meta tables.
-pub async fn prepare_control(session: &mut Session) -> Result<(), Error> {
+pub(crate) async fn prepare_control(session: &mut Session) -> Result<(), Error> {
     session.execute(CONTROL_SETTINGS).await.map(drop)
 }
 
 /// Makes this owner the newest one and ends the sessions of all older ones. A row that was fenced out (`shut`), or that another peer
 /// has just taken, is given only to a peer that has heard of that.
-pub async fn acquire(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Epoch, Error> {
+pub(crate) async fn acquire(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Epoch, Error> {
     ensure_row(session, meta, request).await?;
     let Some(epoch) = bump(session, meta, request).await? else {
         return Err(not_taken(session, meta, request).await?);
@@ -99,7 +99,7 @@ async fn not_taken(session: &mut Session, meta: &Meta, request: &AcquireRequest)
 }
 
 /// Returns how many owners before this one ended right after they took the job, one after the other.
-pub async fn deaths(session: &mut Session, meta: &Meta, job: &JobId) -> Result<u32, Error> {
+pub(crate) async fn deaths(session: &mut Session, meta: &Meta, job: &JobId) -> Result<u32, Error> {
     let sql = format!("SELECT deaths FROM {} WHERE {}", meta.table("fence"), of_job(job));
     Ok(session.first(sql).await?.unwrap_or_default())
 }
@@ -177,7 +177,7 @@ async fn bump_both(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -
 }
 
 /// Returns what a refused commit means: there is a newer owner, or progress is at another number.
-pub async fn lost(control: &mut Session, meta: &Meta, job: &JobId, held: Epoch) -> Result<Error, Error> {
+pub(crate) async fn lost(control: &mut Session, meta: &Meta, job: &JobId, held: Epoch) -> Result<Error, Error> {
     let found = read(control, meta, job).await?.map(|row| row.epoch);
     if found == Some(held) {
         return Ok(Error::WrongPredecessor { held });
@@ -186,7 +186,7 @@ pub async fn lost(control: &mut Session, meta: &Meta, job: &JobId, held: Epoch) 
 }
 
 /// Reads the fence row; `None` if there is none.
-pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<FenceRow>, Error> {
+pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<FenceRow>, Error> {
     type Columns = (String, String, u64, String, String, u64, u64, String, String, Option<i64>);
     let sql = format!(
         "SELECT f.cluster_id, f.life, f.epoch, f.owner, f.owner_name, f.boot, f.src_epoch, f.src_owner, \
@@ -219,7 +219,13 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Opt
 
 /// Releases the job but keeps the epoch. The next owner need not wait, except for the session `ending`, which stays registered.
 /// Returns false if this owner had lost the job already.
-pub async fn release(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, ending: Option<u32>) -> Result<bool, Error> {
+pub(crate) async fn release(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    epoch: Epoch,
+    ending: Option<u32>,
+) -> Result<bool, Error> {
     let sql = format!(
         "UPDATE {} SET owner = '', owner_name = '' WHERE {} AND epoch = {epoch}",
         meta.table("fence"),
@@ -237,7 +243,7 @@ pub async fn release(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epo
 }
 
 /// Ends the owner if there is one, of whatever instance of the job: raises the epoch and ends older sessions. Returns false if there is no row.
-pub async fn end_owner(session: &mut Session, meta: &Meta, job: &JobId) -> Result<bool, Error> {
+pub(crate) async fn end_owner(session: &mut Session, meta: &Meta, job: &JobId) -> Result<bool, Error> {
     if read(session, meta, job).await?.is_none() {
         return Ok(false);
     }

@@ -19,18 +19,18 @@ const EXACT_POWER_MAX: i32 = 22;
 
 /// The column types that occur in JSON (`enum_field_types`).
 mod column_type {
-    pub const TIMESTAMP: u8 = 7;
-    pub const DATE: u8 = 10;
-    pub const TIME: u8 = 11;
-    pub const DATETIME: u8 = 12;
-    pub const VARCHAR: u8 = 15;
-    pub const BIT: u8 = 16;
-    pub const DECIMAL: u8 = 246;
-    pub const TINY_BLOB: u8 = 249;
-    pub const MEDIUM_BLOB: u8 = 250;
-    pub const LONG_BLOB: u8 = 251;
-    pub const BLOB: u8 = 252;
-    pub const STRING: u8 = 254;
+    pub(crate) const TIMESTAMP: u8 = 7;
+    pub(crate) const DATE: u8 = 10;
+    pub(crate) const TIME: u8 = 11;
+    pub(crate) const DATETIME: u8 = 12;
+    pub(crate) const VARCHAR: u8 = 15;
+    pub(crate) const BIT: u8 = 16;
+    pub(crate) const DECIMAL: u8 = 246;
+    pub(crate) const TINY_BLOB: u8 = 249;
+    pub(crate) const MEDIUM_BLOB: u8 = 250;
+    pub(crate) const LONG_BLOB: u8 = 251;
+    pub(crate) const BLOB: u8 = 252;
+    pub(crate) const STRING: u8 = 254;
 }
 
 /// Appends an expression whose value is this document (JSONB).

@@ -15,7 +15,7 @@ use crate::mysql::sink::json_literal;
 const ASCII_COMPATIBLE: [&str; 4] = ["utf8mb4", "utf8mb3", "latin1", "ascii"];
 
 /// Appends the literal of a value; `None` is NULL.
-pub fn push(sql: &mut String, column: &Column, raw: Option<&[u8]>) -> Result<(), ValueError> {
+pub(crate) fn push(sql: &mut String, column: &Column, raw: Option<&[u8]>) -> Result<(), ValueError> {
     let Some(raw) = raw else {
         sql.push_str("NULL");
         return Ok(());
@@ -52,7 +52,12 @@ pub fn push(sql: &mut String, column: &Column, raw: Option<&[u8]>) -> Result<(),
 }
 
 /// Appends a condition that holds for exactly this value and no other: bytes for strings, NULL equal to NULL.
-pub fn push_exact_match(sql: &mut String, column: &Column, quoted_name: &str, raw: Option<&[u8]>) -> Result<(), ValueError> {
+pub(crate) fn push_exact_match(
+    sql: &mut String,
+    column: &Column,
+    quoted_name: &str,
+    raw: Option<&[u8]>,
+) -> Result<(), ValueError> {
     let Some(bytes) = raw else {
         let _ = write!(sql, "{quoted_name} IS NULL");
         return Ok(());

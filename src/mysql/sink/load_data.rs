@@ -21,13 +21,13 @@ use crate::mysql::sink::literal;
 use crate::mysql::sink::statement::TableSql;
 
 /// Bytes of text in one statement (guess: as many rows as ten INSERTs; two of them are in memory at once).
-pub const LOAD_BYTES: usize = 2 << 20;
+pub(crate) const LOAD_BYTES: usize = 2 << 20;
 /// Bytes handed to the connection at once: a packet of the protocol each.
 const PACKET_BYTES: usize = 256 << 10;
 
 /// What the server did with the rows of one statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Loaded {
+pub(crate) struct Loaded {
     /// Rows it wrote.
     pub rows: u64,
     /// Its warnings; a row that it refused is one.
@@ -36,7 +36,7 @@ pub struct Loaded {
 
 /// Returns the statement for a table; `None` if it has a column whose text the server could read as another value.
 #[must_use]
-pub fn statement(table: &TableSql) -> Option<String> {
+pub(crate) fn statement(table: &TableSql) -> Option<String> {
     let columns = &table.table().schema.columns;
     if table.written().is_empty() || !table.written().iter().all(|at| is_exact(&columns[*at].kind)) {
         return None;
@@ -80,7 +80,12 @@ fn is_exact(kind: &ColumnKind) -> bool {
 ///
 /// # Errors
 /// The row does not fit the table.
-pub fn push_row<'a>(text: &mut Vec<u8>, table: &TableSql, row: &'a Row, values: &mut Vec<Option<&'a [u8]>>) -> Result<(), Error> {
+pub(crate) fn push_row<'a>(
+    text: &mut Vec<u8>,
+    table: &TableSql,
+    row: &'a Row,
+    values: &mut Vec<Option<&'a [u8]>>,
+) -> Result<(), Error> {
     let split = table.table().layout.split(&row.0, values);
     split.map_err(|error| table.bad_row(error.to_string()))?;
     for (number, at) in table.written().iter().enumerate() {
@@ -139,7 +144,7 @@ fn push_escaped(text: &mut Vec<u8>, bytes: &[u8]) {
 ///
 /// # Errors
 /// The connection failed.
-pub async fn is_allowed(session: &mut Session) -> Result<bool, Error> {
+pub(crate) async fn is_allowed(session: &mut Session) -> Result<bool, Error> {
     Ok(session.first::<u64>("SELECT @@local_infile").await? == Some(1))
 }
 
@@ -147,7 +152,7 @@ pub async fn is_allowed(session: &mut Session) -> Result<bool, Error> {
 ///
 /// # Errors
 /// The server refuses it (nothing was written), or the connection is gone.
-pub async fn load(session: &mut Session, statement: &str, text: Vec<u8>) -> Result<Loaded, Error> {
+pub(crate) async fn load(session: &mut Session, statement: &str, text: Vec<u8>) -> Result<Loaded, Error> {
     let loading = session.within(ROWS_LIMIT, "rows of the copy", async |conn| {
         let mut rest = Bytes::from(text);
         let mut packets = Vec::with_capacity(rest.len().div_ceil(PACKET_BYTES));

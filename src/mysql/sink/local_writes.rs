@@ -69,14 +69,14 @@ pub(super) struct ResolvedChange {
 
 impl LocalWrites {
     /// Begins to read the target's binary log behind the transactions that the source has.
-    pub async fn follow(
+    pub(crate) async fn follow(
         job: &ApplyJob,
         owner: &Owner,
         tables: &GroupTables,
         acknowledged: &GtidSet,
         source_uuid: &str,
     ) -> Result<Self, Error> {
-        let sink = job.spec.sink.mysql();
+        let sink = job.spec.require_mysql("reverse_job").map_err(Error::unsuitable)?;
         let options = ReaderOptions::of_job(&job.cluster_id, owner.job(), 0, acknowledged.clone(), HEARTBEAT);
         let schemas = tables.in_order().into_iter().map(|(id, table)| (id, table.schema.clone()));
         let mut reader = BinlogReader::open(&sink.endpoint, options, Scope::of(schemas.collect(), &[], None))
@@ -127,13 +127,13 @@ impl LocalWrites {
     }
 
     /// Returns a wait until the log is read up to where it ends now, or reading has failed.
-    pub async fn reading(&self, control: &mut Session) -> Result<impl Future<Output = bool> + use<>, Error> {
+    pub(crate) async fn reading(&self, control: &mut Session) -> Result<impl Future<Output = bool> + use<>, Error> {
         let (end, mut read) = (binlog_end(control).await?, self.read.clone());
         Ok(async move { read.wait_for(|read| is_at_or_after(read, &end)).await.is_ok() })
     }
 
     /// Returns when every change is known that was committed before this call. For the rows that the caller has locked, those are all.
-    pub async fn catch_up(&mut self, control: &mut Session) -> Result<(), Error> {
+    pub(crate) async fn catch_up(&mut self, control: &mut Session) -> Result<(), Error> {
         let is_read = timeout(LOCKED_WAIT_MAX, self.reading(control).await?).await;
         if is_read == Ok(true) {
             return Ok(());
@@ -150,7 +150,7 @@ impl LocalWrites {
     }
 
     /// Whether the target has changed a row of this group without the source knowing.
-    pub async fn collides(&self, group: &Group) -> Result<bool, Error> {
+    pub(crate) async fn collides(&self, group: &Group) -> Result<bool, Error> {
         let journal = self.journal.lock().await;
         for (part, change) in group.changes_in_order() {
             for touched in key_changes(&journal.tables, change)? {
@@ -163,7 +163,7 @@ impl LocalWrites {
     }
 
     /// Decides about a change of the transaction `part`; `None` if the source knew all that the target did to the row.
-    pub async fn resolve(
+    pub(crate) async fn resolve(
         &self,
         policy: OnConflict,
         part: &TxnPart,
@@ -209,7 +209,7 @@ impl LocalWrites {
     }
 
     /// Forgets changes that every transaction still to come knows of.
-    pub async fn forget(&self, acknowledged: &GtidSet) {
+    pub(crate) async fn forget(&self, acknowledged: &GtidSet) {
         let mut journal = self.journal.lock().await;
         journal.versions.forget(acknowledged);
         journal.applied.forget(acknowledged);

@@ -19,10 +19,10 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::meta::{Meta, of_job};
 
 /// Between two looks.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for an answer. The server ends the query itself after half of it.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// Looks in a row that must find nobody before the last one found is forgotten: a row statement gives up after 2 s and is tried again, and
+/// Polls in a row that must find nobody before the last one found is forgotten: a row statement gives up after 2 s and is tried again, and
 /// between two tries it waits for nobody.
 const MISSES_MAX: u32 = 3;
 
@@ -41,9 +41,9 @@ pub(super) async fn watch(spec: &MysqlSink, job: &JobId, meter: &SinkMeter) -> I
         reported: None,
     };
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         if meter.may_wait_for_a_lock() {
-            watch.look(meter).await;
+            watch.inspect(meter).await;
         } else if watch.session.is_some() {
             watch.missed(meter);
             if watch.misses >= MISSES_MAX {
@@ -64,7 +64,7 @@ struct LockWatch<'a> {
 }
 
 impl LockWatch<'_> {
-    async fn look(&mut self, meter: &SinkMeter) {
+    async fn inspect(&mut self, meter: &SinkMeter) {
         let found = match self.find().await {
             Ok(found) => found,
             Err(error) => {

@@ -11,7 +11,7 @@ use crate::mysql::error::Error;
 use crate::mysql::sink::target::Target;
 
 /// How often it looks for something to do.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two pings: the server ends a connection of rows after 20 s of silence.
 const PING_EVERY: Duration = Duration::from_secs(5);
 /// Between two heartbeats when nothing is committed; other peers wait 3 s for one.
@@ -32,7 +32,7 @@ impl Default for Maintenance {
     fn default() -> Self {
         let now = Instant::now();
         Self {
-            due_at: now + LOOK_EVERY,
+            due_at: now + POLL_INTERVAL,
             pinged_at: now,
             triggers_at: now,
             heartbeat_at: now,
@@ -42,24 +42,24 @@ impl Default for Maintenance {
 
 impl Maintenance {
     /// Waits until `run` is due. Cancel safe.
-    pub async fn due(&self) {
+    pub(crate) async fn due(&self) {
         sleep_until(self.due_at).await;
     }
 
     /// `run` is due.
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         Instant::now() >= self.due_at
     }
 
     /// Records a commit, which shows other peers that the owner is alive just as a heartbeat does.
-    pub fn committed(&mut self) {
+    pub(crate) fn committed(&mut self) {
         self.heartbeat_at = Instant::now();
     }
 
     /// Does what is due. `is_between`: nothing is in flight, and no transaction is open.
-    pub async fn run(&mut self, target: &mut Target, meter: &SinkMeter, is_between: bool) -> Result<(), Error> {
+    pub(crate) async fn run(&mut self, target: &mut Target, meter: &SinkMeter, is_between: bool) -> Result<(), Error> {
         let now = Instant::now();
-        self.due_at = now + LOOK_EVERY;
+        self.due_at = now + POLL_INTERVAL;
         if now - self.pinged_at >= PING_EVERY {
             target.ping().await?;
             self.pinged_at = now;

@@ -38,14 +38,14 @@ struct PartInFlight {
 
 impl MultipartTransaction {
     /// Begins one. Until `commit` or `abort` the writer must not write anything else.
-    pub async fn begin(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
+    pub(crate) async fn begin(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
         self.conflicts = RowConflicts::default();
         self.is_begun = false;
         writer.prepare_row_events().await
     }
 
     /// Sends one part to the server, when the one before has completed. After an error nothing of the transaction is left.
-    pub async fn submit(
+    pub(crate) async fn submit(
         &mut self,
         part: Arc<Group>,
         writer: &mut TransactionWriter,
@@ -80,12 +80,12 @@ impl MultipartTransaction {
     }
 
     /// The part in flight is executed.
-    pub fn is_part_executed(&self) -> bool {
+    pub(crate) fn is_part_executed(&self) -> bool {
         self.in_flight.as_ref().is_some_and(|part| part.task.is_finished())
     }
 
     /// Waits for the part that is in flight. After an error nothing of the transaction is left.
-    pub async fn complete(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
+    pub(crate) async fn complete(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
         let Some(PartInFlight { task, part, has_events }) = self.in_flight.take() else {
             return Ok(());
         };
@@ -106,7 +106,7 @@ impl MultipartTransaction {
     }
 
     /// Applies its last part and commits.
-    pub async fn commit(
+    pub(crate) async fn commit(
         &mut self,
         last: Arc<Group>,
         writer: &mut TransactionWriter,
@@ -130,7 +130,7 @@ impl MultipartTransaction {
     }
 
     /// Rolls it back.
-    pub async fn abort(&mut self, writer: &mut TransactionWriter, queue: &mut CommitQueue) -> Result<(), Error> {
+    pub(crate) async fn abort(&mut self, writer: &mut TransactionWriter, queue: &mut CommitQueue) -> Result<(), Error> {
         if let Some(PartInFlight { task, .. }) = self.in_flight.take() {
             let (session, _) = joined(task.await);
             self.spare = Some(writer.replace_session(session));
@@ -140,7 +140,7 @@ impl MultipartTransaction {
     }
 
     /// Keeps the connection alive that stands in for the writer's.
-    pub async fn ping(&mut self) -> Result<(), Error> {
+    pub(crate) async fn ping(&mut self) -> Result<(), Error> {
         match &mut self.spare {
             Some(spare) => spare.session().ping().await,
             None => Ok(()),

@@ -26,7 +26,7 @@ impl OldRange {
     ///
     /// # Errors
     /// A border of the chunk does not fit the table.
-    pub fn of(sql: &TableSql, chunk: &Chunk) -> Result<Self, Error> {
+    pub(crate) fn of(sql: &TableSql, chunk: &Chunk) -> Result<Self, Error> {
         let table = Arc::clone(sql.table());
         let Some(key) = &table.schema.key else {
             return Err(Error::BadRow {
@@ -43,7 +43,7 @@ impl OldRange {
     }
 
     /// Returns the query that counts the rows in the range, up to `rows` + 1.
-    pub fn count(&self, rows: u64) -> String {
+    pub(crate) fn count(&self, rows: u64) -> String {
         format!(
             "SELECT COUNT(*) FROM (SELECT 1 FROM {} FORCE INDEX ({}) WHERE {} LIMIT {}) AS old",
             self.name,
@@ -54,7 +54,7 @@ impl OldRange {
     }
 
     /// Deletes all rows.
-    pub fn delete(&self) -> CheckedStatement {
+    pub(crate) fn delete(&self) -> CheckedStatement {
         let Self {
             name, index, condition, ..
         } = self;
@@ -64,7 +64,7 @@ impl OldRange {
     }
 
     /// Deletes so many rows at most.
-    pub fn delete_some(&self, rows: u64) -> CheckedStatement {
+    pub(crate) fn delete_some(&self, rows: u64) -> CheckedStatement {
         self.checked(format!("DELETE FROM {} WHERE {} LIMIT {rows}", self.name, self.condition))
     }
 

@@ -35,7 +35,7 @@ pub(super) struct Owner {
 
 impl Owner {
     /// Takes the fence with a new epoch and ends the sessions of all older owners.
-    pub async fn acquire(spec: &MysqlSink, request: &AcquireRequest) -> Result<Self, Error> {
+    pub(crate) async fn acquire(spec: &MysqlSink, request: &AcquireRequest) -> Result<Self, Error> {
         let meta = Meta::new(&spec.meta_schema);
         let mut control = Session::connect(&spec.endpoint).await?;
         fence::prepare_control(&mut control).await?;
@@ -55,54 +55,54 @@ impl Owner {
     }
 
     /// The epoch it writes with.
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.epoch
     }
 
     /// How many owners before it ended right after they took the job, one after the other.
-    pub fn deaths_before(&self) -> u32 {
+    pub(crate) fn deaths_before(&self) -> u32 {
         self.deaths_before
     }
 
     /// The job it owns.
-    pub fn job(&self) -> &JobId {
+    pub(crate) fn job(&self) -> &JobId {
         &self.job
     }
 
     /// Peer's own tables in the target.
-    pub fn meta(&self) -> &Meta {
+    pub(crate) fn meta(&self) -> &Meta {
         &self.meta
     }
 
     /// The target server.
-    pub fn server_uuid(&self) -> &str {
+    pub(crate) fn server_uuid(&self) -> &str {
         self.control.server_uuid()
     }
 
     /// With a loop guard, sessions that are opened from now on mark their DDL as coming from this server.
-    pub fn set_source(&mut self, server_uuid: &str) {
+    pub(crate) fn set_source(&mut self, server_uuid: &str) {
         if self.has_loop_guard {
             self.origin = Origin::default().through(server_uuid);
         }
     }
 
     /// Whether what it writes must be marked with its origin.
-    pub fn has_loop_guard(&self) -> bool {
+    pub(crate) fn has_loop_guard(&self) -> bool {
         self.has_loop_guard
     }
 
     /// Returns the origin with which its sessions mark their DDL.
-    pub fn origin(&self) -> &Origin {
+    pub(crate) fn origin(&self) -> &Origin {
         &self.origin
     }
 
     /// The session for questions and for peer's own tables.
-    pub fn control(&mut self) -> &mut Session {
+    pub(crate) fn control(&mut self) -> &mut Session {
         &mut self.control
     }
 
     /// Opens a connection that writes rows.
-    pub async fn connect(&mut self) -> Result<ApplySession, Error> {
+    pub(crate) async fn connect(&mut self) -> Result<ApplySession, Error> {
         let mut session = ApplySession::connect(&self.endpoint).await?;
         session.session().set_origin(self.origin.clone());
         self.register(session.session()).await?;
@@ -110,7 +110,7 @@ impl Owner {
     }
 
     /// Opens a session for statements that change tables.
-    pub async fn connect_for_ddl(&mut self) -> Result<Session, Error> {
+    pub(crate) async fn connect_for_ddl(&mut self) -> Result<Session, Error> {
         let mut session = Session::connect_for_rows(&self.endpoint).await?;
         session.set_origin(self.origin.clone());
         self.register(&mut session).await?;
@@ -119,7 +119,7 @@ impl Owner {
     }
 
     /// Opens the job's only session for a schema change of the source. Such a session of an older owner is killed.
-    pub async fn connect_for_schema_change(&mut self) -> Result<Session, Error> {
+    pub(crate) async fn connect_for_schema_change(&mut self) -> Result<Session, Error> {
         let mut session = self.connect_for_ddl().await?;
         ddl_session::lock(&mut session, &mut self.control, &self.job).await?;
         match self.fence().await?.map(|row| row.epoch) {
@@ -140,22 +140,22 @@ impl Owner {
     }
 
     /// Forgets a connection that is closed.
-    pub async fn forget(&mut self, conn_id: u32) -> Result<(), Error> {
+    pub(crate) async fn forget(&mut self, conn_id: u32) -> Result<(), Error> {
         registered_session::unregister(&mut self.control, &self.meta, &self.job, self.epoch, conn_id).await
     }
 
     /// Ends a connection whose statement would outlive it.
-    pub async fn kill(&mut self, conn_id: u32) -> Result<(), Error> {
+    pub(crate) async fn kill(&mut self, conn_id: u32) -> Result<(), Error> {
         registered_session::kill(&mut self.control, conn_id.into()).await
     }
 
     /// The statement that moves progress on and fails when this owner is not the newest one any more; COMMIT follows it.
-    pub fn progress_statement(&self, commit: &ProgressCommit) -> String {
+    pub(crate) fn progress_statement(&self, commit: &ProgressCommit) -> String {
         progress_statement(&self.meta, &self.job, self.epoch, commit)
     }
 
     /// Explains why a transaction failed that is rolled back already.
-    pub async fn explain(&mut self, failure: GroupFailure, statements: &[CheckedStatement]) -> Error {
+    pub(crate) async fn explain(&mut self, failure: GroupFailure, statements: &[CheckedStatement]) -> Error {
         match failure {
             GroupFailure::Commit(error) if error.server_code() == Some(REFUSED) => {
                 match fence::lost(&mut self.control, &self.meta, &self.job, self.epoch).await {
@@ -180,7 +180,7 @@ impl Owner {
     }
 
     /// Records the peer that is about to run the source task, and returns the number of that task.
-    pub async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, Error> {
+    pub(crate) async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, Error> {
         let before = self.fence().await?.map(|row| row.src_epoch).unwrap_or_default();
         let next = SourceEpoch(before.0 + 1);
         let sql = format!(
@@ -197,25 +197,25 @@ impl Owner {
     }
 
     /// The fence row as it is now.
-    pub async fn fence(&mut self) -> Result<Option<FenceRow>, Error> {
+    pub(crate) async fn fence(&mut self) -> Result<Option<FenceRow>, Error> {
         fence::read(&mut self.control, &self.meta, &self.job).await
     }
 
     /// Tells others that this owner is alive although it commits nothing.
-    pub async fn send_heartbeat(&mut self) -> Result<(), Error> {
+    pub(crate) async fn send_heartbeat(&mut self) -> Result<(), Error> {
         let sql = heartbeat_statement(&self.meta, &self.job, self.epoch);
         self.control.execute(sql).await.map(drop)
     }
 
     /// Releases the job. The next owner need not wait, except for the session `ending`, which was killed a moment ago.
-    pub async fn release(mut self, ending: Option<u32>) -> Result<(), Error> {
+    pub(crate) async fn release(mut self, ending: Option<u32>) -> Result<(), Error> {
         let outcome = fence::release(&mut self.control, &self.meta, &self.job, self.epoch, ending).await;
         self.control.close().await;
         outcome.map(drop)
     }
 
     /// Closes the control session and leaves the fence as it is.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         self.control.close().await;
     }
 }

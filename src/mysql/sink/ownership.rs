@@ -4,7 +4,7 @@
 //! `submit --adopt`, `purge --target` and `conflicts`. Each call opens a session and closes it. `fence` keeps the law of epochs; whoever changes
 //! something here ends the owner first.
 
-use crate::core::apply::conflict::TargetLook;
+use crate::core::apply::conflict::TargetInspection;
 use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId};
 use crate::core::job::spec::MysqlSink;
 use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
@@ -211,9 +211,9 @@ impl OwnershipStore for Ownership {
         Ok(row)
     }
 
-    async fn inspect_progress(&self, job: &JobId) -> Result<TargetLook, Error> {
+    async fn inspect_progress(&self, job: &JobId) -> Result<TargetInspection, Error> {
         let Some(mut session) = self.open().await? else {
-            return Ok(TargetLook::default());
+            return Ok(TargetInspection::default());
         };
         let sql = format!("SELECT gtid_set FROM {} WHERE {}", self.meta.table("progress"), of_job(job));
         let text: Option<String> = session.first(sql).await?;
@@ -221,7 +221,7 @@ impl OwnershipStore for Ownership {
             .map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
         let list = conflict_store::read(&mut session, &self.meta, job).await?;
         session.close().await;
-        Ok(TargetLook { executed, list })
+        Ok(TargetInspection { executed, list })
     }
 
     async fn earlier(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Error> {

@@ -13,7 +13,7 @@ use crate::mysql::session::Session;
 
 /// Statements to be sent as one COM_QUERY.
 #[derive(Clone, Debug, Default)]
-pub struct Packet {
+pub(crate) struct Packet {
     sql: String,
     statements: usize,
 }
@@ -21,7 +21,7 @@ pub struct Packet {
 /// The statement that failed, and why. The ones before it took effect, the ones behind it did not run. When the connection
 /// is gone, `statement` is only a lower bound and the outcome is unknown.
 #[derive(Debug)]
-pub struct PacketError {
+pub(crate) struct PacketError {
     /// Index of the statement.
     pub statement: usize,
     /// What happened.
@@ -30,7 +30,7 @@ pub struct PacketError {
 
 impl Packet {
     /// Appends a statement; returns its index.
-    pub fn push(&mut self, statement: &str) -> usize {
+    pub(crate) fn push(&mut self, statement: &str) -> usize {
         if self.statements > 0 {
             self.sql.push_str(";\n");
         }
@@ -41,18 +41,23 @@ impl Packet {
 
     /// Bytes so far.
     #[must_use]
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.sql.len()
     }
 
     /// Nothing was pushed.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.statements == 0
     }
 
     /// Sends it and reads every answer: the affected rows of each statement.
-    pub async fn run(&self, session: &mut Session, operation: &'static str, limit: Duration) -> Result<Vec<u64>, PacketError> {
+    pub(crate) async fn run(
+        &self,
+        session: &mut Session,
+        operation: &'static str,
+        limit: Duration,
+    ) -> Result<Vec<u64>, PacketError> {
         let mut counts = Vec::with_capacity(self.statements);
         let outcome = session
             .within(limit, operation, async |conn| {

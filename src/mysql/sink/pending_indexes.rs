@@ -56,14 +56,14 @@ impl IndexBuild {
     }
 
     /// Waits until it has ended. Cancel safe.
-    pub async fn ended(&mut self) {
+    pub(crate) async fn ended(&mut self) {
         if self.outcome.is_none() {
             self.outcome = Some(joined((&mut self.task).await));
         }
     }
 
     /// Commits that the table has its indexes now, and returns its copy row; `None` if the server does not build them beside changes.
-    pub async fn commit(mut self, writer: &mut TransactionWriter) -> Result<Option<CopyRow>, Error> {
+    pub(crate) async fn commit(mut self, writer: &mut TransactionWriter) -> Result<Option<CopyRow>, Error> {
         self.ended().await;
         writer.owner().forget(self.conn_id).await?;
         match self.outcome {
@@ -98,7 +98,7 @@ pub(super) struct PendingIndexes {
 
 impl PendingIndexes {
     /// Waits until `proceed` has something to do. `is_due`: a table has all its rows and may lack indexes. Cancel safe.
-    pub async fn due(&mut self, is_due: bool) {
+    pub(crate) async fn due(&mut self, is_due: bool) {
         match &mut self.build {
             Some(build) => build.ended().await,
             None if is_due => {}
@@ -107,12 +107,12 @@ impl PendingIndexes {
     }
 
     /// Returns whether a build is running during which nothing may be written.
-    pub fn is_exclusive(&self) -> bool {
+    pub(crate) fn is_exclusive(&self) -> bool {
         self.build.as_ref().is_some_and(|build| build.is_exclusive)
     }
 
     /// Commits that a table has its indexes, which is returned, or begins the next build. Does not wait for one; nothing may be in flight.
-    pub async fn proceed(&mut self, writer: &mut TransactionWriter) -> Result<Option<CopyRow>, Error> {
+    pub(crate) async fn proceed(&mut self, writer: &mut TransactionWriter) -> Result<Option<CopyRow>, Error> {
         let (mut next, mut is_exclusive) = (None, false);
         if let Some(build) = self.build.take_if(|build| build.task.is_finished()) {
             let table = build.table.clone();
@@ -137,7 +137,7 @@ impl PendingIndexes {
 
     /// Returns the next index build that must end before a change that needs the indexes of these tables, and starts it if
     /// necessary. `None` if there is none left.
-    pub async fn build_before(
+    pub(crate) async fn build_before(
         &mut self,
         is_needed: &(dyn Fn(&CopyRow) -> bool + Sync),
         writer: &mut TransactionWriter,
@@ -153,7 +153,7 @@ impl PendingIndexes {
     }
 
     /// Ends the build that is running, whose ALTER would outlive its connection. Returns the number of that connection.
-    pub async fn end(self, owner: &mut Owner) -> Option<u32> {
+    pub(crate) async fn end(self, owner: &mut Owner) -> Option<u32> {
         let build = self.build?;
         // An owner that cannot end it leaves it to the next one.
         drop(owner.kill(build.conn_id).await);

@@ -13,11 +13,11 @@ use crate::mysql::sink::fence::IS_FENCED;
 use crate::mysql::sink::meta::{Meta, job_values};
 
 /// Longest wait for the answer to a commit; after it the outcome is unknown (docs/algorithms/fenced-commit.md).
-pub const COMMIT_LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const COMMIT_LIMIT: Duration = Duration::from_secs(30);
 /// The out-of-range error that `NO_NUMBER` raises: progress has another epoch or number, or its row is missing.
-pub const REFUSED: u16 = 1690;
+pub(crate) const REFUSED: u16 = 1690;
 /// The invalid-JSON error that a guard raises when a statement affected the wrong number of rows.
-pub const WRONG_COUNT: u16 = 3141;
+pub(crate) const WRONG_COUNT: u16 = 3141;
 
 /// An expression that overflows in any `sql_mode`, but only when it is evaluated. A subquery of two rows would fail too, but
 /// costs the server 0.1 ms to prepare even when it is not evaluated.
@@ -26,7 +26,7 @@ const NO_DOCUMENT: &str = "JSON_LENGTH('rows')";
 
 /// What progress becomes.
 #[derive(Clone, Debug)]
-pub struct ProgressCommit {
+pub(crate) struct ProgressCommit {
     /// Number of this group.
     pub seq: Seq,
     /// All GTIDs that are in the target with it, canonical text.
@@ -46,7 +46,7 @@ pub struct ProgressCommit {
 /// It does not read the fence, because a subquery costs the server 0.1 to 0.2 ms. Instead each new owner writes its epoch into
 /// the progress row too. If that row is missing, the INSERT collides with the sentinel row (`meta`) and fails the same check.
 #[must_use]
-pub fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &ProgressCommit) -> String {
+pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &ProgressCommit) -> String {
     let (seq, before) = (commit.seq, commit.seq.0 - 1);
     let seq_after = if IS_FENCED {
         format!("IF(seq = {before} AND epoch = {epoch}, {seq}, {NO_NUMBER} + seq)")
@@ -71,14 +71,14 @@ pub fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &Progr
 
 /// The same statement, which also fails when the one before it did not affect `expected` rows.
 #[must_use]
-pub fn expecting(progress_statement: &str, expected: u64) -> String {
+pub(crate) fn expecting(progress_statement: &str, expected: u64) -> String {
     format!("{progress_statement}, inc = IF(ROW_COUNT() = {expected}, VALUES(inc), {NO_DOCUMENT})")
 }
 
 /// Returns statements that put the origin of a transaction into the binary log before its rows (docs/algorithms/two-way.md#rows). They insert a
 /// progress row and delete it again. Its key is far above every incarnation and differs by connection, so nobody waits for it.
 #[must_use]
-pub fn front_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
+pub(crate) fn front_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
     const NUMBER: &str = "(1 << 63 | CONNECTION_ID())";
     let (table, name) = (meta.table("progress"), quote::text(&job.name.0));
     format!(
@@ -89,6 +89,6 @@ pub fn front_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
 
 /// The statement that fails when the one before it did not affect `expected` rows.
 #[must_use]
-pub fn guard_statement(expected: u64) -> String {
+pub(crate) fn guard_statement(expected: u64) -> String {
     format!("DO IF(ROW_COUNT() = {expected}, 1, {NO_DOCUMENT})")
 }

@@ -22,7 +22,7 @@ use crate::mysql::source::binlog::heartbeat::parse_set;
 const DEFINITIONS_BYTES_MAX: usize = 512 << 20;
 
 /// Progress after the fence was acquired, with a locking read; makes the row with number 0 when there is none.
-pub async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Progress, Error> {
+pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Progress, Error> {
     type Columns = (u64, String, String, String, u64);
     // Two owners may make the first one at once: the newer epoch stays, and the other's commits are refused.
     let sql = format!(
@@ -165,7 +165,7 @@ fn old_rows(state: &str) -> OldRows {
 
 /// Keeps what the tables and the copy are made with.
 #[must_use]
-pub fn scope_statement(meta: &Meta, job: &JobId, scope: &JobScope) -> String {
+pub(crate) fn scope_statement(meta: &Meta, job: &JobId, scope: &JobScope) -> String {
     let definition = serde_json::to_string(scope).expect("a scope has only text keys");
     format!(
         "INSERT INTO {} (job, inc, definition) VALUES ({}, {}) ON DUPLICATE KEY UPDATE definition = VALUES(definition)",
@@ -177,7 +177,7 @@ pub fn scope_statement(meta: &Meta, job: &JobId, scope: &JobScope) -> String {
 
 /// Puts a copy row in its place (`low` holds what it is copied since); affects 1 row when new, 2 when changed.
 #[must_use]
-pub fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &CopyRow) -> String {
+pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &CopyRow) -> String {
     let estimate = row.rows_estimate.map_or_else(|| "NULL".to_owned(), |rows| rows.to_string());
     let state = match (row.is_done, row.lacks_indexes) {
         (false, false) => open_state(row.old_rows),
@@ -201,7 +201,7 @@ pub fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &CopyRow) -
 
 /// Puts the definition of a table in its place.
 #[must_use]
-pub fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, table: &TableSchema) -> String {
+pub(crate) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, table: &TableSchema) -> String {
     let definition = serde_json::to_string(table).expect("a definition has only text keys");
     format!(
         "INSERT INTO {} (job, inc, schema_name, table_name, version, definition, ordinal) VALUES ({}, {}, {}, {version}, {}, {ordinal}) \
@@ -216,7 +216,7 @@ pub fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, t
 
 /// Puts the definitions and copy rows of `after` in the place of those of `before`. Only tables whose definition or place changed are written.
 #[must_use]
-pub fn replace_statements(meta: &Meta, job: &JobId, before: &Progress, after: &Progress) -> Vec<String> {
+pub(crate) fn replace_statements(meta: &Meta, job: &JobId, before: &Progress, after: &Progress) -> Vec<String> {
     let mut statements = Vec::new();
     let tables = changed(&before.tables, &after.tables);
     statements.extend(delete_statement(
@@ -270,7 +270,7 @@ fn delete_statement<'a>(meta: &Meta, job: &JobId, of: &str, tables: impl Iterato
 
 /// Stamps the heartbeat of an owner that has nothing to commit.
 #[must_use]
-pub fn heartbeat_statement(meta: &Meta, job: &JobId, epoch: Epoch) -> String {
+pub(crate) fn heartbeat_statement(meta: &Meta, job: &JobId, epoch: Epoch) -> String {
     format!(
         "INSERT INTO {} (job, inc, epoch, at) VALUES ({}, {epoch}, NOW(6)) ON DUPLICATE KEY UPDATE \
          at = IF(VALUES(epoch) >= epoch, VALUES(at), at), epoch = GREATEST(epoch, VALUES(epoch))",

@@ -23,7 +23,13 @@ const CLEAR_LIMIT: Duration = Duration::from_secs(30);
 const CLEAR_PAUSE: Duration = Duration::from_millis(20);
 
 /// Takes the user lock that identifies an apply session, and registers it; both before its first use.
-pub async fn register(control: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, apply: &mut Session) -> Result<(), Error> {
+pub(crate) async fn register(
+    control: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    epoch: Epoch,
+    apply: &mut Session,
+) -> Result<(), Error> {
     let lock = lock_name(job, epoch, apply.connection_id());
     let taken: Option<Option<i64>> = apply.first(format!("SELECT GET_LOCK({}, 0)", quote::text(&lock))).await?;
     if taken.flatten() != Some(1) {
@@ -50,7 +56,7 @@ pub async fn register(control: &mut Session, meta: &Meta, job: &JobId, epoch: Ep
 }
 
 /// Forgets a session that was registered and is gone.
-pub async fn unregister(control: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, conn_id: u32) -> Result<(), Error> {
+pub(crate) async fn unregister(control: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, conn_id: u32) -> Result<(), Error> {
     let sql = format!(
         "DELETE FROM {} WHERE {} AND epoch = {epoch} AND conn_id = {conn_id}",
         meta.table("session"),

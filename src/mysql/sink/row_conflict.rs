@@ -26,7 +26,7 @@ use crate::mysql::source::chunks::canonical::{self, RowEncoder};
 /// Rows in the way that are shown: a row can clash on every unique key.
 const FOUND_MAX: usize = 3;
 /// Longest search for them: without a usable index the table is read.
-const LOOK_LIMIT: Duration = Duration::from_secs(60);
+const INSPECTION_TIME_MAX: Duration = Duration::from_secs(60);
 /// A unique value is there already.
 const DUPLICATE: u16 = 1062;
 
@@ -45,7 +45,7 @@ pub(super) struct RowConflict {
 
 impl RowConflict {
     /// The conflict as the error that pauses the job; `others` more are in its transaction.
-    pub fn error(&self, gtid: &str, others: u64) -> Error {
+    pub(crate) fn error(&self, gtid: &str, others: u64) -> Error {
         let row = MismatchedRow {
             table: self.table.to_string(),
             kind: self.kind,
@@ -84,7 +84,7 @@ struct Obstacles {
 impl RowWriter<'_> {
     /// Applies one change. Returns the conflict if it did not fit: that was decided as the policy says. With a pause it goes on as if the source
     /// won, so that what follows meets the rows of the source.
-    pub async fn apply_one(&mut self, change: &Change) -> Result<Option<RowConflict>, Error> {
+    pub(crate) async fn apply_one(&mut self, change: &Change) -> Result<Option<RowConflict>, Error> {
         let mut effect = NetEffect::default();
         effect.push(self.tables, change.clone()).map_err(|error| Error::BadRow {
             table: self.sql.name().to_string(),
@@ -122,7 +122,7 @@ impl RowWriter<'_> {
 
     /// Locks a key until the transaction ends, whether or not a row has it. A gap lock would keep the inserts of others waiting, so a missing
     /// row is made and deleted again.
-    pub async fn lock(&mut self, change: &KeyChange) -> Result<(), Error> {
+    pub(crate) async fn lock(&mut self, change: &KeyChange) -> Result<(), Error> {
         let (name, condition) = (self.sql.quoted_name(), self.sql.key_condition(change.row())?);
         let select = format!("SELECT 1 FROM {name} WHERE {condition} FOR UPDATE");
         if self.apply.session().first::<u8>(select).await?.is_some() || !change.is_whole {
@@ -140,7 +140,7 @@ impl RowWriter<'_> {
     }
 
     /// Gives a key that both sites changed at once the row that won. If another row has one of its unique values, the job is to pause.
-    pub async fn put_resolved(
+    pub(crate) async fn put_resolved(
         &mut self,
         table: SchemaId,
         change: &KeyChange,
@@ -392,7 +392,7 @@ impl RowWriter<'_> {
         // Strings as they are stored, which is what an image is made of.
         session.execute("SET SESSION character_set_results = NULL").await?;
         let found = session
-            .within(LOOK_LIMIT, "the search for the row in the way", async |conn| {
+            .within(INSPECTION_TIME_MAX, "the search for the row in the way", async |conn| {
                 conn.exec::<mysql_async::Row, _, _>(sql, ()).await
             })
             .await?;

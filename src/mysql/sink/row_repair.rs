@@ -26,16 +26,16 @@ use crate::mysql::sink::row_display;
 use crate::mysql::sink::statement::{CheckedStatement, TableSql};
 
 /// A row of the target as it is, and as it must be. `None` stands for a row that is not there.
-pub type RowPair<'a> = (Option<&'a Row>, Option<&'a Row>);
+pub(crate) type RowPair<'a> = (Option<&'a Row>, Option<&'a Row>);
 
 /// How rows of one table of the target are made right.
 #[derive(Clone, Debug)]
-pub struct RepairSql(TableSql);
+pub(crate) struct RepairSql(TableSql);
 
 impl RepairSql {
     /// `table` is the table as the target has it.
     #[must_use]
-    pub fn new(table: TableSchema) -> Self {
+    pub(crate) fn new(table: TableSchema) -> Self {
         Self(TableSql::new(Arc::new(GroupTable::new(table))))
     }
 
@@ -43,7 +43,7 @@ impl RepairSql {
     ///
     /// # Errors
     /// A row does not fit the table.
-    pub fn text(&self, (before, after): RowPair<'_>) -> Result<String, Error> {
+    pub(crate) fn text(&self, (before, after): RowPair<'_>) -> Result<String, Error> {
         let table = SchemaId(0);
         let change = match (before.cloned(), after.cloned()) {
             (None, None) => return Ok(String::new()),
@@ -63,7 +63,7 @@ impl RepairSql {
 
     /// The columns in which a row of the target differs from that of the source.
     #[must_use]
-    pub fn differences(&self, (target, source): RowPair<'_>) -> Vec<ColumnDifference> {
+    pub(crate) fn differences(&self, (target, source): RowPair<'_>) -> Vec<ColumnDifference> {
         match (source, target) {
             (Some(source), Some(target)) => row_display::differences(self.0.table(), source, target),
             _ => Vec::new(),
@@ -107,7 +107,7 @@ impl RepairSql {
 
 /// A connection that repairs rows of one table.
 #[derive(Debug)]
-pub struct RowRepair {
+pub(crate) struct RowRepair {
     apply: ApplySession,
     control: Session,
     meta: Meta,
@@ -125,7 +125,7 @@ impl RowRepair {
     ///
     /// # Errors
     /// The target is not reached, another owner has the job, or the table has another definition by now.
-    pub async fn open(sink: &MysqlSink, job: &JobId, epoch: Epoch, table: &TableSchema) -> Result<Self, Error> {
+    pub(crate) async fn open(sink: &MysqlSink, job: &JobId, epoch: Epoch, table: &TableSchema) -> Result<Self, Error> {
         let meta = Meta::new(&sink.meta_schema);
         let mut control = Session::connect(&sink.endpoint).await?;
         fence::prepare_control(&mut control).await?;
@@ -159,7 +159,7 @@ impl RowRepair {
     ///
     /// # Errors
     /// The connection is gone, or such a change is being committed.
-    pub async fn is_copied(&mut self) -> Result<bool, Error> {
+    pub(crate) async fn is_copied(&mut self) -> Result<bool, Error> {
         progress_store::lock_copied(self.apply.session(), &self.meta, &self.job, &self.table).await
     }
 
@@ -167,7 +167,7 @@ impl RowRepair {
     ///
     /// # Errors
     /// The target refuses a row: nothing is written.
-    pub async fn write<'a>(&mut self, rows: impl Iterator<Item = RowPair<'a>>) -> Result<bool, Error> {
+    pub(crate) async fn write<'a>(&mut self, rows: impl Iterator<Item = RowPair<'a>>) -> Result<bool, Error> {
         let statements = self.sql.statements(rows, &self.apply)?;
         self.execute(&statements).await
     }
@@ -176,7 +176,7 @@ impl RowRepair {
     ///
     /// # Errors
     /// As `write`.
-    pub async fn write_count(&mut self, row: &Row, before: u64, after: u64) -> Result<bool, Error> {
+    pub(crate) async fn write_count(&mut self, row: &Row, before: u64, after: u64) -> Result<bool, Error> {
         let count = format!(
             "SELECT COUNT(*) FROM {} WHERE {} FOR UPDATE",
             self.sql.0.quoted_name(),
@@ -206,7 +206,7 @@ impl RowRepair {
     ///
     /// # Errors
     /// The connection is gone, and the row is as it was.
-    pub async fn rollback(&mut self) -> Result<(), Error> {
+    pub(crate) async fn rollback(&mut self) -> Result<(), Error> {
         self.apply.rollback().await
     }
 
@@ -214,7 +214,7 @@ impl RowRepair {
     ///
     /// # Errors
     /// Another owner has taken the job: nothing is written.
-    pub async fn commit(&mut self) -> Result<(), Error> {
+    pub(crate) async fn commit(&mut self) -> Result<(), Error> {
         // Held until the commit: whoever takes the job over waits for it.
         let sql = format!(
             "SELECT epoch FROM {} WHERE {} FOR SHARE",
@@ -229,7 +229,7 @@ impl RowRepair {
     }
 
     /// Closes the connection, which takes back what was not committed.
-    pub async fn close(mut self) {
+    pub(crate) async fn close(mut self) {
         let connection = self.apply.session().connection_id();
         self.apply.close().await;
         // If this fails, the next owner removes the registration.

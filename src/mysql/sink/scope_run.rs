@@ -55,7 +55,7 @@ impl KeptAlive {
     }
 
     /// Called between two steps, while no row is written.
-    async fn look(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
+    async fn ping_if_due(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
         if self.at.elapsed() >= ALIVE_EVERY {
             writer.session().session().ping().await?;
             writer.owner().control().ping().await?;
@@ -106,7 +106,7 @@ pub(super) async fn run(change: &ScopeChange, writer: &mut TransactionWriter) ->
     ddl_session::take_all_definitions(writer.session().session()).await?;
     let mut alive = KeptAlive::new();
     for by in &change.copied {
-        alive.look(writer).await?;
+        alive.ping_if_due(writer).await?;
         let known = before.tables.iter().find(|table| table.name == by.table.name);
         let row = match known.filter(|known| known.on_target().name == by.table.on_target().name) {
             Some(known) => copied_again(by, known, &after, writer).await,
@@ -203,7 +203,7 @@ pub(super) async fn clear_tables(writer: &mut TransactionWriter, stop: &Cancella
     let due: Vec<(usize, CopyRow)> = copy.filter(is_due).map(|(at, row)| (at, row.clone())).collect();
     let (mut cleared, mut alive) = (Vec::new(), KeptAlive::new());
     for (at, row) in &due {
-        alive.look(writer).await?;
+        alive.ping_if_due(writer).await?;
         let table = writer.committed().on_target(&row.table)?;
         writer.tables().protected().allow(&table.name).map_err(Error::unsuitable)?;
         let lacks_indexes = match row.old_rows {
@@ -255,7 +255,7 @@ async fn empty(name: &TableName, writer: &mut TransactionWriter, stop: &Cancella
     let delete = format!("DELETE FROM {table} LIMIT {EMPTIED_ROWS}");
     let (mut alive, mut truncate_at) = (KeptAlive::new(), Instant::now());
     while !stop.is_cancelled() {
-        alive.look(writer).await?;
+        alive.ping_if_due(writer).await?;
         if Instant::now() >= truncate_at {
             match truncate(&table, writer).await {
                 Err(error) if error.is_lock_conflict() => truncate_at = Instant::now() + TRUNCATE_EVERY,

@@ -33,19 +33,19 @@ pub(super) struct Shadows<'a> {
 
 impl<'a> Shadows<'a> {
     /// Makes the schema and holds it. The session is set up for peer's own statements.
-    pub async fn hold(session: &'a mut Session, meta: &Meta) -> Result<Self, Error> {
+    pub(crate) async fn hold(session: &'a mut Session, meta: &Meta) -> Result<Self, Error> {
         let schema = shadow_schema(meta.schema());
         hold_schema(session, &schema, LOCK_WAIT).await?;
         Ok(Self { session, schema })
     }
 
     /// Gives the schema back to other jobs.
-    pub async fn release(self) -> Result<(), Error> {
+    pub(crate) async fn release(self) -> Result<(), Error> {
         release_schema(self.session, &self.schema).await
     }
 
     /// The same after a failure too: the session is set up for peer's own statements again, and no table is left.
-    pub async fn give_up(mut self, name: &TableName) -> Result<(), Error> {
+    pub(crate) async fn give_up(mut self, name: &TableName) -> Result<(), Error> {
         ddl_session::prepare(self.session).await?;
         if let Ok(shadow) = self.name(name) {
             self.take_away(&shadow).await?;
@@ -54,7 +54,7 @@ impl<'a> Shadows<'a> {
     }
 
     /// Returns the table of the source after the statement, without its mapping.
-    pub async fn after(&mut self, before: &TableSchema, ddl: &Ddl) -> Result<TableSchema, Error> {
+    pub(crate) async fn after(&mut self, before: &TableSchema, ddl: &Ddl) -> Result<TableSchema, Error> {
         let text = rewrite::in_schema(&ddl.statement, ddl.session.reading(), &self.schema);
         let text = text.ok_or_else(|| not_read(ddl))?;
         let shadow = self.lay_out(&before.with_plain_columns()).await?;
@@ -65,7 +65,7 @@ impl<'a> Shadows<'a> {
     }
 
     /// Returns the table of the source under another name.
-    pub async fn renamed(&mut self, before: &TableSchema, to: &TableName) -> Result<TableSchema, Error> {
+    pub(crate) async fn renamed(&mut self, before: &TableSchema, to: &TableName) -> Result<TableSchema, Error> {
         let shadow = self.lay_out(&before.with_plain_columns()).await?;
         let other = self.name(to)?;
         if other != shadow {
@@ -77,7 +77,7 @@ impl<'a> Shadows<'a> {
     }
 
     /// Returns whether the clauses make `after` of `before`, tables as the target has them. `source` is the session to run them in.
-    pub async fn make_of(
+    pub(crate) async fn make_of(
         &mut self,
         before: &TableSchema,
         clauses: &str,
@@ -96,19 +96,24 @@ impl<'a> Shadows<'a> {
     }
 
     /// Returns the definition as this server prints it.
-    pub async fn printed(&mut self, table: &TableSchema) -> Result<String, Error> {
+    pub(crate) async fn printed(&mut self, table: &TableSchema) -> Result<String, Error> {
         Ok(self.inspected(table).await?.create_sql)
     }
 
     /// Returns columns, keys and all else that follows from the name and the CREATE TABLE of `table`.
-    pub async fn inspected(&mut self, table: &TableSchema) -> Result<TableSchema, Error> {
+    pub(crate) async fn inspected(&mut self, table: &TableSchema) -> Result<TableSchema, Error> {
         let shadow = self.lay_out(table).await?;
         self.read(&shadow, &table.name).await
     }
 
     /// Returns the definition that a text makes of this one, of a table of the target; `None` if its name in the text cannot be read. `source` is
     /// the session to run it in. Leaves the empty table to `give_up`.
-    pub async fn outcome(&mut self, before: &TableSchema, text: &[u8], source: &DdlSession) -> Result<Option<String>, Error> {
+    pub(crate) async fn outcome(
+        &mut self,
+        before: &TableSchema,
+        text: &[u8],
+        source: &DdlSession,
+    ) -> Result<Option<String>, Error> {
         let Some(text) = rewrite::in_schema(text, source.reading(), &self.schema) else {
             return Ok(None);
         };
@@ -122,7 +127,7 @@ impl<'a> Shadows<'a> {
     }
 
     /// Returns whether a table of the target has the definition already.
-    pub async fn is_there(&mut self, wanted: &TableSchema) -> Result<bool, Error> {
+    pub(crate) async fn is_there(&mut self, wanted: &TableSchema) -> Result<bool, Error> {
         let found = self
             .session
             .first::<(String, String)>(format!("SHOW CREATE TABLE {}", quote::table(&wanted.name)))

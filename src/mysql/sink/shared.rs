@@ -27,7 +27,7 @@ pub(super) struct SharedTableWriter {
 impl SharedTableWriter {
     /// The target may have rows of it: it belongs to another job, or the job writes it into this table already. `known` are the job's tables as
     /// the target has them.
-    pub fn may_have_rows(&self, known: &[TableSchema]) -> bool {
+    pub(crate) fn may_have_rows(&self, known: &[TableSchema]) -> bool {
         let target = folded(&self.table.on_target().name);
         let is_it = |known: &TableSchema| known.name == self.table.name && folded(&known.on_target().name) == target;
         self.is_foreign || known.iter().any(is_it)

@@ -16,7 +16,7 @@ use crate::core::apply::group::Group;
 use crate::core::check::finding::Finding;
 use crate::core::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
 use crate::core::job::skip::Skips;
-use crate::core::job::spec::{JobSpec, MysqlSink, SinkSpec};
+use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::ownership::fence::{AcquireRequest, FenceRow};
 use crate::core::scope::job_scope::JobScope;
 use crate::core::scope::wanted::Wanted;
@@ -393,29 +393,30 @@ impl Target {
 }
 
 impl Sink for Target {
+    type Spec = MysqlSink;
     type Ownership = Ownership;
 
-    fn ownership(spec: &SinkSpec) -> Ownership {
-        Ownership::of(spec.mysql())
+    fn ownership(spec: &MysqlSink) -> Ownership {
+        Ownership::of(spec)
     }
 
-    async fn examine(spec: &JobSpec) -> Result<Vec<Finding>, FlowError> {
-        let mut session = Session::connect(spec.sink.endpoint()).await?;
-        let findings = preflight::examine_target(&mut session, spec).await;
+    async fn examine(spec: &MysqlSink, job: &JobSpec) -> Result<Vec<Finding>, FlowError> {
+        let mut session = Session::connect(&spec.endpoint).await?;
+        let findings = preflight::examine_target(&mut session, job, spec).await;
         session.close().await;
         Ok(findings?)
     }
 
-    async fn unreachable(spec: &SinkSpec) -> FlowError {
-        target_reachability::lost(spec.endpoint()).await.into()
+    async fn unreachable(spec: &MysqlSink) -> FlowError {
+        target_reachability::lost(&spec.endpoint).await.into()
     }
 
-    async fn watch_locks(spec: &SinkSpec, job: &JobId, meter: &SinkMeter) -> Infallible {
-        lock_waits::watch(spec.mysql(), job, meter).await
+    async fn watch_locks(spec: &MysqlSink, job: &JobId, meter: &SinkMeter) -> Infallible {
+        lock_waits::watch(spec, job, meter).await
     }
 
-    async fn acquire(spec: &SinkSpec, request: AcquireRequest) -> Result<Self, FlowError> {
-        Ok(Self::acquire(spec.mysql(), request).await?)
+    async fn acquire(spec: &MysqlSink, request: AcquireRequest) -> Result<Self, FlowError> {
+        Ok(Self::acquire(spec, request).await?)
     }
 
     fn epoch(&self) -> Epoch {

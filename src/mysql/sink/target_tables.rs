@@ -50,7 +50,7 @@ pub(super) struct TargetTable {
 
 impl TargetTable {
     /// The statements of one effect; fewer than `rows_min` rows go as SQL when their counts tell enough.
-    pub fn statements(
+    pub(crate) fn statements(
         &self,
         effect: &TableEffect,
         rows_min: usize,
@@ -91,7 +91,7 @@ pub(super) struct TargetTables {
 
 impl TargetTables {
     /// No table is named yet.
-    pub fn new(protected: ProtectedSchemas, drops_triggers: bool) -> Self {
+    pub(crate) fn new(protected: ProtectedSchemas, drops_triggers: bool) -> Self {
         Self {
             tables: Vec::new(),
             folding: GroupTables::default(),
@@ -105,12 +105,12 @@ impl TargetTables {
     }
 
     /// Schemas that are not written to.
-    pub fn protected(&self) -> &ProtectedSchemas {
+    pub(crate) fn protected(&self) -> &ProtectedSchemas {
         &self.protected
     }
 
     /// Names the tables anew, by their definitions on the source.
-    pub async fn name_all(&mut self, owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
+    pub(crate) async fn name_all(&mut self, owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
         self.tables.clear();
         cascade_check::check(owner.control(), tables).await?;
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
@@ -123,7 +123,7 @@ impl TargetTables {
     }
 
     /// Names a table for the groups that follow.
-    pub async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
+    pub(crate) async fn name(&mut self, owner: &mut Owner, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
         let name = table.on_target().name.clone();
         let unique = inspect::unique_index_names(owner.control(), &[name]).await?;
         self.take(id, table, &unique)
@@ -153,30 +153,30 @@ impl TargetTables {
     }
 
     /// Drops triggers that somebody made on these tables, or fails because of them.
-    pub async fn check_triggers(&self, owner: &mut Owner) -> Result<(), Error> {
+    pub(crate) async fn check_triggers(&self, owner: &mut Owner) -> Result<(), Error> {
         triggers::check(owner, &self.names(), self.drops_triggers).await
     }
 
     /// How the rows of a table are written.
-    pub fn get(&self, id: SchemaId) -> Result<&TargetTable, Error> {
+    pub(crate) fn get(&self, id: SchemaId) -> Result<&TargetTable, Error> {
         let table = self.tables.get(id.0 as usize).and_then(Option::as_ref);
         table.ok_or_else(|| unknown_table(id))
     }
 
     /// LOAD DATA did not take all rows of this table as they are: its chunks go as INSERTs from now on.
-    pub fn avoid_load(&mut self, id: SchemaId) {
+    pub(crate) fn avoid_load(&mut self, id: SchemaId) {
         if let Some(Some(table)) = self.tables.get_mut(id.0 as usize) {
             table.is_loadable = false;
         }
     }
 
     /// How rows are checked, and what is done with those that do not fit.
-    pub fn policy(&self) -> ConflictPolicy {
+    pub(crate) fn policy(&self) -> ConflictPolicy {
         self.policy
     }
 
     /// How rows are checked from now on, and what is done with those that do not fit.
-    pub fn set_policy(&mut self, policy: ConflictPolicy) {
+    pub(crate) fn set_policy(&mut self, policy: ConflictPolicy) {
         self.is_minimal_known &= self.policy == policy;
         // Minimal images that are on their way cannot be compared.
         self.needs_whole_images |= self.may_be_minimal && policy.check == RowCheck::Image;
@@ -184,7 +184,12 @@ impl TargetTables {
     }
 
     /// The statements of a group; of a table with fewer than `rows_min` rows in it as SQL.
-    pub fn statements(&self, group: &Group, rows_min: usize, limits: StatementLimits) -> Result<Vec<CheckedStatement>, Error> {
+    pub(crate) fn statements(
+        &self,
+        group: &Group,
+        rows_min: usize,
+        limits: StatementLimits,
+    ) -> Result<Vec<CheckedStatement>, Error> {
         let mut statements = Vec::new();
         for effect in &group.tables {
             let table = self.get(effect.table)?;
@@ -194,7 +199,7 @@ impl TargetTables {
     }
 
     /// The statements of a group, all as SQL.
-    pub fn sql_statements(&self, group: &Group, limits: StatementLimits) -> Result<Vec<CheckedStatement>, Error> {
+    pub(crate) fn sql_statements(&self, group: &Group, limits: StatementLimits) -> Result<Vec<CheckedStatement>, Error> {
         let mut statements = Vec::new();
         for effect in &group.tables {
             statements.extend(self.get(effect.table)?.sql.effect(effect, limits, self.policy.check)?);
@@ -203,12 +208,12 @@ impl TargetTables {
     }
 
     /// The tables as groups fold them.
-    pub fn folding(&self) -> &GroupTables {
+    pub(crate) fn folding(&self) -> &GroupTables {
         &self.folding
     }
 
     /// Folds one transaction of a group that did not fit.
-    pub fn fold(&self, parts: &[TxnPart]) -> Result<Group, Error> {
+    pub(crate) fn fold(&self, parts: &[TxnPart]) -> Result<Group, Error> {
         let mut grouper = Grouper::new(ANY_SIZE);
         for (id, table) in self.folding.in_order() {
             grouper.set_table(id, table.schema.clone());
@@ -223,7 +228,7 @@ impl TargetTables {
     }
 
     /// Several tables of the source go into one that this group writes: the source's numbers do not tell what depends on what.
-    pub fn has_merged(&self, group: &Group) -> bool {
+    pub(crate) fn has_merged(&self, group: &Group) -> bool {
         let is_merged = |id| {
             let map = self.folding.get(id).and_then(|table| table.schema.map.as_ref());
             map.is_some_and(|map| map.merge)
@@ -235,7 +240,7 @@ impl TargetTables {
     ///
     /// # Errors
     /// The connection is gone.
-    pub async fn find_row_event_tables(&mut self, owner: &mut Owner, session: &mut ApplySession) -> Result<(), Error> {
+    pub(crate) async fn find_row_event_tables(&mut self, owner: &mut Owner, session: &mut ApplySession) -> Result<(), Error> {
         self.give_up_row_events();
         if !session.takes_row_events().await? {
             return Ok(());
@@ -256,25 +261,25 @@ impl TargetTables {
     }
 
     /// Some table takes row events.
-    pub fn has_row_events(&self) -> bool {
+    pub(crate) fn has_row_events(&self) -> bool {
         self.tables.iter().flatten().any(|table| table.events.is_some())
     }
 
     /// All rows go as SQL from now on.
-    pub fn give_up_row_events(&mut self) {
+    pub(crate) fn give_up_row_events(&mut self) {
         self.tables.iter_mut().flatten().for_each(|table| table.events = None);
         self.is_minimal_known = false;
     }
 
     /// The server refused events whose rows fit as SQL.
-    pub fn row_events_were_refused(&mut self, owner: &Owner) {
+    pub(crate) fn row_events_were_refused(&mut self, owner: &Owner) {
         warn!(job = %owner.job().name, "the target refused row events whose rows fit as SQL: no more are sent on this stream");
         self.give_up_row_events();
     }
 
     /// The tables of which the key and the changed columns are enough; `None` if the source knows them already. There are none while rows are
     /// compared, or rows that do not fit are put in place: that takes whole rows.
-    pub fn minimal_change(&mut self) -> Option<Vec<SchemaId>> {
+    pub(crate) fn minimal_change(&mut self) -> Option<Vec<SchemaId>> {
         if std::mem::replace(&mut self.is_minimal_known, true) {
             return None;
         }
@@ -299,13 +304,13 @@ impl TargetTables {
     }
 
     /// Minimal images that came must come again as whole ones: they do not fit, or rows are to be compared from now on.
-    pub fn needs_whole_images(&self) -> bool {
+    pub(crate) fn needs_whole_images(&self) -> bool {
         self.needs_whole_images
     }
 
     /// Asks for whole images after this group did not fit. This happens only once, because the source itself may log minimal
     /// images.
-    pub fn ask_for_whole_images(&mut self, group: &Group) -> bool {
+    pub(crate) fn ask_for_whole_images(&mut self, group: &Group) -> bool {
         let mut changes = group.parts.iter().flat_map(|part| &part.changes);
         let is_asked = self.may_be_minimal && !self.needs_whole_images;
         let is_wanted = is_asked && changes.any(|change| matches!(change, Change::Partial { .. }));

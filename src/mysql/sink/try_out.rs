@@ -38,7 +38,7 @@ const PREFIX: &str = "peer_try_";
 
 /// What the server said.
 #[derive(Debug, Default)]
-pub struct Answers {
+pub(crate) struct Answers {
     /// Tables that can be made.
     pub taken: usize,
     /// Those that cannot.
@@ -49,7 +49,7 @@ pub struct Answers {
 
 /// A table that the server does not make.
 #[derive(Debug)]
-pub struct Refused {
+pub(crate) struct Refused {
     /// Its place in the question.
     pub at: usize,
     /// What the server said, in the names of the job.
@@ -62,7 +62,12 @@ pub struct Refused {
 ///
 /// # Errors
 /// Nothing could be tried: the account may not make the schema, or the connection is gone.
-pub async fn try_out(endpoint: &DatabaseSpec, meta: &Meta, tables: &[TableSchema], limit: Duration) -> Result<Answers, Error> {
+pub(crate) async fn try_out(
+    endpoint: &DatabaseSpec,
+    meta: &Meta,
+    tables: &[TableSchema],
+    limit: Duration,
+) -> Result<Answers, Error> {
     let deadline = Instant::now() + limit;
     let mut apply = ApplySession::connect(endpoint).await?;
     let mut scratch = Scratch::open(apply.session(), meta).await?;

@@ -110,7 +110,7 @@ pub(super) struct TransactionWriter {
 
 impl TransactionWriter {
     /// Takes the job over: newest epoch, older sessions ended, progress read.
-    pub async fn acquire(spec: &MysqlSink, request: &AcquireRequest) -> Result<Self, Error> {
+    pub(crate) async fn acquire(spec: &MysqlSink, request: &AcquireRequest) -> Result<Self, Error> {
         let mut owner = Owner::acquire(spec, request).await?;
         let opening = async {
             let progress = CommittedProgress::read(&mut owner).await?;
@@ -147,57 +147,57 @@ impl TransactionWriter {
     }
 
     /// The epoch it writes with.
-    pub fn epoch(&self) -> Epoch {
+    pub(crate) fn epoch(&self) -> Epoch {
         self.owner.epoch()
     }
 
     /// How many owners before this one ended right after they took the job, one after the other.
-    pub fn deaths_before(&self) -> u32 {
+    pub(crate) fn deaths_before(&self) -> u32 {
         self.owner.deaths_before()
     }
 
     /// The target server.
-    pub fn server_uuid(&self) -> &str {
+    pub(crate) fn server_uuid(&self) -> &str {
         self.owner.server_uuid()
     }
 
     /// Whether the job has a loop guard, and a change of this origin has been on the target.
-    pub fn is_returning(&self, origin: &Origin) -> bool {
+    pub(crate) fn is_returning(&self, origin: &Origin) -> bool {
         self.owner.has_loop_guard() && origin.contains(self.server_uuid())
     }
 
     /// Minimal images that came must come again as whole ones.
-    pub fn needs_whole_images(&self) -> bool {
+    pub(crate) fn needs_whole_images(&self) -> bool {
         self.tables.needs_whole_images()
     }
 
     /// Sets the transactions that an operator skipped.
-    pub fn set_skips(&mut self, skips: Skips) {
+    pub(crate) fn set_skips(&mut self, skips: Skips) {
         self.progress.set_skips(skips);
     }
 
     /// The owner of the job.
-    pub fn owner(&mut self) -> &mut Owner {
+    pub(crate) fn owner(&mut self) -> &mut Owner {
         &mut self.owner
     }
 
     /// The connection that writes rows.
-    pub fn session(&mut self) -> &mut ApplySession {
+    pub(crate) fn session(&mut self) -> &mut ApplySession {
         &mut self.session
     }
 
     /// Goes on with another connection; returns the one before.
-    pub fn replace_session(&mut self, session: ApplySession) -> ApplySession {
+    pub(crate) fn replace_session(&mut self, session: ApplySession) -> ApplySession {
         std::mem::replace(&mut self.session, session)
     }
 
     /// The tables of the job.
-    pub fn tables(&mut self) -> &mut TargetTables {
+    pub(crate) fn tables(&mut self) -> &mut TargetTables {
         &mut self.tables
     }
 
     /// Sets the connection up for row events, if a table takes them; between two transactions.
-    pub async fn prepare_row_events(&mut self) -> Result<(), Error> {
+    pub(crate) async fn prepare_row_events(&mut self) -> Result<(), Error> {
         if self.tables.has_row_events() && !self.session.takes_row_events().await? {
             self.tables.give_up_row_events();
         }
@@ -205,17 +205,17 @@ impl TransactionWriter {
     }
 
     /// The server refused row events whose rows fit as SQL.
-    pub fn row_events_were_refused(&mut self) {
+    pub(crate) fn row_events_were_refused(&mut self) {
         self.tables.row_events_were_refused(&self.owner);
     }
 
     /// What is committed.
-    pub fn committed(&self) -> &CommittedProgress {
+    pub(crate) fn committed(&self) -> &CommittedProgress {
         &self.progress
     }
 
     /// Returns what another connection has to write for this commit.
-    pub fn commit_frame(&self, next: &NextProgress, commit_us: u64) -> CommitFrame {
+    pub(crate) fn commit_frame(&self, next: &NextProgress, commit_us: u64) -> CommitFrame {
         let (inside, _) = self.progress.statements(&self.owner, self.progress.conflicts().clone(), next);
         CommitFrame {
             front_mark: self.progress.front_mark(&self.owner, next),
@@ -225,33 +225,33 @@ impl TransactionWriter {
     }
 
     /// Records a commit that another connection made and that changed no conflict records.
-    pub fn confirm(&mut self, next: NextProgress) -> Seq {
+    pub(crate) fn confirm(&mut self, next: NextProgress) -> Seq {
         let conflicts = self.progress.conflicts().clone();
         self.progress.commit(next, conflicts)
     }
 
     /// Names the tables of progress anew.
-    pub async fn name_tables(&mut self) -> Result<(), Error> {
+    pub(crate) async fn name_tables(&mut self) -> Result<(), Error> {
         self.tables.name_all(&mut self.owner, &self.progress.get().tables).await
     }
 
     /// Names a table for the groups that follow. Its definition is only kept in the target by `start`.
-    pub async fn name_table(&mut self, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
+    pub(crate) async fn name_table(&mut self, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
         self.tables.name(&mut self.owner, id, table).await
     }
 
     /// Drops triggers that somebody made on the job's tables, or fails because of them.
-    pub async fn check_triggers(&mut self) -> Result<(), Error> {
+    pub(crate) async fn check_triggers(&mut self) -> Result<(), Error> {
         self.tables.check_triggers(&mut self.owner).await
     }
 
     /// Finds out which tables take row events.
-    pub async fn find_row_event_tables(&mut self) -> Result<(), Error> {
+    pub(crate) async fn find_row_event_tables(&mut self) -> Result<(), Error> {
         self.tables.find_row_event_tables(&mut self.owner, &mut self.session).await
     }
 
     /// The first commit: makes the tables, then keeps where the source begins, the definitions and what is to be copied.
-    pub async fn start(
+    pub(crate) async fn start(
         &mut self,
         executed: &Position,
         source_uuid: &str,
@@ -302,7 +302,7 @@ impl TransactionWriter {
     }
 
     /// Stores the job's scope for progress that an earlier version wrote without one.
-    pub async fn record_scope(&mut self, scope: JobScope) -> Result<Seq, Error> {
+    pub(crate) async fn record_scope(&mut self, scope: JobScope) -> Result<Seq, Error> {
         let progress = self.progress.get().clone();
         let next = NextProgress::replace(Progress {
             seq: progress.seq.next(),
@@ -325,13 +325,13 @@ impl TransactionWriter {
     }
 
     /// How many tables of a new job are there by now.
-    pub fn tables_made(&self) -> Arc<AtomicUsize> {
+    pub(crate) fn tables_made(&self) -> Arc<AtomicUsize> {
         Arc::clone(&self.tables_made)
     }
 
     /// Makes a table unless the target has it. `tables` are all of the job; `there` are those of
     /// the target that its foreign keys may lead to, and it joins them.
-    pub async fn make_table(
+    pub(crate) async fn make_table(
         &mut self,
         tables: &[TableSchema],
         source: &TableSchema,
@@ -369,12 +369,12 @@ impl TransactionWriter {
     }
 
     /// Whether the job has a `reverse_job`. Its groups are then committed one after the other.
-    pub fn is_paired(&self) -> bool {
+    pub(crate) fn is_paired(&self) -> bool {
         self.is_paired
     }
 
     /// Follows the target's own changes behind `acknowledged`, unless it does already.
-    pub async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &GtidSet) -> Result<(), Error> {
+    pub(crate) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &GtidSet) -> Result<(), Error> {
         match (&self.local_writes, self.progress.get()) {
             (None, progress) => {
                 self.local_writes = Some(
@@ -394,18 +394,18 @@ impl TransactionWriter {
     }
 
     /// Returns a wait until the target's own changes are known up to now; `None` if they are not followed.
-    pub async fn reading_local_writes(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
+    pub(crate) async fn reading_local_writes(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
         let Some(local) = &self.local_writes else { return Ok(None) };
         local.reading(self.owner.control()).await.map(Some)
     }
 
     /// Stops following the target's own changes. The next stream may have other tables.
-    pub fn end_local_writes(&mut self) {
+    pub(crate) fn end_local_writes(&mut self) {
         self.local_writes = None;
     }
 
     /// Fails if the target has changed a row of this group without the source knowing. The group's statements have run in the open transaction.
-    pub async fn check_local_writes(&mut self, group: &Group) -> Result<(), GroupFailure> {
+    pub(crate) async fn check_local_writes(&mut self, group: &Group) -> Result<(), GroupFailure> {
         let Some(local) = &mut self.local_writes else { return Ok(()) };
         let locks = lock_statements(group, &self.tables, self.session.limits()).map_err(GroupFailure::Other)?;
         self.session.execute(&locks).await?;
@@ -458,7 +458,7 @@ impl TransactionWriter {
     }
 
     /// Commits a group of whole transactions.
-    pub async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
+    pub(crate) async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
         self.prepare_row_events().await?;
         let statements = self.tables.statements(group, GROUP_ROWS_MIN, self.session.limits())?;
         let has_events = statements.iter().any(is_row_event);
@@ -480,7 +480,7 @@ impl TransactionWriter {
     }
 
     /// Commits a chunk of the copy: its rows, its copy row and progress. The position in the source's stream stays where it is.
-    pub async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
+    pub(crate) async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
         let sql = Arc::clone(&self.tables.get(chunk.table)?.sql);
         let limits = self.session.limits();
         let removing = match self.progress.old_rows(chunk) {
@@ -536,7 +536,7 @@ impl TransactionWriter {
     }
 
     /// Commits that a table was emptied, with the deletion of its rows if that is open.
-    pub async fn commit_emptied(&mut self, next: NextProgress) -> Result<Seq, Error> {
+    pub(crate) async fn commit_emptied(&mut self, next: NextProgress) -> Result<Seq, Error> {
         let committed = self
             .commit_decided(RowConflicts::default(), SourceTransaction::of_the_copy(), next, 0)
             .await;
@@ -547,7 +547,7 @@ impl TransactionWriter {
     }
 
     /// Empties a table and its copy row in one transaction: its copy begins anew.
-    pub async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
+    pub(crate) async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
         let (meta, job) = (self.owner.meta().clone(), self.owner.job().clone());
         let source = self.progress.table(id)?.clone();
         let other = shared::other_owner(self.owner.control(), &meta, &job, &self.progress.get().tables, &source).await?;
@@ -574,7 +574,7 @@ impl TransactionWriter {
     }
 
     /// Raises the auto-increment counter of a table to `next`, the source's value. Nothing may be in flight.
-    pub async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
+    pub(crate) async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
         let outcome = counters::raise(self.session.session(), &table.on_target().name, next).await;
         // A table that was looked at stays locked until the transaction ends.
         self.session.rollback().await?;
@@ -582,7 +582,7 @@ impl TransactionWriter {
     }
 
     /// Commits progress with what `inside` writes to peer's own tables, and no rows.
-    pub async fn commit(&mut self, inside: &[String], next: NextProgress, commit_us: u64) -> Result<Seq, Error> {
+    pub(crate) async fn commit(&mut self, inside: &[String], next: NextProgress, commit_us: u64) -> Result<Seq, Error> {
         match self.try_commit(&[], inside, next, commit_us).await {
             Ok(seq) => Ok(seq),
             Err(failure) => Err(self.owner.explain(failure, &[]).await),
@@ -590,7 +590,7 @@ impl TransactionWriter {
     }
 
     /// Begins a transaction with the origin of its rows, if the job has a loop guard.
-    pub async fn mark_front(&mut self, next: &NextProgress) -> Result<(), Error> {
+    pub(crate) async fn mark_front(&mut self, next: &NextProgress) -> Result<(), Error> {
         match self.progress.front_mark(&self.owner, next) {
             Some(mark) => self.session.session().execute(mark).await.map(drop),
             None => Ok(()),
@@ -625,7 +625,7 @@ impl TransactionWriter {
     }
 
     /// Rolls a transaction of several calls back and explains why it failed.
-    pub async fn undo(&mut self, failure: GroupFailure) -> Error {
+    pub(crate) async fn undo(&mut self, failure: GroupFailure) -> Error {
         if !failure.error().is_some_and(Error::is_connection_gone)
             && let Err(error) = self.session.rollback().await
         {
@@ -635,7 +635,7 @@ impl TransactionWriter {
     }
 
     /// Ends the connection of rows; the owner is still to be released or closed.
-    pub async fn close(self) -> Owner {
+    pub(crate) async fn close(self) -> Owner {
         self.session.close().await;
         self.owner
     }

@@ -2,6 +2,6 @@
 
 pub mod binlog;
 pub mod chunks;
-pub mod replica_set;
+pub(crate) mod replica_set;
 pub mod schema;
 pub mod session;

@@ -25,7 +25,7 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 
 /// A primary and its replicas, with a session to each one that answers. A set of one is never asked.
 #[derive(Debug)]
-pub struct ReplicaSet {
+pub(crate) struct ReplicaSet {
     servers: Vec<WatchedServer>,
 }
 
@@ -40,13 +40,13 @@ struct WatchedServer {
 impl ReplicaSet {
     /// Connects to nothing yet.
     #[must_use]
-    pub fn of(source: &SourceSpec) -> Self {
+    pub(crate) fn of(source: &SourceSpec) -> Self {
         Self::new(source.servers())
     }
 
     /// The same for one server or more.
     #[must_use]
-    pub fn new(servers: Vec<DatabaseSpec>) -> Self {
+    pub(crate) fn new(servers: Vec<DatabaseSpec>) -> Self {
         let watched = |spec| WatchedServer {
             spec,
             session: None,
@@ -61,7 +61,7 @@ impl ReplicaSet {
     ///
     /// # Errors
     /// [`Error::Failover`] if it is not clear which one takes the writes.
-    pub async fn choose(&mut self) -> Result<DatabaseSpec, Error> {
+    pub(crate) async fn choose(&mut self) -> Result<DatabaseSpec, Error> {
         let states = self.ask().await;
         let best = self.best(&states)?;
         let chosen = self
@@ -72,7 +72,7 @@ impl ReplicaSet {
     }
 
     /// Returns the reason once the job should no longer read `current`. That a server has died is noticed by its stream.
-    pub async fn superseded(mut self, current: &DatabaseSpec) -> Error {
+    pub(crate) async fn superseded(mut self, current: &DatabaseSpec) -> Error {
         if let [only] = &self.servers[..] {
             group_primaries::switched(&only.spec, current).await;
             return taken_over(&format!("another member of {}", only.spec.host), &address(current));

@@ -196,7 +196,7 @@ impl Bed {
             source,
             ..CheckQuestion::of(Part::Target, &spec)
         };
-        let report = check_target(&question, &now_us).await;
+        let report = check_target(spec.sink.as_mysql().expect("MySQL"), &question, &now_us).await;
         findings.extend(report.expect("a look at the target").findings);
         findings
     }

@@ -114,7 +114,8 @@ async fn a_server_that_is_not_supported_is_told_by_its_version_and_nothing_else(
         let mut spec = bed.spec.clone();
         (spec.source.endpoint.port, spec.sink.endpoint_mut().port) = (port, port);
         let source = check_source(&CheckQuestion::of(Part::Source, &spec), &now_us).await.unwrap();
-        let target = check_target(&CheckQuestion::of(Part::Target, &spec), &now_us).await.unwrap();
+        let (sink, question) = (spec.sink.as_mysql().unwrap(), CheckQuestion::of(Part::Target, &spec));
+        let target = check_target(sink, &question, &now_us).await.unwrap();
         for findings in [source.findings, target.findings] {
             let about_server = |finding: &&Finding| finding.severity == Severity::Fail && finding.id != "PEER1364";
             let bad: Vec<&Finding> = findings.iter().filter(about_server).collect();

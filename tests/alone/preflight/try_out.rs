@@ -19,12 +19,12 @@ async fn facts(spec: &JobSpec) -> SourceFacts {
     report.source.unwrap()
 }
 
-async fn look(spec: &JobSpec, source: SourceFacts) -> CheckReport {
+async fn inspect(spec: &JobSpec, source: SourceFacts) -> CheckReport {
     let question = CheckQuestion {
         source: Some(source),
         ..CheckQuestion::of(Part::Target, spec)
     };
-    check_target(&question, &now_us).await.unwrap()
+    check_target(spec.sink.as_mysql().unwrap(), &question, &now_us).await.unwrap()
 }
 
 fn of_id<'a>(findings: &'a [Finding], id: &str) -> Vec<&'a Finding> {
@@ -69,8 +69,8 @@ async fn checks_beside_each_other_try_the_same_tables_and_leave_nothing() {
     let _shared = WHOLE_SERVERS.read().await;
     let bed = family("beside", 12).await;
     let source = facts(&bed.spec).await;
-    let looks = (0..4).map(|_| look(&bed.spec, source.clone()));
-    for report in futures_util::future::join_all(looks).await {
+    let inspections = (0..4).map(|_| inspect(&bed.spec, source.clone()));
+    for report in futures_util::future::join_all(inspections).await {
         let tried = of_id(&report.findings, "PEER2041");
         assert!(tried.len() == 1 && tried[0].severity == Severity::Ok, "{tried:#?}");
         // A machine with much else to do may not come to all of them.
@@ -88,7 +88,7 @@ async fn what_a_peer_that_died_has_left_is_dropped_by_the_next_check() {
     let source = facts(&bed.spec).await;
     let dying = tokio::spawn({
         let (spec, source) = (bed.spec.clone(), source.clone());
-        async move { look(&spec, source).await }
+        async move { inspect(&spec, source).await }
     });
     let start = Instant::now();
     while left_behind(&bed).await < 10 {
@@ -98,7 +98,7 @@ async fn what_a_peer_that_died_has_left_is_dropped_by_the_next_check() {
     assert!(dying.await.unwrap_err().is_cancelled());
     // The server ends the session when it looks at the connection again.
     loop {
-        let report = look(&bed.spec, source.clone()).await;
+        let report = inspect(&bed.spec, source.clone()).await;
         assert_eq!(of_id(&report.findings, "PEER2041")[0].severity, Severity::Ok, "{report:#?}");
         let left = left_behind(&bed).await;
         if left == 0 {

@@ -29,7 +29,7 @@ fn check(bed: &JobBed) -> (i32, Value) {
 }
 
 #[test]
-fn each_side_is_looked_at_through_a_peer_and_a_lone_peer_is_a_risk() {
+fn each_side_is_inspected_through_a_peer_and_a_lone_peer_is_a_risk() {
     let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::new("looked", &["t"]);
     bed.cluster.add("one", "dc1", &[]);
@@ -228,7 +228,7 @@ fn an_update_of_the_tables_of_a_job_that_never_ran_is_checked_like_a_new_one() {
 }
 
 #[test]
-fn a_side_that_cannot_be_looked_at_is_told_as_such_and_the_other_one_is_looked_at() {
+fn a_side_that_cannot_be_inspected_is_reported_and_the_other_one_is_inspected() {
     let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::new("unseen", &["t"]);
     bed.cluster.add("one", "dc1", &[]);

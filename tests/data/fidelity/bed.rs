@@ -18,7 +18,7 @@ use crate::support::schema::TestSchema;
 use crate::support::servers::{Server, servers};
 use crate::support::wait;
 
-/// All cases of a way, on a busy machine: each of some hundred changes of definitions begins the stream anew.
+/// All cases of a way, on a busy machine: each of some hundred schema changes begins the stream anew.
 const LIMIT: Duration = Duration::from_secs(400);
 /// Statements get a lock or fail: nothing else writes the cases' tables.
 const SESSION: &str =

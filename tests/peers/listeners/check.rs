@@ -52,7 +52,7 @@ async fn the_shell_checks_a_text_that_follows() {
 }
 
 #[tokio::test]
-async fn a_submit_shows_what_its_check_warns_of_unless_it_was_told_not_to_look() {
+async fn a_submit_shows_what_its_check_warns_of_unless_the_check_is_turned_off() {
     let listeners = TestListeners::open().await;
     let (code, out, _) = peer_with_file(&listeners, &["submit"], "lone", &[]).await;
     assert!(code == 0 && out.contains("warn  PEER1851"), "{out}");

@@ -24,11 +24,11 @@ pub(super) struct DebeziumField<'a> {
 }
 
 impl<'a> DebeziumField<'a> {
-    pub fn new(column: &'a RecordColumn, spec: &'a DebeziumSpec) -> Self {
+    pub(crate) fn new(column: &'a RecordColumn, spec: &'a DebeziumSpec) -> Self {
         Self { column, spec }
     }
 
-    pub fn schema(self, has_source_type: bool) -> ConnectSchema {
+    pub(crate) fn schema(self, has_source_type: bool) -> ConnectSchema {
         let declared = self.column.declaration();
         let mut schema = self.type_schema().with_default(self.default());
         if self.column.is_nullable() {
@@ -48,7 +48,7 @@ impl<'a> DebeziumField<'a> {
     }
 
     /// Returns the default in the schema. `None` if it has none.
-    pub fn default(self) -> Option<JsonWriter> {
+    pub(crate) fn default(self) -> Option<JsonWriter> {
         let datum = self.column.default()?;
         // Kafka Connect cannot read a schema in which a struct has a default.
         if matches!(datum, Datum::Temporal(..)) && self.spec.time == TimeMode::Structured {
@@ -59,7 +59,7 @@ impl<'a> DebeziumField<'a> {
     }
 
     /// Writes a value. Returns false, and writes nothing, if it counts as NULL.
-    pub fn write(self, datum: Datum<'_>, json: &mut JsonWriter) -> Result<bool, ValueError> {
+    pub(crate) fn write(self, datum: Datum<'_>, json: &mut JsonWriter) -> Result<bool, ValueError> {
         match datum {
             Datum::Int(number) if self.is_boolean() => json.value(number != 0),
             Datum::Int(number) => json.value(number),
@@ -93,13 +93,13 @@ impl<'a> DebeziumField<'a> {
     }
 
     /// Returns what the `time` mode loses of this column. `None` if it loses nothing.
-    pub fn time_loss(self) -> Option<&'static str> {
+    pub(crate) fn time_loss(self) -> Option<&'static str> {
         let (kind, digits) = TemporalKind::of(self.column.kind())?;
         time_mode::loss(self.spec.time, kind, digits)
     }
 
     /// Returns how the modes falsify values of this column, and the setting that does not. `None` if they do not.
-    pub fn warning(self) -> Option<(String, &'static str)> {
+    pub(crate) fn warning(self) -> Option<(String, &'static str)> {
         match self.column.kind() {
             ColumnKind::Int {
                 bytes: 8,

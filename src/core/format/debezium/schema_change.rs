@@ -41,7 +41,7 @@ struct Statement<'a> {
 }
 
 impl SchemaChangeTopic {
-    pub fn new(spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
+    pub(crate) fn new(spec: &RecordSpec, topics: &mut TopicList) -> Result<Self, FormatError> {
         let topic = topics.add(sanitized(&spec.topic_prefix), "the schema changes", true)?;
         let key = ("io.debezium.connector.mysql.SchemaChangeKey", "databaseName");
         let source_block = SourceBlock::new(spec);
@@ -53,13 +53,13 @@ impl SchemaChangeTopic {
     }
 
     /// Returns the records that drop and create the copied tables.
-    pub fn copy_begins(&self, copied: &[&RecordTable], all: &[RecordTable], source: &RecordSource<'_>) -> Vec<Record> {
+    pub(crate) fn copy_begins(&self, copied: &[&RecordTable], all: &[RecordTable], source: &RecordSource<'_>) -> Vec<Record> {
         let record = |statement: &Statement<'_>| self.record(statement, Some(ChunkPlace::default()), source);
         Statement::of_copy(copied, all).iter().map(record).collect()
     }
 
     /// Returns the records of a statement in the binlog.
-    pub fn schema_change(&self, event: &SchemaEvent<'_>, source: &RecordSource<'_>) -> Vec<Record> {
+    pub(crate) fn schema_change(&self, event: &SchemaEvent<'_>, source: &RecordSource<'_>) -> Vec<Record> {
         if event.kind == DdlKind::Truncate && self.spec.compat != DebeziumVersion::V2_5 {
             return Vec::new();
         }

@@ -25,7 +25,7 @@ pub(super) struct SourceBlock {
 }
 
 impl SourceBlock {
-    pub fn new(spec: &RecordSpec) -> Self {
+    pub(crate) fn new(spec: &RecordSpec) -> Self {
         let version = match spec.debezium.compat {
             DebeziumVersion::V2_5 => "2.5.4.Final",
             DebeziumVersion::V3_3 => "3.3.0.Final",
@@ -44,7 +44,7 @@ impl SourceBlock {
         }
     }
 
-    pub fn schema(&self) -> ConnectSchema {
+    pub(crate) fn schema(&self) -> ConnectSchema {
         let labels = match self.is_release_3 {
             true => "true,first,first_in_data_collection,last_in_data_collection,last,false,incremental",
             false => "true,last,false,incremental",
@@ -72,7 +72,13 @@ impl SourceBlock {
     }
 
     /// Writes the member. The caller gives the text of the GTID, which it makes once for all rows of a transaction.
-    pub fn write(&self, subject: EventSubject<'_>, source: &RecordSource<'_>, gtid: Option<impl ToJson>, json: &mut JsonWriter) {
+    pub(crate) fn write(
+        &self,
+        subject: EventSubject<'_>,
+        source: &RecordSource<'_>,
+        gtid: Option<impl ToJson>,
+        json: &mut JsonWriter,
+    ) {
         json.member("source", &self.opening)
             .member("ts_ms", source.commit_us / 1000)
             .member("snapshot", snapshot_label(subject.place))

@@ -24,7 +24,7 @@ pub(super) struct DebeziumTable {
 }
 
 impl DebeziumTable {
-    pub fn new(table: &RecordTable, spec: &RecordSpec) -> Result<Self, FormatError> {
+    pub(crate) fn new(table: &RecordTable, spec: &RecordSpec) -> Result<Self, FormatError> {
         let (options, columns) = (&spec.debezium, table.columns());
         check_columns(table, options)?;
         let name = |column: &RecordColumn| JsonWriter::of(adjusted(column.name(), options));

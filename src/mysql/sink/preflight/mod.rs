@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use crate::core::check::circular::{self, rings_with};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{CheckQuestion, CheckReport, SourceFacts};
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::scope::selection::target_schemas;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
@@ -28,7 +28,7 @@ use crate::mysql::sink::cascade_check;
 ///
 /// # Errors
 /// Never for what a finding can say; only when the connection breaks on the way.
-pub async fn check_target(question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
+pub async fn check_target(sink: &MysqlSink, question: &CheckQuestion, now_us: WallClock<'_>) -> Result<CheckReport, Error> {
     let (spec, source) = (&question.spec, question.source.as_ref());
     let mut report = CheckReport::default();
     let endpoint = &group_primaries::resolve(spec.sink.endpoint())?;
@@ -46,19 +46,19 @@ pub async fn check_target(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
         .flat_map(|source| &source.tables)
         .map(|table| &table.target)
         .collect();
-    let grants = target_essentials(&mut session, spec, &tables, &mut report.findings).await?;
+    let grants = target_essentials(&mut session, spec, sink, &tables, &mut report.findings).await?;
     target_details(&mut session, &grants, &tables, &mut report.findings).await?;
     report
         .findings
         .push(target_sessions::check(&mut session, spec, &grants).await?);
     if let Some(source) = source {
-        report.findings.extend(pair::check(&mut session, spec, source).await?);
+        report.findings.extend(pair::check(&mut session, spec, sink, source).await?);
         let begun = if question.is_known {
             tables_begun(&mut session, spec).await
         } else {
             BTreeSet::new()
         };
-        let on_tables = target_tables::check(&mut session, spec, source, &grants, &begun, &question.writers).await?;
+        let on_tables = target_tables::check(&mut session, spec, sink, source, &grants, &begun, &question.writers).await?;
         report.findings.extend(on_tables);
         let rings = rings_with(
             spec,
@@ -84,20 +84,21 @@ pub async fn check_target(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
 ///
 /// # Errors
 /// As `check_target`.
-pub async fn examine_target(session: &mut Session, spec: &JobSpec) -> Result<Vec<Finding>, Error> {
+pub async fn examine_target(session: &mut Session, spec: &JobSpec, sink: &MysqlSink) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     let tables: Vec<&TableName> = if spec.selection.is_empty() {
         spec.tables.iter().collect()
     } else {
         Vec::new()
     };
-    target_essentials(session, spec, &tables, &mut findings).await?;
+    target_essentials(session, spec, sink, &tables, &mut findings).await?;
     Ok(findings)
 }
 
 async fn target_essentials(
     session: &mut Session,
     spec: &JobSpec,
+    sink: &MysqlSink,
     tables: &[&TableName],
     findings: &mut Vec<Finding>,
 ) -> Result<Grants, Error> {
@@ -105,7 +106,7 @@ async fn target_essentials(
     findings.push(access::check_version("target", session.version()));
     let grants = Grants::read(session).await?;
     findings.push(target_server::check_writable(session, spec, &grants).await?);
-    if spec.sink.mysql().reverse_job.is_some() {
+    if sink.reverse_job.is_some() {
         findings.push(access::check_replication(&grants, spec.sink.endpoint(), false));
     }
     let mut schemas = target_schemas(&spec.tables, &spec.selection);

@@ -6,7 +6,7 @@ use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap::{self, Certainty, OverlappingTable, Own};
 use crate::core::check::report::{SourceFacts, TableFacts};
 use crate::core::disposition::Disposition;
-use crate::core::job::spec::{ExistingTable, JobSpec, StartPoint};
+use crate::core::job::spec::{ExistingTable, JobSpec, MysqlSink, StartPoint};
 use crate::core::table::fit;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
@@ -28,6 +28,7 @@ const COUNTED_ROWS_MAX: u64 = 1_000_000;
 pub(super) async fn check(
     session: &mut Session,
     spec: &JobSpec,
+    sink: &MysqlSink,
     source: &SourceFacts,
     grants: &Grants,
     begun: &BTreeSet<String>,
@@ -54,12 +55,12 @@ pub(super) async fn check(
         // A table that comes into a job that runs is copied, wherever that one began.
         let is_copied = matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly) || !begun.is_empty();
         let must_be_empty = is_copied && !may_have_rows;
-        let existing = must_be_empty.then(|| spec.sink.mysql().existing_table);
+        let existing = must_be_empty.then_some(sink.existing_table);
         let finding = check_table(session, table, readable.remove(name), existing).await?;
         findings.push(if is_begun { of_own_table(finding) } else { finding });
     }
     writers.extend_from_slice(of_cluster);
-    findings.extend(check_triggers(session, &there, spec.sink.mysql().drop_triggers).await?);
+    findings.extend(check_triggers(session, &there, sink.drop_triggers).await?);
     findings.extend(check_trigger_right(source, grants));
     findings.extend(check_children(session, &there, grants).await?);
     findings.extend(overlap::findings(&own, &writers));

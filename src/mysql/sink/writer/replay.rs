@@ -52,7 +52,7 @@ impl RowConflicts {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 }
@@ -75,7 +75,7 @@ pub(in crate::mysql::sink) struct SourceTransaction<'a> {
 
 impl SourceTransaction<'_> {
     /// Rows of the copy belong to no transaction.
-    pub fn of_the_copy() -> Self {
+    pub(crate) fn of_the_copy() -> Self {
         const NOWHERE: &BinlogPosition = &BinlogPosition {
             file: String::new(),
             offset: 0,

@@ -75,7 +75,7 @@ pub(crate) struct Assembler {
 pub(crate) type Assembled = Result<Option<ReaderEvent>, Error>;
 
 impl Assembler {
-    pub fn new(address: String, scope: Scope) -> Self {
+    pub(crate) fn new(address: String, scope: Scope) -> Self {
         Self {
             address,
             scope,
@@ -94,54 +94,54 @@ impl Assembler {
     }
 
     /// Tells from now on where transactions were before.
-    pub fn tell_origins(&mut self) {
+    pub(crate) fn tell_origins(&mut self) {
         self.tells_origins = true;
     }
 
     /// Tells from now on who wrote each transaction and where its rows stand, and gives schema changes in their original text.
-    pub fn tell_details(&mut self, with_queries: bool) {
+    pub(crate) fn tell_details(&mut self, with_queries: bool) {
         self.details = Some(DetailReader::new(with_queries));
     }
 
     /// Reports from now on how far this job, which writes into the server, has come.
-    pub fn follow_job(&mut self, meta_schema: String, job: JobName) {
+    pub(crate) fn follow_job(&mut self, meta_schema: String, job: JobName) {
         self.reverse_job = Some((meta_schema, job));
     }
 
     /// Makes it an assembler whose changes are applied nowhere. It leaves out what it would otherwise end with or refuse: statements, and rows
     /// that do not fit the known definition.
-    pub fn only_observe(&mut self) {
+    pub(crate) fn only_observe(&mut self) {
         (self.is_observing, self.tells_origins) = (true, true);
     }
 
     /// Reads no rows of these transactions from now on: they come without changes. Their schema changes still come, since the sink knows what
     /// leaving one out does to the rows behind it.
-    pub fn skip(&mut self, skips: GtidSet) {
+    pub(crate) fn skip(&mut self, skips: GtidSet) {
         self.skips = skips;
     }
 
     /// The copy shows the rows of every XA transaction that was committed up to this position.
-    pub fn set_copied_until(&mut self, position: Option<BinlogPosition>) {
+    pub(crate) fn set_copied_until(&mut self, position: Option<BinlogPosition>) {
         self.prepared.set_copied_until(position);
     }
 
     /// The tables that are read.
-    pub fn scope(&self) -> &Scope {
+    pub(crate) fn scope(&self) -> &Scope {
         &self.scope
     }
 
     /// What follows the event that was given last. `None` if the next event of the stream can be taken.
-    pub fn next_ready(&mut self) -> Option<ReaderEvent> {
+    pub(crate) fn next_ready(&mut self) -> Option<ReaderEvent> {
         self.ready.pop_front()
     }
 
     /// The statement that waits for its text in UTF-8: `take_converted` goes on with it. `None` if none waits.
-    pub fn unconverted(&self) -> Option<&Statement<'static>> {
+    pub(crate) fn unconverted(&self) -> Option<&Statement<'static>> {
         self.unconverted.as_ref()
     }
 
     /// Goes on with the statement that waited; `in_utf8` is `None` if the source cannot convert it.
-    pub fn take_converted(&mut self, in_utf8: Option<String>) -> Assembled {
+    pub(crate) fn take_converted(&mut self, in_utf8: Option<String>) -> Assembled {
         match self.unconverted.take() {
             Some(statement) => self.read_statement(&statement.converted(in_utf8)),
             None => Ok(None),
@@ -149,7 +149,7 @@ impl Assembler {
     }
 
     /// Takes the next event of the stream.
-    pub fn take(&mut self, event: &Event) -> Assembled {
+    pub(crate) fn take(&mut self, event: &Event) -> Assembled {
         let end = event.header().log_pos();
         if end != 0 {
             event::verify_checksum(event).map_err(|error| self.damaged(error))?;
@@ -158,7 +158,7 @@ impl Assembler {
     }
 
     /// Takes the next event of a compressed transaction, which ends at `end`: such events have no position and no checksum themselves.
-    pub fn take_inner(&mut self, event: &Event, end: u64) -> Assembled {
+    pub(crate) fn take_inner(&mut self, event: &Event, end: u64) -> Assembled {
         let is_outer = matches!(
             event.header().event_type_raw(),
             kind::GTID
@@ -567,7 +567,7 @@ impl Assembler {
     }
 
     /// The stream cannot be what the server wrote.
-    pub fn broken(&self, reason: impl Into<String>) -> Error {
+    pub(crate) fn broken(&self, reason: impl Into<String>) -> Error {
         Error::BrokenStream {
             address: self.address.clone(),
             gtid: self.transaction(),
@@ -771,7 +771,7 @@ mod tests {
         let mut assembler = assembler();
         assembler.take(&gtid(7)).unwrap();
         let Ok(Some(ReaderEvent::Ddl(ddl))) = assembler.take(&query("s", "ALTER TABLE t ADD c INT")) else {
-            panic!("no change of definitions")
+            panic!("no schema change")
         };
         assert_eq!(ddl.gtid.to_string(), "11111111-1111-1111-1111-111111111111:7");
         assert_eq!((ddl.position.offset, ddl.session.default_schema.as_str()), (200, "s"));

@@ -22,7 +22,7 @@ pub(crate) struct DetailReader {
 }
 
 impl DetailReader {
-    pub fn new(reads_queries: bool) -> Self {
+    pub(crate) fn new(reads_queries: bool) -> Self {
         Self {
             reads_queries,
             author: LogAuthor::default(),
@@ -31,12 +31,12 @@ impl DetailReader {
     }
 
     /// Returns who wrote the open transaction.
-    pub fn author(&self) -> LogAuthor {
+    pub(crate) fn author(&self) -> LogAuthor {
         self.author
     }
 
     /// Takes note of the next event.
-    pub fn note(&mut self, event: &Event) {
+    pub(crate) fn note(&mut self, event: &Event) {
         let body = event.data();
         match event.header().event_type_raw() {
             kind::GTID | kind::TAGGED_GTID => (self.author.server_id, self.query) = (event.header().server_id(), None),
@@ -51,7 +51,7 @@ impl DetailReader {
     }
 
     /// Returns what must come before `assembled`, which was made of an event that ends at `end`; `None` if nothing must.
-    pub fn before(&self, assembled: &ReaderEvent, event: &Event, end: u64) -> Option<ReaderEvent> {
+    pub(crate) fn before(&self, assembled: &ReaderEvent, event: &Event, end: u64) -> Option<ReaderEvent> {
         let header = event.header();
         let query = match assembled {
             ReaderEvent::Changes { .. } => self.query.clone(),

@@ -42,7 +42,7 @@ impl std::fmt::Debug for DumpConnection {
 
 impl DumpConnection {
     /// Logs in.
-    pub async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
+    pub(crate) async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
         let terms = ClientTerms {
             capabilities: CapabilityFlags::CLIENT_PROTOCOL_41
                 | CapabilityFlags::CLIENT_SECURE_CONNECTION
@@ -61,13 +61,13 @@ impl DumpConnection {
     }
 
     /// Runs a statement without a result.
-    pub async fn execute(&mut self, sql: &str) -> Result<(), Error> {
+    pub(crate) async fn execute(&mut self, sql: &str) -> Result<(), Error> {
         self.packets.command(&[&[QUERY], sql.as_bytes()].concat()).await?;
         self.ok("a statement").await
     }
 
     /// Asks for everything that is not in `received`, as the replica `server_id`. What the server says to that comes with `next`.
-    pub async fn dump(&mut self, server_id: u32, received: Vec<Sid<'static>>) -> Result<(), Error> {
+    pub(crate) async fn dump(&mut self, server_id: u32, received: Vec<Sid<'static>>) -> Result<(), Error> {
         self.execute("SET @master_binlog_checksum='ALL'").await?;
         self.packets.command(&serialized(&ComRegisterSlave::new(server_id))).await?;
         self.ok(REGISTER).await?;
@@ -76,17 +76,17 @@ impl DumpConnection {
     }
 
     /// The next event. Cancel-safe: a dropped call loses nothing.
-    pub async fn next(&mut self) -> Result<Delivered, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Delivered, Error> {
         self.next_with(|_| ()).await
     }
 
     /// Returns how many of the received bytes lie behind the last event.
-    pub fn unread(&self) -> usize {
+    pub(crate) fn unread(&self) -> usize {
         self.feed.unread()
     }
 
     /// As `next`, and `copy` gets all bytes as they are received.
-    pub async fn next_with(&mut self, mut copy: impl FnMut(&[u8])) -> Result<Delivered, Error> {
+    pub(crate) async fn next_with(&mut self, mut copy: impl FnMut(&[u8])) -> Result<Delivered, Error> {
         loop {
             // The driver's parser panics on some damaged events; that must not end the task.
             let step = catch_unwind(AssertUnwindSafe(|| self.feed.step()));
@@ -107,12 +107,12 @@ impl DumpConnection {
 
     /// When the last bytes came, whether they completed an event or not.
     #[must_use]
-    pub fn heard_at(&self) -> Instant {
+    pub(crate) fn heard_at(&self) -> Instant {
         self.heard_at
     }
 
     /// Ends the connection. Errors of that are ignored.
-    pub async fn close(self) {
+    pub(crate) async fn close(self) {
         self.packets.close().await;
     }
 

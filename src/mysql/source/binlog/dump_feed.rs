@@ -80,7 +80,7 @@ pub(crate) struct DumpFeed {
 
 impl DumpFeed {
     /// Before the first byte.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             raw: BytesMut::new(),
             content: BytesMut::new(),
@@ -94,17 +94,17 @@ impl DumpFeed {
     }
 
     /// Where what the socket gives is put.
-    pub fn buffer(&mut self) -> &mut BytesMut {
+    pub(crate) fn buffer(&mut self) -> &mut BytesMut {
         &mut self.raw
     }
 
     /// Returns how many of the bytes that were put in lie behind the last event.
-    pub fn unread(&self) -> usize {
+    pub(crate) fn unread(&self) -> usize {
         self.raw.len()
     }
 
     /// The next event. `None` if more bytes are needed.
-    pub fn step(&mut self) -> Result<Option<Delivered>, FeedError> {
+    pub(crate) fn step(&mut self) -> Result<Option<Delivered>, FeedError> {
         loop {
             self.unpack();
             if self.payload.is_some() {

@@ -12,37 +12,37 @@ use crate::core::stream::gtid_set::{Gtid, SourceId};
 
 /// Type numbers of binlog events (mysql: `libs/mysql/binlog/event/binlog_event.h`).
 pub(crate) mod kind {
-    pub const QUERY: u8 = 2;
-    pub const STOP: u8 = 3;
-    pub const ROTATE: u8 = 4;
-    pub const INTVAR: u8 = 5;
-    pub const RAND: u8 = 13;
-    pub const USER_VAR: u8 = 14;
-    pub const FORMAT_DESCRIPTION: u8 = 15;
-    pub const XID: u8 = 16;
-    pub const BEGIN_LOAD_QUERY: u8 = 17;
-    pub const EXECUTE_LOAD_QUERY: u8 = 18;
-    pub const TABLE_MAP: u8 = 19;
-    pub const WRITE_ROWS_V1: u8 = 23;
-    pub const UPDATE_ROWS_V1: u8 = 24;
-    pub const DELETE_ROWS_V1: u8 = 25;
-    pub const INCIDENT: u8 = 26;
-    pub const HEARTBEAT: u8 = 27;
-    pub const IGNORABLE: u8 = 28;
-    pub const ROWS_QUERY: u8 = 29;
-    pub const WRITE_ROWS: u8 = 30;
-    pub const UPDATE_ROWS: u8 = 31;
-    pub const DELETE_ROWS: u8 = 32;
-    pub const GTID: u8 = 33;
-    pub const ANONYMOUS_GTID: u8 = 34;
-    pub const PREVIOUS_GTIDS: u8 = 35;
-    pub const TRANSACTION_CONTEXT: u8 = 36;
-    pub const VIEW_CHANGE: u8 = 37;
-    pub const XA_PREPARE: u8 = 38;
-    pub const PARTIAL_UPDATE_ROWS: u8 = 39;
-    pub const TRANSACTION_PAYLOAD: u8 = 40;
-    pub const HEARTBEAT_V2: u8 = 41;
-    pub const TAGGED_GTID: u8 = 42;
+    pub(crate) const QUERY: u8 = 2;
+    pub(crate) const STOP: u8 = 3;
+    pub(crate) const ROTATE: u8 = 4;
+    pub(crate) const INTVAR: u8 = 5;
+    pub(crate) const RAND: u8 = 13;
+    pub(crate) const USER_VAR: u8 = 14;
+    pub(crate) const FORMAT_DESCRIPTION: u8 = 15;
+    pub(crate) const XID: u8 = 16;
+    pub(crate) const BEGIN_LOAD_QUERY: u8 = 17;
+    pub(crate) const EXECUTE_LOAD_QUERY: u8 = 18;
+    pub(crate) const TABLE_MAP: u8 = 19;
+    pub(crate) const WRITE_ROWS_V1: u8 = 23;
+    pub(crate) const UPDATE_ROWS_V1: u8 = 24;
+    pub(crate) const DELETE_ROWS_V1: u8 = 25;
+    pub(crate) const INCIDENT: u8 = 26;
+    pub(crate) const HEARTBEAT: u8 = 27;
+    pub(crate) const IGNORABLE: u8 = 28;
+    pub(crate) const ROWS_QUERY: u8 = 29;
+    pub(crate) const WRITE_ROWS: u8 = 30;
+    pub(crate) const UPDATE_ROWS: u8 = 31;
+    pub(crate) const DELETE_ROWS: u8 = 32;
+    pub(crate) const GTID: u8 = 33;
+    pub(crate) const ANONYMOUS_GTID: u8 = 34;
+    pub(crate) const PREVIOUS_GTIDS: u8 = 35;
+    pub(crate) const TRANSACTION_CONTEXT: u8 = 36;
+    pub(crate) const VIEW_CHANGE: u8 = 37;
+    pub(crate) const XA_PREPARE: u8 = 38;
+    pub(crate) const PARTIAL_UPDATE_ROWS: u8 = 39;
+    pub(crate) const TRANSACTION_PAYLOAD: u8 = 40;
+    pub(crate) const HEARTBEAT_V2: u8 = 41;
+    pub(crate) const TAGGED_GTID: u8 = 42;
 }
 
 /// Header flag: an event that a reader who does not know it may skip.
@@ -113,12 +113,12 @@ pub(crate) struct Query<'a> {
 
 impl<'a> Query<'a> {
     /// Reads the body of a Query event.
-    pub fn read(body: &'a [u8]) -> Result<Self, Damaged> {
+    pub(crate) fn read(body: &'a [u8]) -> Result<Self, Damaged> {
         Self::read_behind(body, 0)
     }
 
     /// Reads the body of an EXECUTE_LOAD_QUERY event: LOAD DATA in statement format.
-    pub fn read_load(body: &'a [u8]) -> Result<Self, Damaged> {
+    pub(crate) fn read_load(body: &'a [u8]) -> Result<Self, Damaged> {
         // Number of the file, where its name stands in the text, what to do with duplicates.
         Self::read_behind(body, 13)
     }
@@ -143,7 +143,7 @@ impl<'a> Query<'a> {
     }
 
     /// The text for an error: at most 200 characters.
-    pub fn excerpt(&self) -> String {
+    pub(crate) fn excerpt(&self) -> String {
         excerpt(self.text)
     }
 }
@@ -168,7 +168,7 @@ pub(crate) enum Verb {
 
 impl Verb {
     /// The verb of a statement.
-    pub fn of(statement: &[u8]) -> Self {
+    pub(crate) fn of(statement: &[u8]) -> Self {
         let starts = |word: &str| {
             statement
                 .get(..word.len())
@@ -248,35 +248,35 @@ pub(crate) struct ByteCursor<'a> {
 
 impl<'a> ByteCursor<'a> {
     /// At the first byte.
-    pub fn new(bytes: &'a [u8]) -> Self {
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: 0 }
     }
 
     /// What was not read yet.
-    pub fn rest(&self) -> &'a [u8] {
+    pub(crate) fn rest(&self) -> &'a [u8] {
         &self.bytes[self.at..]
     }
 
     /// The next bytes.
-    pub fn take(&mut self, length: usize) -> Option<&'a [u8]> {
+    pub(crate) fn take(&mut self, length: usize) -> Option<&'a [u8]> {
         let taken = self.rest().get(..length)?;
         self.at += length;
         Some(taken)
     }
 
     /// Skips bytes.
-    pub fn skip(&mut self, length: usize) -> Option<()> {
+    pub(crate) fn skip(&mut self, length: usize) -> Option<()> {
         self.take(length).map(drop)
     }
 
     /// A little-endian number of so many bytes, at most 8.
-    pub fn uint(&mut self, bytes: usize) -> Option<usize> {
+    pub(crate) fn uint(&mut self, bytes: usize) -> Option<usize> {
         let raw = self.take(bytes)?;
         Some(raw.iter().rev().fold(0, |value, byte| value << 8 | usize::from(*byte)))
     }
 
     /// A length-encoded number of the client protocol.
-    pub fn packed(&mut self) -> Option<usize> {
+    pub(crate) fn packed(&mut self) -> Option<usize> {
         match self.uint(1)? {
             0xfb | 0xff => None,
             0xfc => self.uint(2),

@@ -10,7 +10,7 @@ use crate::mysql::source::session;
 ///
 /// # Errors
 /// The server is not reached, or refuses.
-pub async fn read(database: &DatabaseSpec) -> Result<BinlogExtent, Error> {
+pub(crate) async fn read(database: &DatabaseSpec) -> Result<BinlogExtent, Error> {
     let mut session = session::connect(database).await?;
     let sql = "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged, @@binlog_expire_logs_seconds /*!80029 * @@binlog_expire_logs_auto_purge */";
     let (executed, purged, seconds): (String, String, u64) = session.first(sql).await?.unwrap_or_default();

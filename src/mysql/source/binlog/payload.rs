@@ -39,7 +39,7 @@ impl std::fmt::Debug for Payload {
 
 impl Payload {
     /// Behind the header of its event.
-    pub fn begin(header: &[u8], has_checksum: bool) -> Result<Self, Damaged> {
+    pub(crate) fn begin(header: &[u8], has_checksum: bool) -> Result<Self, Damaged> {
         const WRONG: Damaged = Damaged("the header of a compressed transaction");
         let number = |at: usize| -> Result<u32, Damaged> {
             let bytes = header.get(at..at + 4).ok_or(WRONG)?;
@@ -63,23 +63,23 @@ impl Payload {
     }
 
     /// Where it ends in the file.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.end
     }
 
     /// Inflated bytes that were not given.
     #[cfg(test)]
-    pub fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.inflater.as_ref().map_or(0, |inflater| inflater.plain.len())
     }
 
     /// All its events were given.
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.is_over
     }
 
     /// The next event of the transaction. `None` if more bytes are needed, or it is over.
-    pub fn step(&mut self, content: &mut BytesMut, events: &mut EventStreamReader) -> Result<Option<Event>, Damaged> {
+    pub(crate) fn step(&mut self, content: &mut BytesMut, events: &mut EventStreamReader) -> Result<Option<Event>, Damaged> {
         if self.inflater.is_none() && !self.open(content)? {
             return Ok(None);
         }

@@ -20,22 +20,22 @@ pub(crate) struct PreparedTransactions {
 
 impl PreparedTransactions {
     /// From now on the copy stands for transactions that end up to this position and were prepared before the stream began.
-    pub fn set_copied_until(&mut self, position: Option<BinlogPosition>) {
+    pub(crate) fn set_copied_until(&mut self, position: Option<BinlogPosition>) {
         self.copied_until = position;
     }
 
     /// Adds a transaction that was prepared. Returns false if one of that name waits already.
-    pub fn insert(&mut self, xid: Xid, gtid: Gtid) -> bool {
+    pub(crate) fn insert(&mut self, xid: Xid, gtid: Gtid) -> bool {
         self.waiting.insert(xid, gtid).is_none()
     }
 
     /// Removes a transaction that ends. `None` if it was prepared before the stream began.
-    pub fn remove(&mut self, xid: &Xid) -> Option<Gtid> {
+    pub(crate) fn remove(&mut self, xid: &Xid) -> Option<Gtid> {
         self.waiting.remove(xid)
     }
 
     /// The copy has the rows of a transaction whose XA COMMIT ends here, although its XA PREPARE was never read.
-    pub fn is_copied(&self, end: &BinlogPosition) -> bool {
+    pub(crate) fn is_copied(&self, end: &BinlogPosition) -> bool {
         self.copied_until.as_ref().is_some_and(|until| is_at_or_after(until, end))
     }
 }

@@ -13,7 +13,7 @@ use crate::mysql::source::binlog::start_position::{EVENTS_NOT_SHOWN, FIRST_EVENT
 use crate::mysql::source::binlog::xid::Xid;
 
 /// What XA RECOVER answers without XA_RECOVER_ADMIN.
-pub const XA_RECOVER_REFUSED: u16 = 1401;
+pub(crate) const XA_RECOVER_REFUSED: u16 = 1401;
 /// Bytes of binlog that are searched, beyond the newest file. Trades jobs that begin beside old transactions against work on the source
 /// (guess: some ten seconds of one core).
 const SEARCH_BYTES_MAX: u64 = 256 << 20;
@@ -26,7 +26,7 @@ static NOT_FOUND: Mutex<Option<(String, Vec<String>)>> = Mutex::new(None);
 ///
 /// # Errors
 /// The connection failed.
-pub async fn is_xa_used(session: &mut Session) -> Result<bool, Error> {
+pub(crate) async fn is_xa_used(session: &mut Session) -> Result<bool, Error> {
     let counts: Vec<(String, u64)> = session.rows("SHOW GLOBAL STATUS LIKE 'Com\\_xa\\_%'").await?;
     Ok(counts.iter().any(|(name, count)| name != "Com_xa_recover" && *count > 0))
 }
@@ -35,7 +35,7 @@ pub async fn is_xa_used(session: &mut Session) -> Result<bool, Error> {
 ///
 /// # Errors
 /// A query failed.
-pub async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<GtidSet>, Error> {
+pub(crate) async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<GtidSet>, Error> {
     let mut missing: BTreeMap<String, Option<Gtid>> = open.iter().map(|xid| (format!("XA PREPARE {xid}"), None)).collect();
     let question = (session.server_uuid().to_owned(), missing.keys().cloned().collect::<Vec<_>>());
     if *NOT_FOUND.lock().unwrap_or_else(PoisonError::into_inner) == Some(question.clone()) {

@@ -30,7 +30,7 @@ pub(crate) struct DumpRecorder {
 
 impl DumpRecorder {
     /// Asks the server for a dump.
-    pub async fn open(database: &DatabaseSpec, options: &ReaderOptions) -> Result<Self, Error> {
+    pub(crate) async fn open(database: &DatabaseSpec, options: &ReaderOptions) -> Result<Self, Error> {
         let mut assembler = Assembler::new(
             format!("{}:{}", database.host, database.port),
             Scope::of(Vec::new(), &[], None),
@@ -45,7 +45,7 @@ impl DumpRecorder {
     }
 
     /// Receives one event, and appends what arrives to `bytes`. If it ends a transaction, returns that and the length of the dump up to there.
-    pub async fn receive(&mut self, bytes: &mut Vec<u8>) -> Result<Option<(Gtid, u64)>, Error> {
+    pub(crate) async fn receive(&mut self, bytes: &mut Vec<u8>) -> Result<Option<(Gtid, u64)>, Error> {
         let known = bytes.len();
         let delivered = timeout(SILENCE_MAX, self.connection.next_with(|new| bytes.extend_from_slice(new))).await;
         self.received += (bytes.len() - known) as u64;
@@ -68,7 +68,7 @@ impl DumpRecorder {
     }
 
     /// Whether no transaction is open.
-    pub fn is_between(&self) -> bool {
+    pub(crate) fn is_between(&self) -> bool {
         self.open.is_none()
     }
 }
@@ -91,7 +91,7 @@ pub(crate) struct DumpPlayer<'a> {
 
 impl<'a> DumpPlayer<'a> {
     /// Before the first byte of a dump. Each transaction that is played joins `received`.
-    pub fn new(received: &'a mut GtidSet) -> Self {
+    pub(crate) fn new(received: &'a mut GtidSet) -> Self {
         Self {
             feed: DumpFeed::new(),
             received,
@@ -100,12 +100,12 @@ impl<'a> DumpPlayer<'a> {
     }
 
     /// Takes the next bytes.
-    pub fn push(&mut self, bytes: &[u8]) {
+    pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.feed.buffer().extend_from_slice(bytes);
     }
 
     /// Returns the next event; `None` if more bytes are needed.
-    pub fn pop(&mut self) -> Result<Option<Delivered>, Error> {
+    pub(crate) fn pop(&mut self) -> Result<Option<Delivered>, Error> {
         while let Some(delivered) = self.feed.step().map_err(unreadable)? {
             if let Delivered::Event(event) = &delivered {
                 match event.header().event_type_raw() {

@@ -63,7 +63,7 @@ pub(crate) enum LeftOut {
 }
 
 impl ScopeTable {
-    pub fn new(id: SchemaId, schema: TableSchema, since: GtidSet) -> Self {
+    pub(crate) fn new(id: SchemaId, schema: TableSchema, since: GtidSet) -> Self {
         let layout = RowLayout::new(&schema);
         let left_out = |(at, column): (usize, &Column)| match schema.defaults.as_ref().map(|defaults| defaults.get(&at)) {
             Some(Some(hex)) => HEXLOWER_PERMISSIVE

@@ -28,7 +28,7 @@ pub(crate) struct LoggedEvent {
 
 impl LoggedEvent {
     /// It begins a transaction, and `info` names it.
-    pub fn is_gtid(&self) -> bool {
+    pub(crate) fn is_gtid(&self) -> bool {
         self.kind.starts_with("Gtid")
     }
 }
@@ -37,7 +37,7 @@ impl LoggedEvent {
 ///
 /// # Errors
 /// `Unsuitable`: there is no such file, or the position is not between two transactions.
-pub async fn executed_before(session: &mut Session, start: &BinlogPosition) -> Result<GtidSet, Error> {
+pub(crate) async fn executed_before(session: &mut Session, start: &BinlogPosition) -> Result<GtidSet, Error> {
     let mut walk = Walk::default();
     let mut from = FIRST_EVENT;
     loop {

@@ -44,7 +44,7 @@ pub(crate) enum Effect {
 
 impl<'a> Statement<'a> {
     /// The statement of an event that was written at `seconds` and ends at offset `end` of the binlog file.
-    pub fn new(query: &Query<'a>, seconds: u32, end: u64) -> Self {
+    pub(crate) fn new(query: &Query<'a>, seconds: u32, end: u64) -> Self {
         Self {
             text: Cow::Borrowed(query.text),
             status: Cow::Borrowed(query.status),
@@ -54,32 +54,32 @@ impl<'a> Statement<'a> {
     }
 
     /// The text in the client's character set.
-    pub fn text(&self) -> &[u8] {
+    pub(crate) fn text(&self) -> &[u8] {
         &self.text
     }
 
     /// Number of the collation of the client's character set.
-    pub fn client_collation(&self) -> u16 {
+    pub(crate) fn client_collation(&self) -> u16 {
         self.session.reading().client_collation
     }
 
     /// Offset in the binlog file at which its event ends.
-    pub fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.end
     }
 
     /// The statement as an error shows it: at most 200 characters, and its default schema.
-    pub fn shown(&self) -> (String, &str) {
+    pub(crate) fn shown(&self) -> (String, &str) {
         (excerpt(&self.text), &self.session.default_schema)
     }
 
     /// Some of its characters are known to the source only, and its meaning depends on them.
-    pub fn needs_conversion(&self) -> bool {
+    pub(crate) fn needs_conversion(&self) -> bool {
         is_to_be_written_anew(&self.text, self.session.reading())
     }
 
     /// The same statement in memory of its own.
-    pub fn into_owned(self) -> Statement<'static> {
+    pub(crate) fn into_owned(self) -> Statement<'static> {
         Statement {
             text: Cow::Owned(self.text.into_owned()),
             status: Cow::Owned(self.status.into_owned()),
@@ -90,7 +90,7 @@ impl<'a> Statement<'a> {
 
     /// The same statement with the text that the source gave for it; `None` if it has no text in UTF-8, and stays as it is.
     #[must_use]
-    pub fn converted(mut self, in_utf8: Option<String>) -> Self {
+    pub(crate) fn converted(mut self, in_utf8: Option<String>) -> Self {
         if let (Some(text), Some(collations)) = (in_utf8, &mut self.session.collations) {
             collations[0] = UTF8MB4;
             self.text = Cow::Owned(text.into_bytes());
@@ -99,13 +99,13 @@ impl<'a> Statement<'a> {
     }
 
     /// What the statement does to the columns and the key of one table.
-    pub fn effect_on(&self, scope: &Scope, history: &TableHistory) -> Option<TableEvent> {
+    pub(crate) fn effect_on(&self, scope: &Scope, history: &TableHistory) -> Option<TableEvent> {
         let text = scope.executed(&self.text, self.session.reading());
         history.event_of(&text, &self.session, &|name| scope.spelled(name))
     }
 
     /// What the statement does to the tables in `scope`, as transaction `gtid` that ends at `position`.
-    pub fn effect(&self, scope: &Scope, gtid: &Gtid, commit_us: u64, position: BinlogPosition) -> Effect {
+    pub(crate) fn effect(&self, scope: &Scope, gtid: &Gtid, commit_us: u64, position: BinlogPosition) -> Effect {
         let text = scope.executed(&self.text, self.session.reading());
         let (kind, steps, mut schemas) = match scope.meaning(&text, &self.status, &self.session, gtid) {
             Meaning::Elsewhere => return Effect::None { has_rows: false },

@@ -30,7 +30,7 @@ pub(crate) struct Settled {
 
 impl Settled {
     /// Writes it into the statement.
-    pub fn apply(self, ddl: &mut Ddl) {
+    pub(crate) fn apply(self, ddl: &mut Ddl) {
         ddl.statement = self.statement;
         ddl.session.time_zone = self.time_zone;
         if self.is_copied

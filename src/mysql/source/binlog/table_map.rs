@@ -46,18 +46,18 @@ struct Known {
 
 impl TableMaps {
     /// The table of an id. `None` if no map named it, `Some(None)` if the table is out of scope.
-    pub fn table(&self, id: u64) -> Option<Option<&Arc<ScopeTable>>> {
+    pub(crate) fn table(&self, id: u64) -> Option<Option<&Arc<ScopeTable>>> {
         self.known.get(&id).map(|known| known.table.as_ref())
     }
 
     /// Whether the table of an id is in this schema.
-    pub fn is_in_schema(&self, id: u64, schema: &str) -> bool {
+    pub(crate) fn is_in_schema(&self, id: u64, schema: &str) -> bool {
         let map = self.known.get(&id).and_then(|known| TableMapEvent::read_parts(&known.body));
         map.is_some_and(|map| map.schema.eq_ignore_ascii_case(schema.as_bytes()))
     }
 
     /// Treats the table of an id as out of scope until the next map names it.
-    pub fn ignore(&mut self, id: u64) {
+    pub(crate) fn ignore(&mut self, id: u64) {
         self.known.insert(
             id,
             Known {
@@ -68,12 +68,12 @@ impl TableMaps {
     }
 
     /// Forgets all ids: a server that restarted counts them anew.
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.known.clear();
     }
 
     /// Takes the body of a TABLE_MAP event of a transaction, given with its id and whether it may be prepared.
-    pub fn learn(&mut self, scope: &Scope, of: Option<(&Gtid, bool)>, body: &[u8]) -> Result<(), MapError> {
+    pub(crate) fn learn(&mut self, scope: &Scope, of: Option<(&Gtid, bool)>, body: &[u8]) -> Result<(), MapError> {
         let id = table_id(body)?;
         if self.known.get(&id).is_some_and(|known| *known.body == *body) {
             return Ok(());
@@ -138,12 +138,12 @@ const SIGNEDNESS: usize = 1;
 
 impl<'a> TableMapEvent<'a> {
     /// Whether the numeric column with this index among the numeric ones is UNSIGNED; `None` if the server does not log that.
-    pub fn is_unsigned(&self, numeric_at: usize) -> Option<bool> {
+    pub(crate) fn is_unsigned(&self, numeric_at: usize) -> Option<bool> {
         let byte = self.optional[SIGNEDNESS]?.get(numeric_at / 8);
         Some(byte.is_some_and(|byte| byte & (0x80 >> (numeric_at % 8)) != 0))
     }
 
-    pub fn read(body: &'a [u8]) -> Result<Self, Damaged> {
+    pub(crate) fn read(body: &'a [u8]) -> Result<Self, Damaged> {
         Self::read_parts(body).ok_or(Damaged("table map event"))
     }
 

@@ -14,7 +14,7 @@ const PART_BYTES_MAX: usize = 64;
 
 /// The name of an XA transaction.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Xid {
+pub(crate) struct Xid {
     format: u32,
     global: Vec<u8>,
     branch: Vec<u8>,
@@ -23,7 +23,7 @@ pub struct Xid {
 impl Xid {
     /// From a row of XA RECOVER: `data` holds both parts, the first of `global_bytes`. `None` if they do not fit.
     #[must_use]
-    pub fn of_recover(format: i64, global_bytes: i64, data: &[u8]) -> Option<Self> {
+    pub(crate) fn of_recover(format: i64, global_bytes: i64, data: &[u8]) -> Option<Self> {
         let (global, branch) = data.split_at_checked(usize::try_from(global_bytes).ok()?)?;
         Some(Self {
             // The server prints the 32 bits it keeps with a sign, or without, depending on the version.
@@ -75,7 +75,7 @@ pub(crate) enum XaStatement {
 
 impl XaStatement {
     /// Reads a statement that begins with `XA `. `None` if it is none of these, or not in the server's form.
-    pub fn read(text: &[u8]) -> Option<Self> {
+    pub(crate) fn read(text: &[u8]) -> Option<Self> {
         let after = |verb: &str| {
             let (start, rest) = text.split_at_checked(verb.len())?;
             start.eq_ignore_ascii_case(verb.as_bytes()).then_some(rest)

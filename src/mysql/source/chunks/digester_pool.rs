@@ -24,7 +24,7 @@ const IDLE_READERS_MAX: usize = 4;
 
 /// Connections that wait. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct DigesterPool(Arc<Mutex<IdleDigesters>>);
+pub(crate) struct DigesterPool(Arc<Mutex<IdleDigesters>>);
 
 #[derive(Debug, Default)]
 struct IdleDigesters {
@@ -43,14 +43,14 @@ struct IdleReader {
 
 /// A connection that digests rows of one table.
 #[derive(Debug)]
-pub struct LentDigester {
+pub(crate) struct LentDigester {
     spec: DatabaseSpec,
     digester: RowDigester,
 }
 
 impl LentDigester {
     /// The connection.
-    pub fn digester(&mut self) -> &mut RowDigester {
+    pub(crate) fn digester(&mut self) -> &mut RowDigester {
         &mut self.digester
     }
 }
@@ -60,7 +60,12 @@ impl DigesterPool {
     ///
     /// # Errors
     /// As [`RowDigester::answer`].
-    pub async fn answer(&self, spec: &DatabaseSpec, table: &TableSchema, rows: &RowsQuestion) -> Result<RowsAnswer, Error> {
+    pub(crate) async fn answer(
+        &self,
+        spec: &DatabaseSpec,
+        table: &TableSchema,
+        rows: &RowsQuestion,
+    ) -> Result<RowsAnswer, Error> {
         let mut lent = self.lend(spec, table).await?;
         let answer = lent.digester.answer(rows).await?;
         self.put(lent);
@@ -71,7 +76,7 @@ impl DigesterPool {
     ///
     /// # Errors
     /// The database cannot be reached.
-    pub async fn lend(&self, spec: &DatabaseSpec, table: &TableSchema) -> Result<LentDigester, Error> {
+    pub(crate) async fn lend(&self, spec: &DatabaseSpec, table: &TableSchema) -> Result<LentDigester, Error> {
         let mut idle = self.take(spec);
         if let Some(known) = &mut idle
             && known.since.elapsed() > IDLE_CERTAIN
@@ -91,7 +96,7 @@ impl DigesterPool {
     }
 
     /// Takes a connection back for the next question, and closes it if enough of them wait. Not after an error: it may have an answer under way.
-    pub fn put(&self, lent: LentDigester) {
+    pub(crate) fn put(&self, lent: LentDigester) {
         let mut idle = self.lock();
         if idle.all.iter().filter(|known| known.spec == lent.spec).count() >= IDLE_READERS_MAX {
             return;

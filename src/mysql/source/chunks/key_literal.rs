@@ -12,7 +12,7 @@ use crate::mysql::quote;
 ///
 /// # Errors
 /// The bytes are no value of the column, or its type cannot be part of a key.
-pub fn literal(table: &TableName, column: &Column, bytes: &[u8]) -> Result<String, Error> {
+pub(crate) fn literal(table: &TableName, column: &Column, bytes: &[u8]) -> Result<String, Error> {
     let bad = |reason: String| Error::BadRow {
         table: table.to_string(),
         reason: format!("key column `{}`: {reason}", column.name),

@@ -23,7 +23,7 @@ const ANSWERS_MAX: usize = 100_000;
 
 /// Answers of one server about one job's tables.
 #[derive(Debug, Default)]
-pub struct KeyAnswers {
+pub(crate) struct KeyAnswers {
     by_table: HashMap<TableName, HashMap<(Key, Key), bool>>,
     count: usize,
 }
@@ -58,7 +58,7 @@ impl BorderOrder for KeyAnswers {
 
 /// Asks the server. Connects at the first question: most jobs have none.
 #[derive(Debug)]
-pub struct KeyOracle {
+pub(crate) struct KeyOracle {
     spec: DatabaseSpec,
     session: Option<Session>,
     answers: KeyAnswers,
@@ -67,7 +67,7 @@ pub struct KeyOracle {
 impl KeyOracle {
     /// An oracle that has asked nothing yet.
     #[must_use]
-    pub fn new(spec: DatabaseSpec) -> Self {
+    pub(crate) fn new(spec: DatabaseSpec) -> Self {
         Self {
             spec,
             session: None,
@@ -77,13 +77,13 @@ impl KeyOracle {
 
     /// The order, right for every question that was asked last.
     #[must_use]
-    pub fn answers(&self) -> &KeyAnswers {
+    pub(crate) fn answers(&self) -> &KeyAnswers {
         &self.answers
     }
 
     /// This table's keys need the server.
     #[must_use]
-    pub fn is_needed(table: &TableSchema) -> bool {
+    pub(crate) fn is_needed(table: &TableSchema) -> bool {
         KeyOrder::of(table) == KeyOrder::Server
     }
 
@@ -91,7 +91,7 @@ impl KeyOracle {
     ///
     /// # Errors
     /// The server cannot be reached, or a key does not fit its table.
-    pub async fn ask<'a>(
+    pub(crate) async fn ask<'a>(
         &mut self,
         questions: &[KeyComparison],
         table_of: impl Fn(&KeyComparison) -> &'a TableSchema,

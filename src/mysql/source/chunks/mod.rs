@@ -2,10 +2,10 @@
 
 pub mod canonical;
 pub mod chunk_reader;
-pub mod digester_pool;
+pub(crate) mod digester_pool;
 pub mod filter_oracle;
-pub mod key_literal;
-pub mod key_oracle;
+pub(crate) mod key_literal;
+pub(crate) mod key_oracle;
 pub mod key_range;
-pub mod row_digest;
+pub(crate) mod row_digest;
 pub(crate) mod waiting_users;

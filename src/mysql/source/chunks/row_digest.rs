@@ -33,7 +33,7 @@ const TIME_MAX: &str = "/*+ MAX_EXECUTION_TIME(240000) */";
 
 /// One table on one side.
 #[derive(Debug)]
-pub struct RowDigester {
+pub(crate) struct RowDigester {
     reader: ChunkReader,
     table: Arc<TableSchema>,
     digest: String,
@@ -42,7 +42,7 @@ pub struct RowDigester {
 impl RowDigester {
     /// Digests rows on a connection to one side. `table` is the job's table as it is there: with its map on the source, `on_target` on the target.
     #[must_use]
-    pub fn new(reader: ChunkReader, table: TableSchema) -> Self {
+    pub(crate) fn new(reader: ChunkReader, table: TableSchema) -> Self {
         Self {
             reader,
             // MD5() and SHA1() are gone from MySQL 9.6 on.
@@ -60,7 +60,7 @@ impl RowDigester {
     ///
     /// # Errors
     /// The connection failed, or the table is gone or has changed.
-    pub async fn answer(&mut self, question: &RowsQuestion) -> Result<RowsAnswer, Error> {
+    pub(crate) async fn answer(&mut self, question: &RowsQuestion) -> Result<RowsAnswer, Error> {
         let mut answer = RowsAnswer::default();
         match question {
             RowsQuestion::Ranges {
@@ -127,7 +127,7 @@ impl RowDigester {
     ///
     /// # Errors
     /// As `answer`.
-    pub async fn range(&mut self, low: Option<&Key>, high: Option<&Key>) -> Result<RowsDigest, Error> {
+    pub(crate) async fn range(&mut self, low: Option<&Key>, high: Option<&Key>) -> Result<RowsDigest, Error> {
         // Equal rows would cancel each other out in an XOR: where there may be some, parts of the digests are added.
         let sum = match self.table.key {
             Some(_) => format!("HEX(BIT_XOR(UNHEX({})))", self.digest),

@@ -31,7 +31,7 @@ pub(crate) struct WaitingUsers {
 }
 
 impl WaitingUsers {
-    pub fn of(spec: &DatabaseSpec) -> Self {
+    pub(crate) fn of(spec: &DatabaseSpec) -> Self {
         Self {
             spec: spec.clone(),
             session: None,
@@ -43,7 +43,7 @@ impl WaitingUsers {
     ///
     /// # Errors
     /// A second connection cannot be made, so nobody knows whether users wait.
-    pub async fn end_read(&mut self, table: &TableName, reading: u32) -> Result<(), Error> {
+    pub(crate) async fn end_read(&mut self, table: &TableName, reading: u32) -> Result<(), Error> {
         loop {
             sleep(PROBE_EVERY).await;
             // A probe owns the session: if the probe is dropped in the middle, the connection cannot be used again.
@@ -63,7 +63,7 @@ impl WaitingUsers {
     }
 
     /// The connection of the last read was ended, or is about to be, although the read may have been quicker.
-    pub fn take_has_ended_read(&mut self) -> bool {
+    pub(crate) fn take_has_ended_read(&mut self) -> bool {
         std::mem::take(&mut self.has_ended_read)
     }
 }

@@ -13,7 +13,7 @@ use crate::mysql::session::Session;
 ///
 /// # Errors
 /// The query failed.
-pub async fn read(session: &mut Session, name: &TableName) -> Result<Vec<Cascade>, Error> {
+pub(crate) async fn read(session: &mut Session, name: &TableName) -> Result<Vec<Cascade>, Error> {
     let sql = format!(
         "SELECT r.CONSTRAINT_NAME, k.REFERENCED_TABLE_SCHEMA, k.REFERENCED_TABLE_NAME, k.REFERENCED_COLUMN_NAME \
          FROM information_schema.REFERENTIAL_CONSTRAINTS r JOIN information_schema.KEY_COLUMN_USAGE k \
@@ -46,7 +46,7 @@ pub async fn read(session: &mut Session, name: &TableName) -> Result<Vec<Cascade
 ///
 /// # Errors
 /// The query failed.
-pub async fn are_unlogged(session: &mut Session) -> Result<bool, Error> {
+pub(crate) async fn are_unlogged(session: &mut Session) -> Result<bool, Error> {
     let native = session
         .first::<(String, String)>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
         .await?;
@@ -58,7 +58,7 @@ pub async fn are_unlogged(session: &mut Session) -> Result<bool, Error> {
 ///
 /// # Errors
 /// The query failed.
-pub async fn unfit(
+pub(crate) async fn unfit(
     session: &mut Session,
     tables: &[TableSchema],
     is_chosen: impl Fn(&TableName) -> bool,
@@ -77,7 +77,11 @@ pub async fn unfit(
 ///
 /// # Errors
 /// The first of `unfit`, or as it.
-pub async fn check(session: &mut Session, tables: &[TableSchema], is_chosen: impl Fn(&TableName) -> bool) -> Result<(), Error> {
+pub(crate) async fn check(
+    session: &mut Session,
+    tables: &[TableSchema],
+    is_chosen: impl Fn(&TableName) -> bool,
+) -> Result<(), Error> {
     let unfit = unfit(session, tables, is_chosen).await?;
     unfit.into_iter().next().map_or(Ok(()), Err)
 }

@@ -30,7 +30,7 @@ const LOOKUPS_MAX: usize = 5;
 
 /// A look at the binlog behind one schema change.
 #[derive(Debug)]
-pub struct Lookahead<'a> {
+pub(crate) struct Lookahead<'a> {
     session: &'a mut Session,
     spec: &'a JobSpec,
     options: &'a ReaderOptions,
@@ -43,7 +43,7 @@ impl<'a> Lookahead<'a> {
     ///
     /// # Errors
     /// The source cannot be asked.
-    pub async fn new(session: &'a mut Session, spec: &'a JobSpec, options: &'a ReaderOptions) -> Result<Self, Error> {
+    pub(crate) async fn new(session: &'a mut Session, spec: &'a JobSpec, options: &'a ReaderOptions) -> Result<Self, Error> {
         Ok(Self {
             scope: scope_on_server(session, Scope::default()).await?,
             collations: ServerCollations::read(session).await?,
@@ -57,7 +57,7 @@ impl<'a> Lookahead<'a> {
     ///
     /// # Errors
     /// The source cannot be asked, or has the table in a form that the job cannot carry.
-    pub async fn definition(&mut self, name: &TableName, before: Option<&TableSchema>) -> Result<PastDefinition, Error> {
+    pub(crate) async fn definition(&mut self, name: &TableName, before: Option<&TableSchema>) -> Result<PastDefinition, Error> {
         let mut name_now = name.clone();
         for _ in 0..LOOKUPS_MAX {
             let found = definitions::of_table(self.session, self.spec, &name_now).await?;

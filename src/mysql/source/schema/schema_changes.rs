@@ -42,7 +42,7 @@ pub(crate) struct LoggedDdl {
 
 impl LoggedDdl {
     /// It may have changed the definition of one of these tables.
-    pub fn may_change<'a>(&self, tables: impl IntoIterator<Item = &'a TableName>) -> bool {
+    pub(crate) fn may_change<'a>(&self, tables: impl IntoIterator<Item = &'a TableName>) -> bool {
         let touch = ReplicatedNames::new(tables).touched_by(&self.text, &self.default_schema);
         matches!(touch, Touch::Definition | Touch::Unclear)
     }
@@ -68,7 +68,7 @@ impl SchemaChanges {
     ///
     /// # Errors
     /// The server has no binlog, or the account may not see it.
-    pub async fn from_now(session: &mut Session) -> Result<Self, Error> {
+    pub(crate) async fn from_now(session: &mut Session) -> Result<Self, Error> {
         Ok(Self {
             at: binlog_end(session).await?,
         })
@@ -78,7 +78,7 @@ impl SchemaChanges {
     ///
     /// # Errors
     /// The connection failed, or the server does not show how its binlog ends.
-    pub async fn next(&mut self, session: &mut Session) -> Result<Option<Vec<LoggedDdl>>, Error> {
+    pub(crate) async fn next(&mut self, session: &mut Session) -> Result<Option<Vec<LoggedDdl>>, Error> {
         let end = binlog_end(session).await?;
         let deadline = Instant::now() + READ_LIMIT;
         let mut statements = Vec::new();

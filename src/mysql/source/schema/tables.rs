@@ -22,7 +22,7 @@ use crate::mysql::source::schema::inspect;
 ///
 /// # Errors
 /// `Unsuitable` names what is wrong with them: an earlier version took patterns that this one does not.
-pub async fn compile_patterns(selection: &Selection) -> Result<(), Error> {
+pub(crate) async fn compile_patterns(selection: &Selection) -> Result<(), Error> {
     // The clone shares what is compiled.
     let selection = selection.clone();
     let compiled = tokio::task::spawn_blocking(move || selection.compile()).await;
@@ -35,7 +35,7 @@ pub async fn compile_patterns(selection: &Selection) -> Result<(), Error> {
 ///
 /// # Errors
 /// The query failed; what is wrong with the choice itself is the inner result.
-pub async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Chosen>, Faults>, Error> {
+pub(crate) async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Chosen>, Faults>, Error> {
     compile_patterns(&spec.selection).await?;
     let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
     let found = if is_exact { Vec::new() } else { candidates(session).await? };
@@ -50,7 +50,7 @@ pub async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<
 ///
 /// # Errors
 /// The query failed.
-pub async fn left_to_tools(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
+pub(crate) async fn left_to_tools(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
     let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
     let found = if is_exact { Vec::new() } else { candidates(session).await? };
     Ok(selection::left_to_tools(&spec.tables, &spec.selection, &found))
@@ -60,7 +60,7 @@ pub async fn left_to_tools(session: &mut Session, spec: &JobSpec) -> Result<Vec<
 ///
 /// # Errors
 /// The account may not read it, so that nobody knows; or the query failed.
-pub async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &TableName) -> Result<Option<Chosen>, Error> {
+pub(crate) async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &TableName) -> Result<Option<Chosen>, Error> {
     let Some(chosen) = choose_one(&spec.tables, &spec.selection, name) else {
         return Ok(None);
     };
@@ -90,7 +90,7 @@ async fn require_visible(session: &mut Session, name: &TableName) -> Result<(), 
 ///
 /// # Errors
 /// As `inspect::tables`; what is wrong with the choice itself is the inner result, all of it.
-pub async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<TableSchema>, Faults>, Error> {
+pub(crate) async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<TableSchema>, Faults>, Error> {
     let chosen = match chosen(session, spec).await? {
         Ok(chosen) => chosen,
         Err(faults) => return Ok(Err(faults)),
@@ -107,7 +107,7 @@ pub async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<
 ///
 /// # Errors
 /// As `mapped`.
-pub async fn definitions_of(
+pub(crate) async fn definitions_of(
     session: &mut Session,
     spec: &JobSpec,
     chosen: &[Chosen],
@@ -118,7 +118,7 @@ pub async fn definitions_of(
     let mut all = Faults::default();
     for (table, chosen) in tables.iter_mut().zip(chosen) {
         table.schema_collation = collations.get(&table.name.schema).cloned();
-        if spec.sink.as_mysql().is_none() {
+        if !spec.sink.repeats_cascades() {
             // Only a MySQL target can repeat a cascade. `peer check` warns of the rows that other targets do not get.
             table.cascades.clear();
         }
@@ -134,7 +134,7 @@ pub async fn definitions_of(
 ///
 /// # Errors
 /// `Unsuitable` names the first foreign key of which that is not so.
-pub async fn check_cascades(session: &mut Session, spec: &JobSpec, tables: &[TableSchema]) -> Result<(), Error> {
+pub(crate) async fn check_cascades(session: &mut Session, spec: &JobSpec, tables: &[TableSchema]) -> Result<(), Error> {
     let is_chosen = |name: &TableName| choose_one(&spec.tables, &spec.selection, name).is_some();
     cascades::check(session, tables, is_chosen).await
 }
@@ -143,7 +143,7 @@ pub async fn check_cascades(session: &mut Session, spec: &JobSpec, tables: &[Tab
 ///
 /// # Errors
 /// As `mapped`; the first fault of the choice as `Unsuitable`.
-pub async fn resolved(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableSchema>, Error> {
+pub(crate) async fn resolved(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableSchema>, Error> {
     mapped(session, spec).await?.map_err(first)
 }
 
@@ -157,7 +157,7 @@ pub(crate) fn first(faults: Faults) -> Error {
 ///
 /// # Errors
 /// The query failed.
-pub async fn schema_collations(session: &mut Session) -> Result<BTreeMap<String, String>, Error> {
+pub(crate) async fn schema_collations(session: &mut Session) -> Result<BTreeMap<String, String>, Error> {
     let sql = "SELECT SCHEMA_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA";
     Ok(session.rows::<(String, String)>(sql).await?.into_iter().collect())
 }
