@@ -25,7 +25,7 @@ const GAP_MAX: Duration = Duration::from_secs(2);
 const MOVED_WITHIN: Duration = Duration::from_secs(10);
 
 fn status(cluster: &TestCluster) -> Value {
-    cluster.any().json(&["status", JOB]).unwrap_or_else(|e| panic!("status: {e}"))
+    cluster.any().status(JOB).unwrap_or_else(|e| panic!("status: {e}"))
 }
 
 fn owner(cluster: &TestCluster, task: &str) -> String {

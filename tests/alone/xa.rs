@@ -65,7 +65,7 @@ fn await_job(bed: &JobBed, what: &str, wanted: impl Fn(&Value) -> bool) -> Value
     let mut last = Value::Null;
     let waited = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         until(what, LIMIT, || {
-            last = bed.cluster.any().json(&["status", &bed.job.name]).ok()?;
+            last = bed.cluster.any().status(&bed.job.name).ok()?;
             assert_ne!(last["state"], "failed", "{last:#}");
             wanted(&last).then(|| last.clone())
         })
@@ -405,6 +405,7 @@ async fn write_xa(bed: &JobBed, writer: u32, stop: &AtomicBool) {
     let table = bed.filled("{}.t");
     let mut number = writer * 7919;
     while !stop.load(Ordering::Relaxed) {
+        support::traffic::pace().await;
         number = number.wrapping_add(104_729);
         let (id, xid) = (number % 40_000 * 10, format!("'w{writer}','{number}'"));
         let added = id + 1 + writer;

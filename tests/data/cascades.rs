@@ -143,7 +143,7 @@ fn await_same(bed: &JobBed, target: &Server, tables: &[&str]) {
 #[test]
 fn between_two_engines_that_cascade_chains_and_trees_arrive_and_a_tree_that_moves_while_it_is_copied_stops() {
     const NATIVE: &[&str] = &["--innodb_native_foreign_keys=ON"];
-    let mut bed = JobBed::with_source_flags("native", &[], NATIVE);
+    let mut bed = JobBed::with_source_flags("nativesource", &[], NATIVE);
     let target = servers::start("nativesink", NATIVE);
     bed.on_source(&[
         "CREATE TABLE {}.a (id INT PRIMARY KEY)",

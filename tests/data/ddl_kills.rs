@@ -18,7 +18,7 @@ const LIMIT: Duration = Duration::from_secs(180);
 /// Waits until the job's status is as wanted; it never fails meanwhile.
 fn await_job(bed: &JobBed, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     until(what, LIMIT, || {
-        let status = bed.cluster.any().json(&["status", &bed.job.name]).ok()?;
+        let status = bed.cluster.any().status(&bed.job.name).ok()?;
         assert_ne!(status["state"], "failed", "{status:#}");
         wanted(&status).then_some(status)
     })
@@ -225,7 +225,7 @@ fn p3_a_copy_that_must_begin_anew_leaves_the_rows_of_others_in_a_table_of_severa
     let name = status["sink"]["peer"].as_str().unwrap().to_owned();
     bed.cluster.peer_mut(&name).kill();
     let failed = until("the job stops before rows of others go", LIMIT, || {
-        let status = bed.cluster.any().json(&["status", &bed.job.name]).ok()?;
+        let status = bed.cluster.any().status(&bed.job.name).ok()?;
         assert_ne!(status["state"], "streaming", "the copy had ended before the kill: {status:#}");
         (status["state"] == "failed").then_some(status)
     });

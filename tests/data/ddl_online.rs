@@ -29,6 +29,7 @@ async fn write(server: Server, schema: &str, first: u32, copy: Option<&str>, sto
     let mut conn = server.conn().await;
     let mut round = 0u32;
     while !stop.load(Ordering::SeqCst) {
+        support::traffic::pace().await;
         round += 1;
         let (new, old) = (first + round, round * 7 % ROWS + 1);
         let changes = [

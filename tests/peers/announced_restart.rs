@@ -23,7 +23,7 @@ const JOB: &str = "announced";
 const AWAY: Duration = Duration::from_secs(10);
 
 fn status(peer: &TestPeer) -> Option<Value> {
-    peer.json(&["status", JOB]).ok()
+    peer.status(JOB).ok()
 }
 
 fn await_streaming(peer: &TestPeer) -> Value {

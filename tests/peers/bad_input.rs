@@ -148,7 +148,7 @@ fn p10_an_unreachable_database_is_named_while_the_job_waits_for_it() {
     let file = write("unreachable.toml", &text);
     let output = submit_and_wait(cluster.any(), &file, "4s");
     assert_refused(&output, 1, &["127.0.0.1:1", "PEER1301"]);
-    let status = cluster.any().json(&["status", "unreachable"]).unwrap();
+    let status = cluster.any().status("unreachable").unwrap();
     assert_eq!(status["state"], "starting", "{status:#}");
     assert_eq!(status["errors"][0]["code"], "PEER1301", "{status:#}");
 }
@@ -183,7 +183,7 @@ fn p10_a_source_without_gtid_and_row_binlog_is_refused_with_both_faults() {
     let file = write("nogtid.toml", &text);
     let output = submit_and_wait(cluster.any(), &file, "20s");
     assert_refused(&output, 1, &["gtid_mode", "binlog_format"]);
-    let status = cluster.any().json(&["status", "nogtid"]).unwrap();
+    let status = cluster.any().status("nogtid").unwrap();
     assert_eq!(status["state"], "failed", "{status:#}");
     let faults: Vec<&str> = status["errors"][0]["faults"]
         .as_array()
@@ -202,7 +202,7 @@ fn p10_a_source_without_gtid_and_row_binlog_is_refused_with_both_faults() {
 
 /// The statements that the newest error of a job says would mend it.
 fn grants_told(peer: &TestPeer, job: &str) -> Vec<String> {
-    let status = peer.json(&["status", job]).unwrap();
+    let status = peer.status(job).unwrap();
     assert_eq!(status["state"], "failed", "{status:#}");
     let newest = &status["errors"][0];
     let faults = newest["faults"].as_array().cloned().unwrap_or_else(|| vec![newest.clone()]);
@@ -251,7 +251,7 @@ fn missing_privileges_are_mended(word: &str, side: &str, words: &[&str]) {
         }
         peer.json(&["restart", word]).unwrap();
         let state = until("the job streams or fails", Duration::from_secs(20), || {
-            let status = peer.json(&["status", word]).ok()?;
+            let status = peer.status(word).ok()?;
             let state = status["state"].as_str()?.to_owned();
             ["streaming", "failed"].contains(&state.as_str()).then_some(state)
         });
@@ -263,7 +263,7 @@ fn missing_privileges_are_mended(word: &str, side: &str, words: &[&str]) {
     assert!(
         is_streaming,
         "the grants told do not suffice: {:#}",
-        peer.json(&["status", word]).unwrap()
+        peer.status(word).unwrap()
     );
     drop(cluster);
     runtime.block_on(server.run(&[&format!("DROP USER {user}")]));
@@ -297,7 +297,7 @@ fn p10_a_job_name_with_another_content_is_refused_with_what_differs() {
     job.extra = "[link]\nrate = \"3 MB/s\"\n".into();
     let other = write("twice-other.toml", &job.text(&schema, &["t"]));
     assert_refused(&peer.cli(&["submit", &other]), 1, &["twice", "--update", "rate"]);
-    assert_eq!(peer.json(&["status", "twice"]).unwrap()["version"], 1);
+    assert_eq!(peer.status("twice").unwrap()["version"], 1);
 }
 
 #[test]

@@ -197,15 +197,13 @@ async fn write(mut conn: Conn, schema: String, seed: u64, stop: Arc<AtomicBool>,
             Some((statement, error)) => panic!("{statement}: {error}"),
         }
         count.fetch_add(1, Ordering::Relaxed);
+        support::traffic::pace().await;
         tokio::time::sleep(Duration::from_millis(random.random_range(0..8))).await;
     }
 }
 
 fn status(cluster: &TestCluster, job: &str) -> Value {
-    cluster
-        .any()
-        .json(&["status", job])
-        .unwrap_or_else(|e| panic!("status {job}: {e}"))
+    cluster.any().status(job).unwrap_or_else(|e| panic!("status {job}: {e}"))
 }
 
 /// Waits for a state that `wanted` accepts.

@@ -14,9 +14,29 @@ const LIMIT: Duration = Duration::from_secs(60);
 const BUILDING: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE 'Waiting for table metadata lock' \
                         AND info LIKE 'ALTER TABLE `{}`%'";
 
-/// `t` is large with many indexes, `one` has one and `rows_of_one`, `small` has two and few rows.
-fn made(word: &str, rows_of_one: u32) -> JobBed {
-    let bed = JobBed::new(word, &["t", "one", "small"]);
+/// Rows of a table that is large enough to get its indexes late.
+const LARGE: u32 = 130_000;
+/// Rows of a table that only its statistics call large. Most tests need no more, and indexes take long to build.
+const SAID_TO_BE_LARGE: u32 = 20_000;
+
+/// A job whose table `t` has many indexes and is large by its statistics.
+fn made(word: &str) -> JobBed {
+    let bed = made_with(word, SAID_TO_BE_LARGE, 100);
+    bed.on_source(&[
+        "SET sql_log_bin = 0",
+        &format!("UPDATE mysql.innodb_table_stats SET n_rows = {LARGE} WHERE database_name = '{{}}' AND table_name = 't'"),
+        "FLUSH TABLE {}.t",
+    ]);
+    bed
+}
+
+/// `t` has many indexes, `one` has one, `small` has two and few rows. The link takes about ten seconds for `t`.
+fn made_with(word: &str, rows_of_t: u32, rows_of_one: u32) -> JobBed {
+    let mut bed = JobBed::new(word, &["t", "one", "small"]);
+    bed.job.extra = format!(
+        "[link]\nrate = \"{} KB/s\"\ncompression = \"none\"\n",
+        300 * rows_of_t / LARGE
+    );
     let rows = |table: &str, count: u32| {
         format!(
             "INSERT INTO {{}}.{table} (id, v) WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < {count}) \
@@ -26,10 +46,10 @@ fn made(word: &str, rows_of_one: u32) -> JobBed {
     // Indexes over rows that are there are built several times faster than beside them.
     bed.on_source(&[
         "SET SESSION cte_max_recursion_depth = 200000",
-        &rows("t", 130_000),
+        &rows("t", rows_of_t),
         &rows("one", rows_of_one),
         &rows("small", 1_000),
-        "ALTER TABLE {}.t MODIFY v VARCHAR(20), ADD a INT DEFAULT 5, ADD UNIQUE KEY u (id, a), ADD KEY a (a), \
+        "ALTER TABLE {}.t STATS_AUTO_RECALC = 0, MODIFY v VARCHAR(20), ADD a INT DEFAULT 5, ADD UNIQUE KEY u (id, a), ADD KEY a (a), \
          ADD KEY `b``x` (a DESC, v(3)) COMMENT 'it''s (', ADD KEY hidden (v) INVISIBLE, ADD KEY made ((LOWER(v))), ADD FULLTEXT KEY w (v)",
         "ALTER TABLE {}.one ADD KEY v (v(10))",
         "ALTER TABLE {}.small ADD KEY v (v(10)), ADD KEY w (v(5))",
@@ -45,9 +65,8 @@ fn indexes(bed: &JobBed, table: &str) -> u64 {
     ))
 }
 
-/// Submits it to these peers over a slow link and waits until `t` has rows and lacks indexes.
+/// Submits it to these peers and waits until `t` has rows and lacks indexes.
 fn copying(mut bed: JobBed, peers: &[&str]) -> JobBed {
-    bed.job.extra = "[link]\nrate = \"300 KB/s\"\ncompression = \"none\"\n".into();
     for name in peers {
         bed.cluster.add(name, "dc1", &[]);
     }
@@ -96,7 +115,7 @@ fn kill_sink(bed: &mut JobBed) {
 
 #[test]
 fn only_a_large_table_with_several_indexes_gets_them_late_and_changes_go_on_beside_it() {
-    let bed = copying(made("late", 130_000), &["one"]);
+    let bed = copying(made_with("late", LARGE, LARGE), &["one"]);
     let reader = bed.read_on_target("t");
     hurry(&bed);
     await_indexing(&bed);
@@ -117,7 +136,7 @@ fn only_a_large_table_with_several_indexes_gets_them_late_and_changes_go_on_besi
 
 #[test]
 fn p3_an_owner_that_dies_before_and_while_the_indexes_are_built_is_followed_by_one_that_builds_them() {
-    let mut bed = copying(made("latekill", 100), &["a", "b"]);
+    let mut bed = copying(made("latekill"), &["a", "b"]);
     kill_sink(&mut bed);
     let reader = bed.read_on_target("t");
     hurry(&bed);
@@ -132,7 +151,7 @@ fn p3_an_owner_that_dies_before_and_while_the_indexes_are_built_is_followed_by_o
 
 #[test]
 fn indexes_that_wait_may_be_dropped_and_renamed_on_the_source() {
-    let bed = copying(made("lateddl", 100), &["one"]);
+    let bed = copying(made("lateddl"), &["one"]);
     bed.on_source(&[
         "ALTER TABLE {}.t DROP KEY a, RENAME KEY hidden TO still_hidden",
         "INSERT INTO {}.t VALUES (1000000, 'new', 7)",
@@ -143,7 +162,7 @@ fn indexes_that_wait_may_be_dropped_and_renamed_on_the_source() {
 
 #[test]
 fn a_server_that_builds_no_index_beside_changes_builds_it_while_nothing_is_written() {
-    let bed = copying(made("latecopy", 100), &["one"]);
+    let bed = copying(made("latecopy"), &["one"]);
     bed.on_target(&["SET GLOBAL old_alter_table = ON"]);
     bed.on_source(&["UPDATE {}.t SET a = 9 WHERE id < 1000"]);
     hurry(&bed);
@@ -155,7 +174,7 @@ fn a_server_that_builds_no_index_beside_changes_builds_it_while_nothing_is_writt
 
 #[test]
 fn a_job_of_its_copy_alone_may_be_paused_while_indexes_are_built_and_is_done_when_they_are_there() {
-    let mut bed = made("lateonly", 100);
+    let mut bed = made("lateonly");
     bed.job.start = "snapshot-only";
     let bed = copying(bed, &["one"]);
     let reader = bed.read_on_target("t");

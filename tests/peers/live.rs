@@ -75,7 +75,7 @@ impl Bed {
     }
 
     fn status(&self) -> Value {
-        self.json(&["status", JOB]).unwrap_or_else(|e| panic!("status: {e}"))
+        self.cluster.any().status(JOB).unwrap_or_else(|e| panic!("status: {e}"))
     }
 
     fn await_status(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {

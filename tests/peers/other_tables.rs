@@ -90,7 +90,7 @@ impl Bed {
             let mut last = Value::Null;
             let waiting = std::panic::AssertUnwindSafe(|| {
                 until(what, SOON, || {
-                    last = self.json(&["status", JOB]).ok()?;
+                    last = self.cluster.any().status(JOB).ok()?;
                     assert_ne!(last["state"], "failed", "{last:#}");
                     wanted(&last).then(|| last.clone())
                 })
@@ -161,6 +161,7 @@ impl Writers {
                 }
                 count += 1;
                 tokio::time::sleep(Duration::from_millis(5)).await;
+                support::traffic::pace().await;
             }
             count
         });

@@ -76,7 +76,7 @@ fn a_plan_says_what_a_submit_would_do_and_does_nothing() {
     write(job("0", "paris", ""));
     peer.json(&["submit", path]).unwrap();
     let status = until("the job is unplaced, with explanations", Duration::from_secs(15), || {
-        let status = peer.json(&["status", "orders"]).unwrap();
+        let status = peer.status("orders").unwrap();
         (status["state"] == "unplaced" && status["explanations"].is_array()).then_some(status)
     });
     let reason = status["reason"].as_str().unwrap();
@@ -91,17 +91,13 @@ fn a_plan_says_what_a_submit_would_do_and_does_nothing() {
     assert_eq!((&plan["result"], &plan["version"]), (&"update".into(), &1.into()));
     assert_eq!(plan["differences"][0]["path"], "link.rate_bytes");
     assert_eq!(plan["differences"][0]["impact"], "live", "nothing of it was ever placed");
-    assert_eq!(
-        peer.json(&["status", "orders"]).unwrap()["version"],
-        1,
-        "a plan changes no job"
-    );
+    assert_eq!(peer.status("orders").unwrap()["version"], 1, "a plan changes no job");
 
     // A peer more is a change of the table of verdicts.
     cluster.add("bj-2", "beijing", &[]);
     let peer = cluster.peer("bj-1");
     until("the newest explanation names bj-2", Duration::from_secs(15), || {
-        let status = peer.json(&["status", "orders"]).unwrap();
+        let status = peer.status("orders").unwrap();
         let text = status["explanations"][0]["text"].as_str().unwrap_or_default().to_owned();
         text.contains("sink bj-2: new -> excluded").then_some(())
     });

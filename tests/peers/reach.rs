@@ -23,7 +23,7 @@ const VARIABLE: &str = "PEER_SECRET_REACH";
 
 fn status_when(peer: &TestPeer, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
     until(what, Duration::from_secs(30), || {
-        peer.json(&["status", JOB]).ok().filter(|status| is_so(status))
+        peer.status(JOB).ok().filter(|status| is_so(status))
     })
 }
 

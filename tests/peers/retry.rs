@@ -21,7 +21,7 @@ use support::wait::until;
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn status(peer: &TestPeer, job: &str) -> Value {
-    peer.json(&["status", job]).unwrap_or_else(|e| panic!("status: {e}"))
+    peer.status(job).unwrap_or_else(|e| panic!("status: {e}"))
 }
 
 fn await_status(peer: &TestPeer, job: &str, what: &str, mut wanted: impl FnMut(&Value) -> bool) -> Value {

@@ -29,7 +29,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 fn status(peer: &TestPeer, job: &str) -> Value {
-    peer.json(&["status", job]).unwrap_or_else(|error| panic!("status: {error}"))
+    peer.status(job).unwrap_or_else(|error| panic!("status: {error}"))
 }
 
 /// Who has the sink, under which epoch, and the same of the source. Another start of a task would change it.
@@ -41,7 +41,7 @@ fn owners(peer: &TestPeer, job: &str) -> Value {
 
 fn await_streaming(peer: &TestPeer, job: &str) {
     until(&format!("{job} streams"), LIMIT, || {
-        (peer.json(&["status", job]).ok()?["state"] == "streaming").then_some(())
+        (peer.status(job).ok()?["state"] == "streaming").then_some(())
     });
 }
 

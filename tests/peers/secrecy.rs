@@ -57,7 +57,7 @@ async fn p8_a_capture_of_the_peers_port_shows_no_row_text_in_plain() {
     let executed = servers().source.executed().await;
     tokio::task::block_in_place(|| {
         until("the target has everything", Duration::from_secs(20), || {
-            has_all(&cluster.any().json(&["status", "secrecy"]).ok()?, &executed).then_some(())
+            has_all(&cluster.any().status("secrecy").ok()?, &executed).then_some(())
         });
     });
     assert_equal(&servers().source, &servers().target, base, &["t"]).await;

@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 /// The status of a job once it is as wanted.
 fn await_status(peer: &TestPeer, job: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-    until(what, LIMIT, || peer.json(&["status", job]).ok().filter(&wanted))
+    until(what, LIMIT, || peer.status(job).ok().filter(&wanted))
 }
 
 fn waits_for(session: u32) -> impl Fn(&Value) -> bool {

@@ -57,7 +57,7 @@ fn job_file(schema: &TestSchema, has_sites: bool) -> PathBuf {
 }
 
 fn status(peer: &TestPeer) -> Value {
-    peer.json(&["status", JOB]).unwrap_or_else(|e| panic!("status: {e}"))
+    peer.status(JOB).unwrap_or_else(|e| panic!("status: {e}"))
 }
 
 fn await_state(peer: &TestPeer, state: &str) -> Value {

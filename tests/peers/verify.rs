@@ -395,6 +395,7 @@ fn rows_on_their_way_are_no_difference() {
             bed.runtime.spawn(async move {
                 let (mut conn, mut written) = (source.conn().await, 0_u32);
                 while !is_over.load(Ordering::Relaxed) {
+                    support::traffic::pace().await;
                     written += 1;
                     // One row that changes all the time between two values, and others all over the table.
                     let id = (written * 7919 + writer) % 25_000 + 1;

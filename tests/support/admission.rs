@@ -7,7 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Runnable threads for each processor, above which no further cluster starts. It is enough to keep the processors busy.
-const RUNNABLE_MAX: usize = 4;
+const RUNNABLE_MAX: usize = 3;
 /// Polls in a row that must find room. They also give the test that was let in before the time to become busy.
 const CALM_POLLS: usize = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(40);

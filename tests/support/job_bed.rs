@@ -238,7 +238,8 @@ impl JobBed {
 
     /// The job as any peer sees it.
     pub fn status(&self) -> Value {
-        self.act("status")
+        let status = self.cluster.any().status(&self.job.name);
+        status.unwrap_or_else(|talk| panic!("peer status: {talk}"))
     }
 
     /// Waits until a peer sees the job so; fails with the last status.
@@ -251,7 +252,7 @@ impl JobBed {
         let waiting = std::panic::AssertUnwindSafe(|| {
             // A second or two on a quiet machine; ten beds may start at once on a busy one.
             until(what, Duration::from_secs(60), || {
-                last = peer.json(&["status", job]).ok()?;
+                last = peer.status(job).ok()?;
                 wanted(&last).then(|| last.clone())
             })
         });

@@ -1,6 +1,8 @@
 //! Real `peer` processes: started on free ports, asked through the command line, killed by their id.
 
 use std::fs;
+use std::io::Write;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -194,7 +196,7 @@ impl TestCluster {
                 &format!("{} sees {count} live members", peer.name),
                 Duration::from_secs(15),
                 || {
-                    let seen = peer.json(&["members"]).ok()?;
+                    let seen = peer.get("/v1/members").or_else(|| peer.json(&["members"]).ok())?;
                     let live = seen["members"]
                         .as_array()?
                         .iter()
@@ -312,6 +314,23 @@ impl TestPeer {
             return Err(talk());
         }
         serde_json::from_str(&stdout).map_err(|e| format!("{e}: {}", talk()))
+    }
+
+    /// What `peer status JOB --json` prints. Tests poll it so often that starting a process each time took a twentieth of their processor time.
+    pub fn status(&self, job: &str) -> Result<Value, String> {
+        self.get(&format!("/v1/jobs/{job}"))
+            .map_or_else(|| self.json(&["status", job]), Ok)
+    }
+
+    /// Asks the API through the peer's socket; `None` if it does not answer with success.
+    fn get(&self, path: &str) -> Option<Value> {
+        let mut socket = UnixStream::connect(self.folder.join("data/peer.sock")).ok()?;
+        socket.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
+        let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        socket.write_all(request.as_bytes()).ok()?;
+        let answer = std::io::read_to_string(socket).ok()?;
+        let (_, body) = answer.strip_prefix("HTTP/1.1 200")?.split_once("\r\n\r\n")?;
+        serde_json::from_str(body).ok()
     }
 
     /// SIGKILL.

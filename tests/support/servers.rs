@@ -1,6 +1,8 @@
 //! The two MySQL servers of a test binary.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Mutex, OnceLock};
 
@@ -38,17 +40,17 @@ pub enum Role {
     Target,
 }
 
-/// A server of its own for a test that breaks it, of the newest version and with ordinary settings; ends with the test process.
+/// A server of its own for a test that breaks it, of the newest version and with ordinary settings. It ends with the test.
 pub fn start(name: &str, flags: &[&str]) -> Server {
-    launch(&[], name, flags)
+    launch_for_test(&[], name, flags)
 }
 
 /// The same of a given series, such as `8.0`.
 pub fn start_series(series: &str, name: &str, flags: &[&str]) -> Server {
-    launch(&["--server", series], name, flags)
+    launch_for_test(&["--server", series], name, flags)
 }
 
-/// The same, like the shared server of that role.
+/// A server like the shared one of that role. It ends with the test process.
 pub fn start_as(role: Role, name: &str, flags: &[&str]) -> Server {
     let word = match role {
         Role::Source => "source",
@@ -57,8 +59,31 @@ pub fn start_as(role: Role, name: &str, flags: &[&str]) -> Server {
     launch(&["--as", word], name, flags)
 }
 
+/// The folder of a server that is removed when this is dropped.
+struct ServerFolder(PathBuf);
+
+impl Drop for ServerFolder {
+    fn drop(&mut self) {
+        // If this fails, the guard removes it when the process ends.
+        let _ = Command::new(guard::mysql_script()).arg("remove").arg(&self.0).output();
+    }
+}
+
+/// Starts a server that ends with the calling thread, which is the test's own. Idle servers would add up to a dozen.
+fn launch_for_test(kind: &[&str], name: &str, flags: &[&str]) -> Server {
+    thread_local! {
+        static STARTED: RefCell<Vec<ServerFolder>> = const { RefCell::new(Vec::new()) };
+    }
+    STARTED.with_borrow_mut(|started| started.push(ServerFolder(folder_of(name))));
+    launch(kind, name, flags)
+}
+
+fn folder_of(name: &str) -> PathBuf {
+    guard::folder().join(format!("mysql-{name}"))
+}
+
 fn launch(kind: &[&str], name: &str, flags: &[&str]) -> Server {
-    let folder = guard::folder().join(format!("mysql-{name}"));
+    let folder = folder_of(name);
     let mut command = Command::new(guard::mysql_script());
     command.args(kind).arg("start").arg(&folder);
     if !flags.is_empty() {

@@ -10,7 +10,18 @@ use tokio::sync::Mutex;
 use super::schema::TestSchema;
 use super::servers::servers;
 
-/// Writes a row every few milliseconds and looks when rows become visible on the target, until told to stop.
+/// Between two rows, and between two polls of the target: small beside the gaps that tests allow, which are a second or more.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Lets a test's writer pause between two rounds. One that never pauses takes a whole processor, and every job on its source reads what it
+/// writes. With `PEER_TEST_FULL_LOAD`, which `scripts/test --full` sets, there is no pause.
+pub async fn pace() {
+    if std::env::var_os("PEER_TEST_FULL_LOAD").is_none() {
+        tokio::time::sleep(Duration::from_millis(12)).await;
+    }
+}
+
+/// Writes fifty rows a second and looks when rows become visible on the target, until told to stop.
 pub struct Traffic {
     stop: Arc<AtomicBool>,
     /// When the target was seen with more rows than before.
@@ -28,7 +39,7 @@ impl Traffic {
             while !is_over.load(Ordering::Relaxed) {
                 let insert = format!("INSERT INTO {base}.t (v) VALUES (RAND())");
                 source.query_drop(insert).await.expect("insert");
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                tokio::time::sleep(PAUSE).await;
             }
         });
         let (base, is_over, times) = (schema.base.clone(), stop.clone(), grown.clone());
@@ -44,7 +55,7 @@ impl Traffic {
                     seen = newest.flatten();
                     times.lock().await.push(Instant::now());
                 }
-                tokio::time::sleep(Duration::from_millis(5)).await;
+                tokio::time::sleep(PAUSE).await;
             }
         });
         Self {

@@ -308,7 +308,7 @@ fn way_back(bed: &JobBed, name: &str) -> String {
 
 fn failure_of(peer: &TestPeer, job: &str) -> String {
     until("the job is failed", Duration::from_secs(60), || {
-        let status = peer.json(&["status", job]).ok()?;
+        let status = peer.status(job).ok()?;
         assert_ne!(status["state"], "streaming", "it runs: {status:#}");
         (status["state"] == "failed").then(|| status.to_string())
     })
@@ -349,7 +349,7 @@ fn two_jobs_that_would_send_each_others_rows_round_are_refused_wherever_the_seco
     bed.act("stop");
     other.any().json(&["restart", "foreign"]).unwrap();
     until("the other direction streams", Duration::from_secs(60), || {
-        let status = other.any().json(&["status", "foreign"]).ok()?;
+        let status = other.any().status("foreign").ok()?;
         (status["state"] == "streaming").then_some(())
     });
     assert_eq!(bed.target_number("SELECT COUNT(*) FROM {}.t"), 1);
@@ -373,7 +373,7 @@ fn of_two_jobs_in_opposite_directions_that_are_submitted_at_once_one_runs() {
     // By name, `back` goes first.
     let state = |job: &str| {
         until("the job runs or is refused", Duration::from_secs(60), || {
-            let state = bed.cluster.any().json(&["status", job]).ok()?["state"].as_str()?.to_owned();
+            let state = bed.cluster.any().status(job).ok()?["state"].as_str()?.to_owned();
             ["streaming", "failed"].contains(&state.as_str()).then_some(state)
         })
     };

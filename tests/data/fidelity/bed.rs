@@ -103,7 +103,7 @@ impl Bed {
 
     /// The status; Err: the job came to an end before all was done.
     fn status(&self, run: &Run<'_>) -> Result<Value, String> {
-        let status = self.json(&["status", run.way.word()]).unwrap_or(Value::Null);
+        let status = tokio::task::block_in_place(|| self.cluster.any().status(run.way.word())).unwrap_or(Value::Null);
         match status["state"].as_str() {
             Some("failed" | "paused" | "stopped") => Err(format!(
                 "the job is {}: {} {}",

@@ -94,7 +94,7 @@ async fn create(conn: &mut Conn, count: usize, random: &mut StdRng) -> Vec<Table
 async fn await_target(cluster: &TestCluster, job: &str, mark: Option<&str>) -> Result<(), String> {
     let start = Instant::now();
     loop {
-        let status = tokio::task::block_in_place(|| cluster.any().json(&["status", job])).unwrap_or(Value::Null);
+        let status = tokio::task::block_in_place(|| cluster.any().status(job)).unwrap_or(Value::Null);
         let is_here = match mark {
             None => true,
             Some(sql) => servers().target.number(sql).await == 1,

@@ -1,5 +1,7 @@
 //! Text in every character set of the server, and the names of things.
 
+use std::sync::LazyLock;
+
 use crate::fidelity::case::Case;
 
 pub fn cases() -> Vec<Case> {
@@ -27,25 +29,28 @@ const CHARSETS: [&str; 40] = [
     "utf8mb4",
 ];
 
-/// Characters of all planes, as far as the set has them: 256 of them in a row.
+/// Rows `(id, text)` with 256 characters each, without surrogates: all of the first plane, and every 20th row from there to `end`.
+/// They are literals because the server takes a quarter of a second to compute them, for each character set and each way.
+fn character_rows(end: u32) -> String {
+    let ids = (0..end / 256).filter(|id| !(0xD8..=0xDF).contains(id) && (*id < 256 || id % 20 == 0));
+    let row = |id: u32| {
+        let digits: String = (0..256).map(|at| format!("{:08X}", id * 256 + at)).collect();
+        format!("ROW({id}, _utf32 x'{digits}')")
+    };
+    ids.map(row).collect::<Vec<_>>().join(", ")
+}
+
+/// Characters of all planes, as far as the set has them; what it lacks becomes `?`.
 fn every_character(charset: &'static str) -> Case {
+    static FIRST_PLANE: LazyLock<String> = LazyLock::new(|| character_rows(0x1_0000));
+    static ALL_PLANES: LazyLock<String> = LazyLock::new(|| character_rows(0x11_0000));
     let is_wide = ["gb18030", "utf16", "utf16le", "utf32", "utf8mb4"].contains(&charset);
-    let last = if is_wide { 0x110000 } else { 0x10000 };
-    // Four bytes of UTF-32 per code point, without surrogates; what the set lacks becomes `?`.
+    let rows: &str = if is_wide { &ALL_PLANES } else { &FIRST_PLANE };
     let fill = format!(
-        "INSERT IGNORE INTO t (id, v, c, x) \
-         WITH RECURSIVE s (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM s WHERE n < 255), \
-         b (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM b WHERE n < {} ) \
-         SELECT b.n, GROUP_CONCAT(CONVERT(UNHEX(LPAD(HEX(b.n * 256 + s.n), 8, '0')) USING utf32) ORDER BY s.n SEPARATOR ''), \
-         CONVERT(UNHEX(LPAD(HEX(b.n * 256 + 37), 8, '0')) USING utf32), \
-         GROUP_CONCAT(CONVERT(UNHEX(LPAD(HEX(b.n * 256 + s.n), 8, '0')) USING utf32) ORDER BY s.n DESC SEPARATOR '') \
-         FROM b JOIN s WHERE (b.n * 256 < 55296 OR b.n * 256 > 57343) {} GROUP BY b.n",
-        last / 256 - 1,
-        // All of the first plane, then every 20th row of the others.
-        "AND (b.n < 256 OR b.n % 20 = 0)"
+        "INSERT IGNORE INTO t (id, v, c, x) SELECT id, v, SUBSTRING(v, 38, 1), REVERSE(v) FROM (VALUES {rows}) r (id, v)"
     );
     Case::new(charset)
-        .set("cte_max_recursion_depth = 100000, group_concat_max_len = 1000000, sql_mode = ''")
+        .set("sql_mode = ''")
         .table(format!(
             "CREATE TABLE t (id INT PRIMARY KEY, v VARCHAR(300) CHARACTER SET {charset}, c CHAR(5) CHARACTER SET {charset}, \
              x TEXT CHARACTER SET {charset})"
