@@ -6,6 +6,8 @@
 #![warn(unreachable_pub)]
 
 pub mod actors;
+pub(crate) mod alerting;
+pub mod api;
 pub mod cli;
 pub mod commands;
 pub mod config;

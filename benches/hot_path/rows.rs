@@ -145,7 +145,7 @@ pub fn first_packet() -> Vec<u8> {
     body.extend_from_slice(b"8.4.0");
     body.resize(56, 0);
     body.push(19);
-    // Bytes behind the header of each kind of event, as `peer::mysql::sink::row_events` has them.
+    // Bytes behind the header of each kind of event, as `peer::mysql::sink::rows::row_events` has them.
     body.extend_from_slice(&[
         56, 13, 0, 8, 0, 0, 0, 0, 4, 0, 4, 0, 0, 0, 98, 0, 4, 26, 8, 0, 0, 0, 8, 8, 8, 2, 0, 0, 0, 10, 10, 10, 42, 42, 0, 18, 52,
         0, 10, 40,

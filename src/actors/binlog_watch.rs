@@ -25,11 +25,11 @@ use crate::core::stable_hash::hash64;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::retention::BinlogReport;
 use crate::flow::error::FlowError;
-use crate::flow::relay;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::extent;
 use crate::mysql::source::binlog::reader::ReaderOptions;
 use crate::mysql::source::replica_set::ReplicaSet;
+use crate::mysql::stages::relay;
 
 /// Time between two looks at the jobs, and between two heartbeats of a recorded dump.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

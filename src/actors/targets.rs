@@ -15,21 +15,21 @@ use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
 use crate::core::placement::reach::ServerLogin;
 use crate::flow::error::FlowError;
 use crate::flow::sink::OwnershipStore;
-use crate::flow::sink_flow::{self, SinkArgs};
+use crate::flow::sink::task::{self as sink_task, SinkArgs};
 use crate::kafka;
 use crate::kafka::ownership::KafkaOwnership;
 use crate::kafka::target::KafkaTarget;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::{self, WallClock};
-use crate::mysql::sink::ownership::Ownership;
+use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::sink::preflight::check_target;
 use crate::mysql::sink::target::Target;
 
-/// Runs a sink task, see [`sink_flow::run`].
+/// Runs a sink task, see [`sink_task::run`].
 pub(crate) async fn run_sink(args: SinkArgs, stop: CancellationToken) -> Result<(), FlowError> {
     match args.spec.sink.kind.clone() {
-        SinkSpec::Mysql(sink) => Box::pin(sink_flow::run::<Target>(args, sink, stop)).await,
-        SinkSpec::Kafka(sink) => Box::pin(sink_flow::run::<KafkaTarget>(args, *sink, stop)).await,
+        SinkSpec::Mysql(sink) => Box::pin(sink_task::run::<Target>(args, sink, stop)).await,
+        SinkSpec::Kafka(sink) => Box::pin(sink_task::run::<KafkaTarget>(args, *sink, stop)).await,
     }
 }
 

@@ -15,13 +15,13 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
+use crate::api::http::{REASON_HEADER, SHELL_PATH, SHELL_PROTOCOL};
 use crate::cli::address::PeerAddress;
 use crate::cli::connection::{Duplex, Trust, connect, no_peer};
 use crate::cli::runtime::command_runtime;
 use crate::commands::PeerCommand;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::{HttpMethod, HttpRequest};
-use crate::commands::listeners::http::{REASON_HEADER, SHELL_PATH, SHELL_PROTOCOL};
 use crate::core::fault::Fault;
 use crate::core::printable::one_line;
 

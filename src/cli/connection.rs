@@ -16,9 +16,9 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
+use crate::api::socket_owner::{self, OwnSocket};
 use crate::cli::address::{PACKAGE_FOLDER, PeerAddress};
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::listeners::socket_owner::{self, OwnSocket};
 use crate::config::secrets::fingerprint;
 use crate::core::fault::Fault;
 use crate::node;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::cli::client::Client;
 use crate::cli::runtime::command_runtime;
 use crate::commands::AnswerText;
-use crate::commands::elect::{Elect, check_candidate};
+use crate::commands::cluster::elect::{Elect, check_candidate};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::config::job_endpoint::host_and_port;

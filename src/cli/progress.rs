@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
+use crate::commands::inspect::status::{CopyView, StatusView};
 use crate::commands::job_summary::JobPhase;
-use crate::commands::status::{CopyView, StatusView};
 use crate::commands::text;
 use crate::core::job::status::TableProgress;
 use crate::telemetry::terminal;

@@ -1,6 +1,6 @@
 //! `peer shell`: a line editor in front of a peer's shell; without a terminal it is a plain pipe.
 //!
-//! Fed by a terminal or a script, talks to `commands::listeners::shell` over the way that every command takes (`client`), or to the TCP port of
+//! Fed by a terminal or a script, talks to `api::shell` over the way that every command takes (`client`), or to the TCP port of
 //! the shell if that is named. It only has to know where an answer ends (at the prompt) and where the
 //! text of a job ends.
 
@@ -14,13 +14,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
+use crate::api::shell::{HELLO, PROMPT};
+use crate::api::shell_line;
 use crate::cli::address::PeerAddress;
 use crate::cli::client::Client;
 use crate::cli::connection::Duplex;
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
-use crate::commands::listeners::shell::{HELLO, PROMPT};
-use crate::commands::listeners::shell_line;
 use crate::core::fault::Fault;
 use crate::telemetry::terminal;
 

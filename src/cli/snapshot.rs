@@ -1,4 +1,4 @@
-//! The files of `peer snapshot`: writes, reads and rotates them. What a peer does is in `commands::snapshot`.
+//! The files of `peer snapshot`: writes, reads and rotates them. What a peer does is in `commands::cluster::snapshot`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,8 +12,8 @@ use serde::Serialize;
 use crate::cli::client::Client;
 use crate::cli::output::print_view;
 use crate::commands::AnswerText;
+use crate::commands::cluster::snapshot::{SnapshotAction, SnapshotAnswer, SnapshotCommand};
 use crate::commands::error::CommandError;
-use crate::commands::snapshot::{SnapshotAction, SnapshotAnswer, SnapshotCommand};
 use crate::commands::text::{put, put_names};
 use crate::core::job::record::JobRecord;
 use crate::core::snapshot::{ClusterSnapshot, SNAPSHOT_BYTES_MAX, SnapshotOrigin};

@@ -12,10 +12,10 @@ use crate::cli::progress::ProgressDisplay;
 use crate::cli::runtime::command_runtime;
 use crate::commands::PeerCommand;
 use crate::commands::error::{CommandError, CommandErrorKind};
+use crate::commands::inspect::status::{Status, StatusView};
+use crate::commands::job::submit::SubmitView;
 use crate::commands::job_summary::JobPhase;
 use crate::commands::placement::placement_text;
-use crate::commands::status::{Status, StatusView};
-use crate::commands::submit::SubmitView;
 use crate::commands::text::{WIDTH_DEFAULT, count, duration_ms};
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
@@ -223,8 +223,8 @@ fn arrived(view: &StatusView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::job::submit::SubmitResult;
     use crate::commands::job_summary::Desired;
-    use crate::commands::submit::SubmitResult;
     use crate::core::disposition::Disposition;
     use crate::core::job::status::ErrorReport;
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::cli::client::Client;
 use crate::commands::error::CommandError;
-use crate::commands::switch::{Switch, SwitchView};
+use crate::commands::job::switch::{Switch, SwitchView};
 use crate::core::cutover::state::obstacle;
 use crate::core::ids::JobName;
 use crate::telemetry::terminal;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::cli::client::Client;
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::verify::{Verify, VerifyView};
+use crate::commands::inspect::verify::{Verify, VerifyView};
 use crate::core::fault::Fault;
 use crate::core::verify::report::Repair;
 use crate::telemetry::terminal;

@@ -10,6 +10,7 @@ use crate::config::job::parse_job;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::spec::{DatabaseSpec, JobSpec};
+use crate::core::size::parse_time;
 use crate::core::table::schema::TableName;
 
 /// Most bytes of a job's text. Guess: 256 KiB is some five thousand tables, and the job table keeps the text in memory.
@@ -139,6 +140,11 @@ impl JobText {
         let expected = format!("a job.toml of at most {JOB_TEXT_BYTES_MAX} bytes");
         CommandError::invalid(Fault::new("PEER1055", what, found, expected, "send the text of job.toml"))
     }
+}
+
+/// Parses the value of an option such as `--timeout`.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    parse_time(text).ok_or_else(|| format!("`{text}` is not a time, expected one like `30 s` or `10m`"))
 }
 
 #[cfg(test)]

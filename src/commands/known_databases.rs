@@ -9,8 +9,8 @@
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::job_overlap::writers_of_cluster;
 use crate::actors::requests::table_plan::planned_tables;
-use crate::commands::access::check_job;
 use crate::commands::arguments::JobText;
+use crate::commands::authorization::check_job;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;

@@ -3,56 +3,24 @@
 //! The command line and the shell read the same arguments with clap, and HTTP carries them as the request that the command's file
 //! describes. A new command is a file that implements [`PeerCommand`] and a line in the list below. `listeners` are the ways in.
 
-pub(crate) mod access;
-pub(crate) mod alerting;
-pub(crate) mod alerts;
+pub mod access;
 pub mod arguments;
-pub mod audit;
-pub mod check;
-pub mod conflicts;
-pub mod drain;
-pub(crate) mod elect;
+pub(crate) mod authorization;
+pub mod cluster;
 pub mod error;
-pub mod explain;
-pub(crate) mod forget;
-pub mod grants;
-pub(crate) mod group;
-pub(crate) mod headline;
 pub(crate) mod help;
-pub mod history;
-pub(crate) mod holds;
 pub(crate) mod http_request;
+pub mod inspect;
+pub mod job;
 pub mod job_change;
 pub mod job_summary;
-pub mod jobs;
 pub(crate) mod known_databases;
-pub mod listeners;
-pub(crate) mod log;
-pub mod members;
 pub(crate) mod moment;
-pub(crate) mod move_task;
-pub(crate) mod overview;
 pub mod placement;
-pub mod plan;
-pub(crate) mod purge;
-pub(crate) mod resync;
-pub(crate) mod revert;
-pub(crate) mod revoke;
-pub(crate) mod series;
-pub(crate) mod set;
-pub(crate) mod skip;
-pub(crate) mod snapshot;
-pub mod status;
-pub(crate) mod status_text;
-pub mod submit;
-pub(crate) mod switch;
 pub mod target;
 pub(crate) mod text;
-pub mod token;
-pub mod verify;
-pub mod version;
-pub(crate) mod wait;
 
+use std::fmt::Display;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -62,11 +30,10 @@ use serde::de::DeserializeOwned;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::CHECK_TIME_MAX;
-use crate::commands::access::{Access, bad_token};
 use crate::commands::arguments::JobText;
+use crate::commands::authorization::{Access, bad_token};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::{HttpRequest, Route};
-use crate::commands::listeners::connection::ConnectionOrigin;
 use crate::core::access::audit::AuditEntry;
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
@@ -209,7 +176,7 @@ impl CommandRunner for PeerHandle {
 ///
 /// # Errors
 /// It is none of this cluster, or not valid any more.
-pub async fn caller_of_token(runner: &dyn CommandRunner, token: &str, origin: &ConnectionOrigin) -> Result<Caller, CommandError> {
+pub async fn caller_of_token(runner: &dyn CommandRunner, token: &str, origin: &impl Display) -> Result<Caller, CommandError> {
     let origin = origin.to_string();
     let refusal = match runner.find_token(token, &origin) {
         Ok(caller) => return Ok(caller),
@@ -447,46 +414,46 @@ impl Command {
 
 commands! {
     "Jobs":
-        Check(check::Check),
-        Grants(grants::PrintGrants),
-        Plan(plan::Plan),
-        Submit(submit::Submit),
-        Set(set::Set),
-        Revert(revert::Revert),
-        Pause(holds::Pause),
-        Stop(holds::Stop),
-        Resume(holds::Resume),
-        Restart(holds::Restart),
-        Skip(skip::SkipTransaction),
-        Resync(resync::Resync),
-        Move(move_task::MoveTask),
-        Switch(switch::Switch),
-        Group(group::GroupCommand),
-        Mute(alerts::MuteAlerts),
-        Purge(purge::Purge);
+        Check(job::check::Check),
+        Grants(job::grants::PrintGrants),
+        Plan(job::plan::Plan),
+        Submit(job::submit::Submit),
+        Set(job::set::Set),
+        Revert(job::revert::Revert),
+        Pause(job::holds::Pause),
+        Stop(job::holds::Stop),
+        Resume(job::holds::Resume),
+        Restart(job::holds::Restart),
+        Skip(job::skip::SkipTransaction),
+        Resync(job::resync::Resync),
+        Move(job::move_task::MoveTask),
+        Switch(job::switch::Switch),
+        Group(job::group::GroupCommand),
+        Mute(inspect::alerts::MuteAlerts),
+        Purge(job::purge::Purge);
     "Look":
-        Overview(overview::Overview),
-        Jobs(jobs::Jobs),
-        Status(status::Status),
-        Alerts(alerts::Alerts),
-        Wait(wait::WaitForGtids),
-        History(history::History),
-        Verify(verify::Verify),
-        Conflicts(conflicts::Conflicts),
-        Audit(audit::Audit),
-        Members(members::Members),
-        Explain(explain::Explain),
-        Version(version::Version);
+        Overview(inspect::overview::Overview),
+        Jobs(inspect::jobs::Jobs),
+        Status(inspect::status::Status),
+        Alerts(inspect::alerts::Alerts),
+        Wait(inspect::wait::WaitForGtids),
+        History(inspect::history::History),
+        Verify(inspect::verify::Verify),
+        Conflicts(inspect::conflicts::Conflicts),
+        Audit(access::audit::Audit),
+        Members(inspect::members::Members),
+        Explain(inspect::explain::Explain),
+        Version(inspect::version::Version);
     "Peers":
-        Drain(drain::DrainPeer),
-        Undrain(drain::UndrainPeer),
-        Leave(drain::LeaveCluster),
-        Forget(forget::ForgetPeer),
-        Revoke(revoke::RevokePeer),
-        Elect(elect::Elect),
-        Log(log::LogLevel),
-        Snapshot(snapshot::SnapshotCommand),
-        Token(token::TokenCommand);
+        Drain(cluster::drain::DrainPeer),
+        Undrain(cluster::drain::UndrainPeer),
+        Leave(cluster::drain::LeaveCluster),
+        Forget(cluster::forget::ForgetPeer),
+        Revoke(access::revoke::RevokePeer),
+        Elect(cluster::elect::Elect),
+        Log(cluster::log::LogLevel),
+        Snapshot(cluster::snapshot::SnapshotCommand),
+        Token(access::token::TokenCommand);
 }
 
 #[cfg(test)]

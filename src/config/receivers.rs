@@ -1,6 +1,6 @@
 //! `[receiver.NAME]` of cluster.toml: where this machine sends alerts (docs/alerts.md#receivers).
 //!
-//! `config::cluster` reads it, `commands::alerting` uses it. A URL, a header or a command may hold a credential, so no fault repeats one.
+//! `config::cluster` reads it, `alerting` uses it. A URL, a header or a command may hold a credential, so no fault repeats one.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,6 +1,6 @@
 //! A snapshot of the cluster's own state, its file format, and what a restore may take from it (docs/snapshots.md).
 //!
-//! It holds no position: those are in the targets. `commands::snapshot` takes and restores it, and `cli::snapshot` handles the files.
+//! It holds no position: those are in the targets. `commands::cluster::snapshot` takes and restores it, and `cli::snapshot` handles the files.
 
 use std::collections::BTreeSet;
 

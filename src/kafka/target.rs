@@ -1,4 +1,4 @@
-//! A Kafka cluster as the sink of a job: what `flow::sink_flow` drives.
+//! A Kafka cluster as the sink of a job: what `flow::sink::task` drives.
 //!
 //! It joins the connection, the job's `owner` and, for each stream, an `applier`.
 
@@ -13,8 +13,8 @@ use crate::core::job::spec::JobSpec;
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::stream::progress::Progress;
 use crate::flow::error::FlowError;
+use crate::flow::sink::meter::SinkMeter;
 use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
-use crate::flow::sink_meter::SinkMeter;
 use crate::kafka::applier::KafkaApplier;
 use crate::kafka::client::cluster::KafkaClient;
 use crate::kafka::client::error::ClientError;

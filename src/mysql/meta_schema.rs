@@ -1,11 +1,11 @@
 //! How a schema of peer's is recognised on any server, and how its rows name the tables of the target.
 //!
-//! `mysql::sink::meta` makes such schemas. A source leaves them out, and `mysql::preflight` reads in them what other jobs write.
+//! `mysql::sink::ownership::meta` makes such schemas. A source leaves them out, and `mysql::preflight` reads in them what other jobs write.
 
 /// Comment of the table `fence` by which a meta schema is known.
 pub(crate) const FENCE_COMMENT: &str = "peer-meta v1";
 
-/// Marks the schema of empty tables (`mysql::sink::shadow`), which may hold one of any other name.
+/// Marks the schema of empty tables (`mysql::sink::ddl::shadow`), which may hold one of any other name.
 pub(crate) const MARK: &str = "peer_meta_mark";
 
 /// Tables of `information_schema` by which a schema of peer's is known.

@@ -17,5 +17,7 @@ pub(crate) mod quote;
 pub mod session;
 pub mod sink;
 pub mod source;
+pub mod stages;
 pub(crate) mod suggested_sql;
 mod tls;
+pub(crate) mod verify;

@@ -1,6 +1,6 @@
 //! The metrics catalogue: every series this process exports, and the text of `/metrics`.
 //!
-//! Fed by the stages through the constants here, read by `commands::listeners::http`. Names are `peer_<stage>_<noun>_<unit>[_total]`;
+//! Fed by the stages through the constants here, read by `api::http`. Names are `peer_<stage>_<noun>_<unit>[_total]`;
 //! labels are `task` (the job), `state` and `reason` only. Take a handle once per task, not once per row.
 
 use std::sync::OnceLock;

@@ -2,7 +2,7 @@
 //!
 //! Fed by `endpoint` with its configuration, feeds it one quinn endpoint for both directions. The windows bound the memory a slow peer
 //! can hold and are parts of `limits.memory`. They are ceilings: what is under way follows rate and delay of the link, by
-//! `send_window` on the side that sends and by the sink's credit (`flow::receiver`), which a job's stream never exceeds.
+//! `send_window` on the side that sends and by the sink's credit (`flow::sink::receiver`), which a job's stream never exceeds.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};

@@ -1,6 +1,6 @@
 //! Items of the change sequence as bytes: one batch is the body of one data frame.
 //!
-//! Made by `flow::sender`, read by `flow::receiver`. Layout before packing: a bincode header (the items without their
+//! Made by `flow::source::sender`, read by `flow::sink::receiver`. Layout before packing: a bincode header (the items without their
 //! rows, definitions of tables as JSON text) and behind it the raw bytes of all rows in order. The whole is packed by `compress`. On
 //! receipt length and checksum were checked by `frame`; here follow bounded unpacking, limited decoding of the header
 //! and consumed == length. Rows are slices of the unpacked body. It does not cut: the sender keeps to `item_bytes`.

@@ -1,6 +1,6 @@
 //! A batch that is longer than a frame: cut into frames, put together again.
 //!
-//! Only a batch of one huge row is that long. Used by `flow::sender` and `flow::receiver` around `batch`.
+//! Only a batch of one huge row is that long. Used by `flow::source::sender` and `flow::sink::receiver` around `batch`.
 
 use bytes::Bytes;
 

@@ -19,11 +19,11 @@ use peer::core::stream::position::BinlogPosition;
 use peer::core::table::schema::SchemaId;
 use peer::flow::byte_channel::{ByteReceiver, ByteSender, channel};
 use peer::flow::error::FlowError;
-use peer::flow::heartbeat::LatestHeartbeat;
-use peer::flow::receiver::{self, Arrived, ReceiverArgs};
-use peer::flow::sender::{self, Outgoing, SenderArgs};
-use peer::flow::sink_meter::SinkMeter;
-use peer::flow::window_budget::WindowBudget;
+use peer::flow::sink::meter::SinkMeter;
+use peer::flow::sink::receiver::{self, Arrived, ReceiverArgs};
+use peer::flow::sink::window_budget::WindowBudget;
+use peer::flow::source::heartbeat::LatestHeartbeat;
+use peer::flow::source::sender::{self, Outgoing, SenderArgs};
 use peer::mysql::source::binlog::heartbeat::SourceHeartbeat;
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::rate_limit::RateLimit;
@@ -488,7 +488,7 @@ async fn the_source_learns_what_is_durable() {
     let set = GtidSet::parse(&format!("{UUID}:1-7")).expect("a set");
     link.send(txn(7, Vec::new())).await;
     link.apply().await.expect("an item");
-    link.meter.committed(peer::flow::sink_meter::Committed {
+    link.meter.committed(peer::flow::sink::meter::Committed {
         seq: peer::core::ids::Seq(3),
         added: &set,
         durable: &set.clone().into(),

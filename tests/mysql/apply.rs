@@ -15,7 +15,7 @@ use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
 use peer::mysql::error::Error;
 use peer::mysql::session::Session;
-use peer::mysql::sink::apply_session::ApplySession;
+use peer::mysql::sink::rows::apply_session::ApplySession;
 use peer::mysql::sink::target::Target;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope, replica_uuid, server_id};
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};

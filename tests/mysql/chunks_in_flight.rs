@@ -10,7 +10,7 @@ use peer::core::row::change::Key;
 use peer::core::stream::item::Chunk;
 use peer::core::table::schema::SchemaId;
 use peer::mysql::error::Error;
-use peer::mysql::sink::commit_queue::Work;
+use peer::mysql::sink::writer::commit_queue::Work;
 
 use support::servers::servers;
 use support::target::{Bed, complete, gtids, mismatch, row, submit, until_dirty};

@@ -9,8 +9,8 @@ use peer::core::stream::item::Chunk;
 use peer::core::table::schema::{SchemaId, TableName};
 use peer::mysql::error::Error;
 use peer::mysql::session::Session;
-use peer::mysql::sink::commit_queue::Work;
 use peer::mysql::sink::target::Target;
+use peer::mysql::sink::writer::commit_queue::Work;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
 use peer::mysql::source::schema::inspect;
 

@@ -9,7 +9,7 @@ use peer::core::disposition::Disposition;
 use peer::core::ids::{Epoch, Incarnation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
 use peer::flow::sink::OwnershipStore;
 use peer::mysql::error::Error;
-use peer::mysql::sink::ownership::Ownership;
+use peer::mysql::sink::ownership::store::Ownership;
 use peer::mysql::sink::target::Target;
 
 use support::accounts;

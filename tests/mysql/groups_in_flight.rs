@@ -10,8 +10,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer::core::ids::Seq;
 use peer::core::row::change::Change;
-use peer::mysql::sink::commit_queue::Work;
 use peer::mysql::sink::target::Target;
+use peer::mysql::sink::writer::commit_queue::Work;
 
 use support::target::{Bed, complete, delete, dirty, fold, gtids, insert, mismatch, part, submit, until_dirty, update};
 

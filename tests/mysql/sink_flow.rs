@@ -15,7 +15,7 @@ use peer::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use peer::core::stream::position::Position;
 use peer::core::table::schema::SchemaId;
 use peer::flow::error::FlowError;
-use peer::flow::sink_flow::{self, SinkArgs, SinkEvent};
+use peer::flow::sink::task::{self as sink_task, SinkArgs, SinkEvent};
 use peer::mysql::sink::target::Target;
 use peer::wire::json::Json;
 use peer::wire::message::SourceToSink;
@@ -56,7 +56,7 @@ async fn streaming(bed: &Bed, bench: &mut SinkBench) -> Source {
 fn start_as(bench: &mut SinkBench, generation: u64) {
     (bench.args.generation, bench.stop) = (Generation(generation), CancellationToken::new());
     let sink = mysql_sink(&bench.args.spec);
-    bench.flow = tokio::spawn(sink_flow::run::<Target>(bench.args.clone(), sink, bench.stop.clone()));
+    bench.flow = tokio::spawn(sink_task::run::<Target>(bench.args.clone(), sink, bench.stop.clone()));
 }
 
 /// The peer's process is killed, and its next start takes the job.
@@ -330,7 +330,7 @@ async fn a_newer_owner_ends_the_older_one_quietly() {
         ..bench.args.clone()
     };
     let sink = mysql_sink(&newer.spec);
-    let newer = tokio::spawn(sink_flow::run::<Target>(newer, sink, newer_stop.clone()));
+    let newer = tokio::spawn(sink_task::run::<Target>(newer, sink, newer_stop.clone()));
     let mut second = bench.subscribed().await;
     assert_eq!(second.subscribe.epoch, Epoch(2));
     let _ = source.stream.send_frame(batch(&[txn(11, vec![added(11)])])).await;

@@ -9,15 +9,15 @@ use peer::config::job::parse_job;
 use peer::core::disposition::Disposition;
 use peer::core::stream::gtid_set::GtidSet;
 use peer::flow::byte_channel::channel;
-use peer::flow::chunk_tasks::ChunkTasks;
-use peer::flow::merge_stage::{self, MergeArgs, MergeView};
-use peer::flow::minimal_cut::{MinimalCut, MinimalTables};
-use peer::flow::projector::Projector;
-use peer::flow::sender::Outgoing;
-use peer::flow::source_series::CopySeries;
+use peer::flow::source::sender::Outgoing;
+use peer::flow::source::series::CopySeries;
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::heartbeat::{self, SourceHeartbeat};
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome, check_server};
+use peer::mysql::stages::chunk_tasks::ChunkTasks;
+use peer::mysql::stages::merge_stage::{self, MergeArgs, MergeView};
+use peer::mysql::stages::minimal_cut::{MinimalCut, MinimalTables};
+use peer::mysql::stages::projector::Projector;
 use support::copy_bed::{CopyBed, TABLE};
 use support::servers::servers;
 use support::target::database;
@@ -361,7 +361,7 @@ fn job_spec() -> peer::core::job::spec::JobSpec {
 
 fn start_stage(
     source: peer::core::job::spec::DatabaseSpec,
-    merger: peer::flow::merger::Merger,
+    merger: peer::mysql::stages::merger::Merger,
     mut reader: peer::mysql::source::binlog::reader::BinlogReader,
     sink: support::copy_bed::Sink,
 ) -> Running {

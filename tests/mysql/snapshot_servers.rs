@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use peer::core::disposition::Disposition;
 use peer::core::table::schema::TableName;
-use peer::flow::chunk_tasks::ChunkTasks;
 use peer::mysql::error::Error;
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome, Waited};
 use peer::mysql::source::schema::inspect;
+use peer::mysql::stages::chunk_tasks::ChunkTasks;
 use support::copy_bed::CopyBed;
 use support::servers::{Server, servers, start};
 use support::target::database;

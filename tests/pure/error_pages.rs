@@ -55,7 +55,7 @@ const SHARED: &[(u16, &[&str])] = &[
     (1363, &["mysql/error.rs", "mysql/sink/preflight/target_server.rs"]),
     (1366, &["mysql/error.rs", "mysql/preflight/access.rs"]),
     (1604, &["node/parts.rs", "store/error.rs"]),
-    (1741, &["actors/requests/verification.rs", "commands/resync.rs"]),
+    (1741, &["actors/requests/verification.rs", "commands/job/resync.rs"]),
     (1807, &["core/check/report.rs", "mysql/preflight/source_server.rs"]),
     (1811, &["core/check/report.rs", "mysql/preflight/source_server.rs"]),
     (1822, &["core/check/report.rs", "mysql/preflight/pair.rs"]),

@@ -3,7 +3,7 @@
 //! One test per row of the table of scenarios that people come with; the laws themselves are in `core::job::merge`.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-use peer::commands::history::{ConcurrentView, JobHistoryView};
+use peer::commands::inspect::history::{ConcurrentView, JobHistoryView};
 use peer::config::job_set::parse_settings;
 use peer::core::ids::{Epoch, Incarnation, JobInstanceId, JobName, NodeId};
 use peer::core::job::merge::{Claim, Effective, HoldKind, JobRecord, PAST_MAX, effective, hash, merge};

@@ -32,17 +32,17 @@ const AREAS: &[(&str, &str, &[&str])] = &[
             "mysql/source/schema/inspect.rs",
             "mysql/source/binlog/start_position.rs",
             "mysql/source/chunks/chunk_reader.rs",
-            "flow/source_start.rs",
-            "flow/prepared_start.rs",
-            "flow/prepared_start.rs",
-            "flow/chunk_tasks.rs",
+            "mysql/stages/source_start.rs",
+            "mysql/stages/prepared_start.rs",
+            "mysql/stages/prepared_start.rs",
+            "mysql/stages/chunk_tasks.rs",
         ],
     ),
     (
         "In the stream",
         "The job stops before the transaction, names it (`transaction UUID:N on the source`) with the statement, and goes on there \
          after `peer restart`.",
-        &["mysql/source/", "flow/ddl_item.rs"],
+        &["mysql/source/", "mysql/stages/ddl_item.rs"],
     ),
     (
         "On the target",

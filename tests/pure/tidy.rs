@@ -14,9 +14,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("wire", "core wire"),
     ("config", "core config"),
     ("telemetry", "core telemetry"),
-    ("mysql", "core config telemetry mysql"),
-    // The MySQL kind of sink implements what the flow asks of all kinds.
-    ("mysql/sink", "core config telemetry mysql flow"),
+    ("mysql", "core config telemetry wire transport store flow mysql"),
     ("kafka", "core mysql flow kafka"),
     ("transport", "core wire config telemetry transport"),
     ("store", "core wire config telemetry store"),
@@ -26,12 +24,14 @@ const LAYERS: &[(&str, &str)] = &[
         "actors",
         "core wire config telemetry mysql transport store gossip flow kafka actors",
     ),
-    ("commands", "core config telemetry actors commands"),
+    ("alerting", "core config telemetry actors alerting commands"),
+    ("commands", "core config telemetry actors alerting commands"),
+    ("api", "core config telemetry actors commands api"),
     (
         "node",
-        "core wire config telemetry mysql transport store gossip actors commands node",
+        "core wire config telemetry mysql transport store gossip actors alerting commands api node",
     ),
-    ("cli", "core config telemetry mysql transport commands node cli"),
+    ("cli", "core config telemetry mysql transport commands api node cli"),
 ];
 
 /// What pure code must not name: IO, clocks, randomness, logs, async.
@@ -73,15 +73,15 @@ const OWNED_CRATES: &[(&str, &[&str])] = &[
     ("krafka::", &["kafka"]),
     ("redb::", &["store"]),
     ("quinn::", &["transport"]),
-    ("axum::", &["commands"]),
+    ("axum::", &["api", "commands"]),
     ("mysql_common::", &["mysql"]),
     ("mysql_async::", &["mysql"]),
     ("lz4_flex::", &["wire"]),
     ("bincode::", &["wire"]),
     ("ractor::", &["actors", "node"]),
-    ("clap::", &["cli", "commands", "node"]),
-    ("hyper::", &["cli", "commands"]),
-    ("nix::", &["cli", "commands", "node"]),
+    ("clap::", &["api", "cli", "commands", "node"]),
+    ("hyper::", &["alerting", "api", "cli"]),
+    ("nix::", &["alerting", "api", "cli", "node"]),
 ];
 
 struct Source {

@@ -10,8 +10,8 @@ use peer::core::stream::item::Item;
 use peer::core::stream::progress::Progress;
 use peer::flow::error::FlowError;
 use peer::flow::sink::Sink;
-use peer::flow::sink_flow::{self, SinkArgs, SinkEvent, SourcePeer};
-use peer::flow::window_budget::WindowBudget;
+use peer::flow::sink::task::{self as sink_task, SinkArgs, SinkEvent, SourcePeer};
+use peer::flow::sink::window_budget::WindowBudget;
 use peer::store::spill::SpillFolder;
 use peer::transport::endpoint::{Endpoint, IncomingStream, IncomingStreams};
 use peer::transport::key::ClusterKey;
@@ -99,7 +99,7 @@ impl SinkBench {
             verify_feed: Default::default(),
         };
         let stop = CancellationToken::new();
-        let flow = tokio::spawn(sink_flow::run::<S>(args.clone(), target_of(&args.spec), stop.clone()));
+        let flow = tokio::spawn(sink_task::run::<S>(args.clone(), target_of(&args.spec), stop.clone()));
         Self {
             args,
             source,

@@ -17,8 +17,8 @@ use peer::core::stream::origin::Origin;
 use peer::core::stream::position::{BinlogPosition, Position};
 use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
 use peer::mysql::error::Error;
-use peer::mysql::sink::commit_queue::Work;
 use peer::mysql::sink::target::Target;
+use peer::mysql::sink::writer::commit_queue::Work;
 
 use super::job::job_spec;
 use super::schema::TestSchema;

@@ -1,7 +1,7 @@
 //! The comparison of both sides that a job with `[verify]` has running all the time, on the peer of its sink.
 //!
 //! Changed rows are compared again some seconds later, and all rows in the time that the job names, again and again. Both read at the job's rate. What they
-//! find goes into the job's status through `flow::verify_feed`; how far the comparison of all rows is stands in the target, where the next peer finds it.
+//! find goes into the job's status through `flow::sink::verify_feed`; how far the comparison of all rows is stands in the target, where the next peer finds it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
@@ -28,8 +28,8 @@ use crate::core::verify::continuous::{
 };
 use crate::core::verify::report::{NAMED_MAX, VerifyOrder, VerifyReport};
 use crate::flow::error::FlowError;
-use crate::flow::verification::{self, VerifyArgs, key_text};
-use crate::mysql::sink::ownership::{Ownership, ReportKind};
+use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
+use crate::mysql::verify::comparison::{self, VerifyArgs, key_text};
 
 /// How often it is looked which jobs want to be compared, and which rows are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

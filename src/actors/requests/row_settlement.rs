@@ -1,6 +1,6 @@
 //! What becomes of rows that differ: their columns are named, and the target gets the rows of the source.
 //!
-//! Given to `flow::verification` by `verification`. Some hundred rows are written in one transaction. Before it is committed the source is asked for
+//! Given to `mysql::verify::comparison` by `verification`. Some hundred rows are written in one transaction. Before it is committed the source is asked for
 //! them once more, and a transaction that does not fit is halved until it is known which row is the one.
 
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use crate::core::table::schema::TableSchema;
 use crate::core::verify::question::{KEYS_MAX, RowsAnswer, RowsQuestion};
 use crate::core::verify::report::Repair;
 use crate::flow::error::FlowError;
-use crate::flow::verification::{AskSource, RowIdentity, RowOutcome, SettleRows, WrongRow, rows_of};
-use crate::mysql::sink::row_repair::{RepairSql, RowRepair};
+use crate::mysql::verify::comparison::{AskSource, RowIdentity, RowOutcome, SettleRows, WrongRow, rows_of};
+use crate::mysql::verify::row_repair::{RepairSql, RowRepair};
 
 /// How long repaired rows may be locked while the source is asked for them once more: the job waits two seconds for a lock.
 const CONFIRM_TIME_MAX: Duration = Duration::from_millis(1500);

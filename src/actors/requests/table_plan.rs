@@ -14,7 +14,7 @@ use crate::core::ids::NodeId;
 use crate::core::job::spec::JobSpec;
 use crate::core::member::name_of;
 use crate::core::placement::summary::Placed;
-use crate::flow::prerequisites;
+use crate::mysql::stages::prerequisites;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 

@@ -27,9 +27,9 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::question::RowsQuestion;
 use crate::core::verify::report::{TableResult, VerifyOrder, VerifyReport};
 use crate::flow::error::FlowError;
-use crate::flow::verification::{self, AppliedNow, AskSource, IsCopiedAgain, VerifyArgs};
-use crate::mysql::sink::ownership::{Ownership, ReportKind};
-use crate::mysql::source::chunks::digester_pool::DigesterPool;
+use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
+use crate::mysql::verify::comparison::{self, AppliedNow, AskSource, IsCopiedAgain, VerifyArgs};
+use crate::mysql::verify::digester_pool::DigesterPool;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 

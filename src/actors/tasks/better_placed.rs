@@ -1,7 +1,7 @@
 //! Finds a peer that would reach what this one does not: a job's target and a peer for its source.
 //!
 //! The sink's owner asks (`better_placed`), but only when it reaches no source peer. The others answer (`can_serve`) by trying
-//! both connections. Nothing is decided here: `flow::source_reachability` decides whether the sink relocates, and placement and
+//! both connections. Nothing is decided here: `flow::sink::source_reachability` decides whether the sink relocates, and placement and
 //! the fence decide who takes over.
 
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::name_of;
 use crate::core::placement::ranking::{Circumstances, rank, rank_with};
 use crate::core::placement::reach::ServerLogin;
-use crate::flow::sink_flow::BetterPlaced;
+use crate::flow::sink::task::BetterPlaced;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 

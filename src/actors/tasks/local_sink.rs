@@ -19,7 +19,7 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::{ErrorReport, SinkStatus};
 use crate::core::job::task_report::{ERRORS_MAX, TaskBrief, TaskReport};
 use crate::core::member::name_of;
-use crate::flow::sink_flow::SinkArgs;
+use crate::flow::sink::task::SinkArgs;
 use crate::gossip::keys::{Fact, TaskFact};
 use crate::telemetry::metrics::TASK_RESTARTS;
 

@@ -15,9 +15,9 @@ use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::job::status::SourceStatus;
 use crate::core::job::task_report::TaskReport;
 use crate::flow::error::FlowError;
-use crate::flow::sink_flow::SinkEvent;
-use crate::flow::source_flow::SourceArgs;
+use crate::flow::sink::task::SinkEvent;
 use crate::gossip::Leaving;
+use crate::mysql::stages::source_flow::SourceArgs;
 
 /// Which subscription a source task serves; a larger one of the same job replaces it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

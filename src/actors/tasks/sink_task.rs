@@ -11,7 +11,7 @@ use crate::actors::tasks::flow_guard::FlowGuard;
 use crate::actors::tasks::message::TasksMsg;
 use crate::core::ids::JobId;
 use crate::flow::error::FlowError;
-use crate::flow::sink_flow::{SinkArgs, SinkEvent};
+use crate::flow::sink::task::{SinkArgs, SinkEvent};
 
 /// Messages of a sink task.
 pub(crate) enum SinkTaskMsg {

@@ -10,7 +10,7 @@ use crate::core::ids::NodeId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Roster, find};
 use crate::core::placement::ranking::{Circumstances, Outcome, rank_with};
-use crate::flow::sink_flow::{ChooseSource, LeaveSource, SourcePeer};
+use crate::flow::sink::task::{ChooseSource, LeaveSource, SourcePeer};
 
 /// Returns a function that chooses the best eligible peer by the job's current spec. Peers to avoid come last.
 #[must_use]

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::actors::tasks::flow_guard::FlowGuard;
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::flow::error::FlowError;
-use crate::flow::source_flow::{self, SourceArgs};
+use crate::mysql::stages::source_flow::{self, SourceArgs};
 
 /// Messages of a source task.
 pub(crate) enum SourceTaskMsg {

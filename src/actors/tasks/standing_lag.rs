@@ -1,6 +1,6 @@
 //! The lag of jobs that are not running, for `/metrics`: how old the target's data is while nothing writes to it.
 //!
-//! `tasks` updates it each second. A running sink reports its own lag (`flow::sink_series`). For any other job, the peer that
+//! `tasks` updates it each second. A running sink reports its own lag (`flow::sink::series`). For any other job, the peer that
 //! last ran its sink computes the lag from the job table, so that an alert on the lag still fires.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::merge::{Effective, effective};
 use crate::core::job::record::{HoldKind, JobRecord};
-use crate::flow::sink_series::task_label;
+use crate::flow::sink::series::task_label;
 use crate::telemetry::metrics::{APPLIER_LAG, GaugeGuard};
 
 /// One gauge for each job that is not running and last ran here.

@@ -29,9 +29,9 @@ use crate::core::job::status::SourceStatus;
 use crate::core::job::task_report::TaskReport;
 use crate::core::member::TaskCounts;
 use crate::flow::error::FlowError;
-use crate::flow::sink_flow::SinkEvent;
-use crate::flow::source_flow::SourceArgs;
+use crate::flow::sink::task::SinkEvent;
 use crate::gossip::keys::{Fact, Leaving};
+use crate::mysql::stages::source_flow::SourceArgs;
 
 /// How often changes of the tasks are published by gossip. Trades freshness of `peer jobs` on other peers against gossip bytes.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);

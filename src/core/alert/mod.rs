@@ -1,6 +1,6 @@
 //! Alerts: which trouble becomes an incident, and who is told of it when (docs/alerts.md).
 //!
-//! Settings, incidents and receipts are registers of the job table. `commands::alerting` measures and sends.
+//! Settings, incidents and receipts are registers of the job table. `alerting` measures and sends.
 
 pub(crate) mod delivery;
 pub(crate) mod evaluator;

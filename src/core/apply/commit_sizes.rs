@@ -1,6 +1,6 @@
 //! How large the target transactions of the last minute were: source transactions and row changes in each.
 //!
-//! Pure: the caller passes a monotonic time. Fed by `flow::sink_meter` with each group that was committed, read as the `commits` of a
+//! Pure: the caller passes a monotonic time. Fed by `flow::sink::meter` with each group that was committed, read as the `commits` of a
 //! job's status. The copy's pieces are not among them.
 
 use std::collections::VecDeque;

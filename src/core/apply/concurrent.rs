@@ -1,6 +1,6 @@
 //! Which of two changes stays when both sites of a pair have changed one row at once (docs/algorithms/two-way.md#concurrent-changes).
 //!
-//! `mysql::sink::local_writes` finds such changes. Each site decides by itself, with the roles exchanged, so every rule here must give the
+//! `mysql::sink::conflicts::local_writes` finds such changes. Each site decides by itself, with the roles exchanged, so every rule here must give the
 //! opposite answer when its two arguments change places.
 
 use std::cmp::Ordering;

@@ -1,6 +1,6 @@
 //! A row that does not fit: what is done with it, and what is kept and shown of it (docs/algorithms/fenced-commit.md#counts).
 //!
-//! `config` reads the policy, `mysql::sink::row_conflict` finds and decides, `mysql::sink::conflict_store` keeps the records in the
+//! `config` reads the policy, `mysql::sink::conflicts::row_conflict` finds and decides, `mysql::sink::ownership::conflict_store` keeps the records in the
 //! target, `admin` shows them. Knows no rows: images come as readable values.
 
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Which groups may run side by side, told by the dependency numbers of the source (docs/algorithms/fenced-commit.md#parallel).
 //!
-//! Asked by `mysql::sink::commit_queue`. The source computed them with its own keys and collations: a transaction does not depend on any other
+//! Asked by `mysql::sink::writer::commit_queue`. The source computed them with its own keys and collations: a transaction does not depend on any other
 //! whose `sequence_number` is above its `last_committed`.
 
 use crate::core::apply::group::Group;

@@ -1,6 +1,6 @@
 //! What a run of changes does to each table in the end: first before-image and last after-image of every key.
 //!
-//! Fed by `core::apply::group`, feeds `mysql::sink::statement`. Insert + delete is nothing but a number that is used up, delete + insert is an update, an
+//! Fed by `core::apply::group`, feeds `mysql::sink::rows::statement`. Insert + delete is nothing but a number that is used up, delete + insert is an update, an
 //! update that ends where it began is nothing, a changed key is a delete and an insert. Tables without a key keep every
 //! change in source order: their rows cannot be told apart. Images that lack columns are laid over each other where the target takes
 //! such images; where it does not, or that cannot be (a changed key, changes inside of a document, unique values beside the key), the

@@ -1,6 +1,6 @@
 //! Which tables have changes that are carried out one by one instead of as multi-row statements, and why.
 //!
-//! Pure. Fed by `flow::sink_meter` with what every group did, read as the `row_by_row` of a job's status. A new reason is a
+//! Pure. Fed by `flow::sink::meter` with what every group did, read as the `row_by_row` of a job's status. A new reason is a
 //! variant of [`Reason`] with its words, and a line in `reason_of`.
 
 use std::collections::BTreeMap;

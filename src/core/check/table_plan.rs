@@ -1,6 +1,6 @@
 //! The tables of a job as `peer plan` shows them: each with its name and columns on the target.
 //!
-//! Made by a peer that reaches the source (`flow::prerequisites`), travels as JSON, printed by `admin`.
+//! Made by a peer that reaches the source (`mysql::stages::prerequisites`), travels as JSON, printed by `admin`.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Where every key of every copied table stands, and what happens to a change because of it (docs/algorithms/copy.md steps 3, 7, 8, 10).
 //!
-//! Fed by `flow::merger` with transactions in binlog order and with the rows of chunks; answers which changes go on, and the
+//! Fed by `mysql::stages::merger` with transactions in binlog order and with the rows of chunks; answers which changes go on, and the
 //! chunks that are complete. The law: after each emitted item the target equals the source at that position, restricted
 //! to the copied ranges. Does not read anything, does not order keys of types that only the server can order.
 

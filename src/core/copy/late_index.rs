@@ -1,6 +1,6 @@
 //! Which indexes of a table are built when its rows are there, instead of row by row.
 //!
-//! Asked by `mysql::sink::pending_indexes` about tables that the job makes and copies. Works on the lines that `SHOW CREATE TABLE` prints, as
+//! Asked by `mysql::sink::ddl::pending_indexes` about tables that the job makes and copies. Works on the lines that `SHOW CREATE TABLE` prints, as
 //! `core::table::definition` does, and gives them back as they are. An index that the server needs at once (of the row counter, of a foreign key of another
 //! table) is not known here: the server does not let it go.
 

@@ -1,6 +1,6 @@
 //! The text of a statement turned to another table or made readable for other servers, and what it does to columns by name.
 //!
-//! Used by `mysql::sink::ddl_mapped` for tables that are not on the target as they are on the source: the source's own text runs on
+//! Used by `mysql::sink::ddl::mapped` for tables that are not on the target as they are on the source: the source's own text runs on
 //! an empty table of the same name in another schema, and tells which definition comes out. Which column of before a column of
 //! after is cannot be told from definitions alone: a column may go and another of its name come in one statement.
 

@@ -1,6 +1,6 @@
 //! Whether a schema change that was begun is to be run, was done, or cannot be told (docs/algorithms/ddl.md).
 //!
-//! Fed by `mysql::sink::ddl_expectation` with what the journal says of earlier attempts and what the table looks like now. Definitions
+//! Fed by `mysql::sink::ddl::expectation` with what the journal says of earlier attempts and what the table looks like now. Definitions
 //! are compared by their hashes; nobody else changes the table, except an operator who clears the way for a refused statement or
 //! does its work by hand.
 

@@ -1,6 +1,6 @@
 //! What `PARTIAL_JSON` logs instead of a document: a list of changes, each with its path.
 //!
-//! Read from a value that begins with `image::JSON_CHANGES`; `mysql::sink::statement` writes the SQL. Lengths are checked: damaged
+//! Read from a value that begins with `image::JSON_CHANGES`; `mysql::sink::rows::statement` writes the SQL. Lengths are checked: damaged
 //! bytes are an error. Format: `Json_diff_vector` of the server, sql/json_diff.cc.
 
 use crate::core::row::value::ValueError;

@@ -1,6 +1,6 @@
 //! How fast a count grew over the last seconds.
 //!
-//! Pure: the caller passes a monotonic time. Fed by `flow::sink_meter` with rows, read as rows per second and as the time a
+//! Pure: the caller passes a monotonic time. Fed by `flow::sink::meter` with rows, read as rows per second and as the time a
 //! copy still takes. Unknown until it was watched long enough to mean something.
 
 use std::collections::VecDeque;

@@ -1,6 +1,6 @@
 //! A token bucket that counts bytes: how long a sender must wait so that the link carries no more than its rate (P8).
 //!
-//! Pure: the caller passes a monotonic time. Fed by `flow::sender` and `transport::rate_limit`, which do the waiting. A
+//! Pure: the caller passes a monotonic time. Fed by `flow::source::sender` and `transport::rate_limit`, which do the waiting. A
 //! take larger than the bucket is allowed and leaves a debt, so one large frame needs no cutting and is paid for after all.
 
 use std::time::Duration;

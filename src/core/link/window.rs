@@ -1,7 +1,7 @@
 //! How many bytes may be under way: as many as the link holds, twice.
 //!
 //! A link holds rate × delay. Neither is configured, both are measured, as TCP sizes its receive buffers: what came back per round trip is
-//! what the link holds, and a window of twice that is never what it waits for. `GrantWindow` is the sink's side, fed by `flow::receiver`;
+//! what the link holds, and a window of twice that is never what it waits for. `GrantWindow` is the sink's side, fed by `flow::sink::receiver`;
 //! `send_window` what QUIC may keep for sending again, asked by `transport::stream`.
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! How long a job is held whose peers died right after they took it (docs/algorithms/ownership.md#crashes).
 //!
 //! Whatever such a job does to a peer, it would do to the next one too. The number of deaths in a row is kept where the job writes, so that it
-//! does not matter who takes the job or whether a dead peer ever comes back. Used by `flow::sink_flow`, counted by `mysql::sink::fence`.
+//! does not matter who takes the job or whether a dead peer ever comes back. Used by `flow::sink::task`, counted by `mysql::sink::ownership::fence`.
 
 use std::time::Duration;
 

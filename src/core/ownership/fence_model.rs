@@ -1,7 +1,7 @@
 //! The rows `peer_meta.fence` and `peer_meta.progress` of one job as a pure state machine (docs/algorithms/fenced-commit.md).
 //!
 //! What the target does when owners acquire, commit and release. Simulations drive it in place of a database, and the SQL of
-//! `mysql::sink::fence` must behave like it. Each method is one atomic step of the target.
+//! `mysql::sink::ownership::fence` must behave like it. Each method is one atomic step of the target.
 
 use crate::core::ids::{Epoch, NodeId, Seq};
 

@@ -1,7 +1,7 @@
 //! Changes cut down to what a target needs that takes row events: the key, and the columns that changed (the images of
 //! `binlog_row_image = MINIMAL`).
 //!
-//! Used at the end of the source task (`flow::minimal_cut`) for the tables that the sink asked for. The copy, filters and maps before it
+//! Used at the end of the source task (`mysql::stages::minimal_cut`) for the tables that the sink asked for. The copy, filters and maps before it
 //! work on whole rows. An insert stays whole; so do a change of the key and whatever cascades.
 
 use crate::core::row::change::Change;

@@ -2,7 +2,7 @@
 //!
 //! Rows alone do not show it: numbers of rows that were deleted are used up too, and must not come back when the target takes the source's
 //! place. Used by `core::apply::net_effect` for rows that came and went, by `core::copy::table_copy` for what happened during a copy, and by
-//! `mysql::sink::counters`, which sets it. Numbers that no committed row ever had are not carried.
+//! `mysql::sink::tables::counters`, which sets it. Numbers that no committed row ever had are not carried.
 
 use crate::core::row::change::Row;
 use crate::core::row::layout::{RowError, RowLayout};

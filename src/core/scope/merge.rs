@@ -1,6 +1,6 @@
 //! Whether several tables of the source may become one table of the target: when an operator says so, or when their keys cannot clash.
 //!
-//! Used by `selection` for the tables of one job, by `core::check::overlap` (before a job starts) and `mysql::sink::shared` (when it does) for
+//! Used by `selection` for the tables of one job, by `core::check::overlap` (before a job starts) and `mysql::sink::tables::shared` (when it does) for
 //! those of several. Proves only what is plain: two `where` that bound the same column of the key by numbers, without a number in common.
 
 use std::collections::{BTreeMap, HashMap};

@@ -1,6 +1,6 @@
 //! Rows and changes of a mapped table in the form the target gets them.
 //!
-//! Used by `flow::projector`, behind the merger, which sees whole rows of the source. Leaves out rows that the filter keeps away,
+//! Used by `mysql::stages::projector`, behind the merger, which sees whole rows of the source. Leaves out rows that the filter keeps away,
 //! kinds that are skipped and columns that were not chosen. A row that comes under the filter appears on the target, one that
 //! leaves it goes. A change of nothing but columns that were left out is no change.
 

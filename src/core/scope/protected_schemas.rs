@@ -16,7 +16,7 @@ pub(crate) const META_SCHEMA_DEFAULT: &str = "peer_meta";
 /// How servers of some versions are told a name as a file has it; `#mysql50#mysql` is `mysql`.
 const FILE_NAME_PREFIX: &str = "#mysql50#";
 
-/// The schema of empty tables (`mysql::sink::shadow`), beside the one with peer's progress.
+/// The schema of empty tables (`mysql::sink::ddl::shadow`), beside the one with peer's progress.
 #[must_use]
 pub(crate) fn shadow_schema(meta_schema: &str) -> String {
     format!("{meta_schema}_shape")

@@ -1,7 +1,7 @@
 //! Which of the servers in `hosts` a job reads (docs/failover.md).
 //!
 //! `mysql::source::replica_set` asks the servers and acts on the choice. Whether the chosen one has all that the target has is checked afterwards, by
-//! `flow::source_start`.
+//! `mysql::stages::source_start`.
 
 use std::cmp::Reverse;
 

@@ -1,7 +1,7 @@
 //! What the binlog says about a transaction beside its rows: who wrote it, and where each row stands.
 //!
 //! Only a sink that publishes this asks for it: Kafka's record formats have fields for it. It is read by
-//! `mysql::source::binlog::details`, joined with the changes by `flow::merger`, and travels in `TxnPart::details`.
+//! `mysql::source::binlog::details`, joined with the changes by `mysql::stages::merger`, and travels in `TxnPart::details`.
 
 use std::sync::Arc;
 

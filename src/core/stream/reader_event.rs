@@ -1,6 +1,6 @@
 //! What a reader of a source gives: transactions, their changes, and how far it is.
 //!
-//! Given by each `flow::change_reader::ChangeReader`, merged with the copy by `flow::merger`.
+//! Given by each `mysql::stages::change_reader::ChangeReader`, merged with the copy by `mysql::stages::merger`.
 
 use crate::core::row::change::Change;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};

@@ -1,7 +1,7 @@
 //! A schema change as it travels in the one sequence, and what the target's progress is after it.
 //!
-//! Made by `mysql::source::binlog::assembler` from a statement and `ddl_plan`, completed by `flow::ddl_item` (which looks tables up that
-//! are new to the job), carried by `wire::batch`, executed by `mysql::sink::ddl_run`. It stands for one source transaction.
+//! Made by `mysql::source::binlog::assembler` from a statement and `ddl_plan`, completed by `mysql::stages::ddl_item` (which looks tables up that
+//! are new to the job), carried by `wire::batch`, executed by `mysql::sink::ddl::run`. It stands for one source transaction.
 
 use std::collections::BTreeMap;
 

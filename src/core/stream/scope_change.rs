@@ -1,6 +1,6 @@
 //! A change of what a job replicates: which tables it concerns, and what the target's progress is after it (docs/algorithms/copy.md#scope).
 //!
-//! Decided by the source task (`flow::scope_lookup`), which knows the tables that there are; travels as the last item of a stream and is
+//! Decided by the source task (`mysql::stages::scope_lookup`), which knows the tables that there are; travels as the last item of a stream and is
 //! carried out by the sink, which commits the whole change at once. The next stream begins with it.
 
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! What turns one definition of a table into another: the clauses of an ALTER TABLE.
 //!
-//! Used by `mysql::sink::ddl_mapped` for tables whose definition on the target is made from the source's. Works on the lines that
+//! Used by `mysql::sink::ddl::mapped` for tables whose definition on the target is made from the source's. Works on the lines that
 //! `SHOW CREATE TABLE` prints, as `core::table::definition` does. Which column of before a column of after is must be told: a column
 //! that goes while another of its name comes looks like one that changes. The caller tries the outcome on empty tables first.
 

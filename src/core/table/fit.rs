@@ -1,6 +1,6 @@
 //! Whether a table that is on the target already can take the rows of a table of the source.
 //!
-//! Asked by `mysql::preflight` before a job runs and by `mysql::sink::create` when it starts, so that both say the same. Compares the
+//! Asked by `mysql::preflight` before a job runs and by `mysql::sink::tables::create` when it starts, so that both say the same. Compares the
 //! columns as the binlog knows them and the key, not texts of definitions: servers print one type in several ways, and a table may lack
 //! a check or an index that its server does not take. A table may be wider than the source's: have types that hold every value of the source's
 //! in the same form, and columns that a row can do without.

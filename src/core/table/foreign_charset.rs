@@ -1,7 +1,7 @@
 //! Foreign keys between columns of different character sets.
 //!
 //! A server takes such a key only when a column is changed under a key that is there; it does not make a table with one. Used by
-//! `mysql::sink::foreign_charsets`, which goes the same way. Works on the lines that `SHOW CREATE TABLE` prints.
+//! `mysql::sink::tables::foreign_charsets`, which goes the same way. Works on the lines that `SHOW CREATE TABLE` prints.
 
 use crate::core::table::definition::{foreign_keys, identifier_bytes, listed_columns, unquoted};
 use crate::core::table::schema::{ColumnKind, TableName, TableSchema};

@@ -1,7 +1,7 @@
 //! Indexes that a server makes for a foreign key by itself, and takes away by itself when another one serves.
 //!
 //! The printed definition of a table does not tell such an index from one that a user made, so a table that is made from it keeps what the
-//! source gives up. Used by `mysql::sink::foreign_indexes`, which follows the source. Works on the lines that `SHOW CREATE TABLE` prints.
+//! source gives up. Used by `mysql::sink::ddl::foreign_indexes`, which follows the source. Works on the lines that `SHOW CREATE TABLE` prints.
 
 use crate::core::table::definition::{
     PlainIndex, foreign_keys, identifier_bytes, listed_columns, plain_indexes, split_definition,

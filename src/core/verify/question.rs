@@ -1,6 +1,6 @@
 //! What a side of a job is asked about the rows of one table, and what it answers.
 //!
-//! `flow::verification` asks both sides the same questions. The answers are digests, worked out inside the servers: rows do not travel.
+//! `mysql::verify::comparison` asks both sides the same questions. The answers are digests, worked out inside the servers: rows do not travel.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! The keys of rows that a job changed a moment ago, to be compared again some seconds later.
 //!
-//! Pure. Fed by `flow::verify_feed` with every group that is applied, emptied by the continuous comparison. It holds no more keys than can be compared in
+//! Pure. Fed by `flow::sink::verify_feed` with every group that is applied, emptied by the continuous comparison. It holds no more keys than can be compared in
 //! time: when more rows change, every n-th row of a group is taken.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -2,7 +2,7 @@
 //!
 //! The two sides are never read at the same moment, and the source is written all the time. A difference is proven when the row on the source was the
 //! same before and after the target was read, and the target had applied everything that the first reading showed. A row could still have changed there
-//! and back in between, so that must be seen several times in a row. Pure; `flow::verification` asks.
+//! and back in between, so that must be seen several times in a row. Pure; `mysql::verify::comparison` asks.
 
 use std::collections::BTreeMap;
 

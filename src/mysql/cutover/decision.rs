@@ -9,7 +9,7 @@ use crate::mysql::cutover::objects;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::meta::Meta;
+use crate::mysql::sink::ownership::meta::Meta;
 
 const COLUMNS: &str = "id VARCHAR(128) CHARACTER SET ascii NOT NULL PRIMARY KEY, read_only_before TINYINT, is_committed BOOL, \
     is_settled BOOL NOT NULL DEFAULT 0, way_back_start MEDIUMTEXT CHARACTER SET ascii, at TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)";

@@ -8,7 +8,7 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::cutover::decision::DecisionRow;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership;
+use crate::mysql::sink::ownership::store;
 use crate::mysql::source::binlog::heartbeat::parse_set;
 
 /// Applications queue behind a statement that waits for a lock, so none waits long. The session of a frozen peer ends by itself, with its locks.

@@ -30,14 +30,14 @@ use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::byte_channel::Weighed;
 use crate::flow::error::FlowError;
-use crate::flow::receiver::Arrived;
+use crate::flow::sink::meter::Committed;
+use crate::flow::sink::receiver::Arrived;
 use crate::flow::sink::{ApplyJob, ItemReceiver, SinkReporter, StreamEnd};
-use crate::flow::sink_meter::Committed;
 use crate::mysql::error::Error;
-use crate::mysql::sink::commit_queue::Work;
-use crate::mysql::sink::empty_transactions::EmptyTransactions;
 use crate::mysql::sink::maintenance::Maintenance;
 use crate::mysql::sink::target::{Target, TargetEvent};
+use crate::mysql::sink::writer::commit_queue::Work;
+use crate::mysql::sink::writer::empty_transactions::EmptyTransactions;
 
 /// How often the number of tables created so far for a new job is reported.
 const REPORT_TABLES_EVERY: Duration = Duration::from_millis(500);

@@ -13,10 +13,10 @@ use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
-use crate::mysql::sink::conflict_store::{self, RecordedConflicts};
 use crate::mysql::sink::owner::Owner;
-use crate::mysql::sink::progress_commit::{ProgressCommit, front_mark};
-use crate::mysql::sink::progress_store;
+use crate::mysql::sink::ownership::conflict_store::{self, RecordedConflicts};
+use crate::mysql::sink::ownership::progress_commit::{ProgressCommit, front_mark};
+use crate::mysql::sink::ownership::progress_store;
 use crate::mysql::sink::target_tables::unknown_table;
 
 /// What a commit makes of progress.

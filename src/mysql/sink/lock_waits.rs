@@ -1,6 +1,6 @@
 //! Finds out whose locks on the target keep a job waiting, for people who look at the job.
 //!
-//! `flow::sink_flow` runs this beside the sink. It queries only while the sink has work but commits nothing, on its own
+//! `flow::sink::task` runs this beside the sink. It queries only while the sink has work but commits nothing, on its own
 //! connection and with a short time limit, so as not to burden a server in trouble. It only reports, and kills no session.
 
 use std::convert::Infallible;
@@ -12,11 +12,11 @@ use tracing::{debug, warn};
 use crate::core::ids::JobId;
 use crate::core::job::spec::MysqlSink;
 use crate::core::job::status::{LockHolder, LockWait};
-use crate::flow::sink_meter::SinkMeter;
+use crate::flow::sink::meter::SinkMeter;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::meta::{Meta, of_job};
+use crate::mysql::sink::ownership::meta::{Meta, of_job};
 
 /// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::flow::sink_meter::SinkMeter;
+use crate::flow::sink::meter::SinkMeter;
 use crate::mysql::error::Error;
 use crate::mysql::sink::target::Target;
 

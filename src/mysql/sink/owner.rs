@@ -10,14 +10,14 @@ use crate::core::stream::origin::Origin;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::apply_session::{ApplySession, GroupFailure};
-use crate::mysql::sink::ddl_session;
-use crate::mysql::sink::fence;
-use crate::mysql::sink::meta::{Meta, of_job};
-use crate::mysql::sink::progress_commit::{ProgressCommit, REFUSED, progress_statement};
-use crate::mysql::sink::progress_store::heartbeat_statement;
-use crate::mysql::sink::registered_session;
-use crate::mysql::sink::statement::CheckedStatement;
+use crate::mysql::sink::ownership::fence;
+use crate::mysql::sink::ownership::meta::{Meta, of_job};
+use crate::mysql::sink::ownership::progress_commit::{ProgressCommit, REFUSED, progress_statement};
+use crate::mysql::sink::ownership::progress_store::heartbeat_statement;
+use crate::mysql::sink::ownership::registered_session;
+use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
+use crate::mysql::sink::rows::statement::CheckedStatement;
+use crate::mysql::sink::tables::ddl_session;
 
 /// The newest owner of a job, until another one takes the fence.
 #[derive(Debug)]

@@ -28,21 +28,21 @@ use crate::core::stream::schema_change::{Ddl, DdlOutcome};
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::flow::error::FlowError;
+use crate::flow::sink::meter::SinkMeter;
 use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
-use crate::flow::sink_meter::SinkMeter;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::sink::applier::Applier;
-use crate::mysql::sink::commit_queue::{CommitQueue, CompletedWork, Work};
-use crate::mysql::sink::ddl_run::{self, DdlRun};
+use crate::mysql::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes, drop_plain_indexes};
+use crate::mysql::sink::ddl::run::{self, DdlRun};
+use crate::mysql::sink::ddl::scope_run;
 use crate::mysql::sink::lock_waits;
-use crate::mysql::sink::multipart_transaction::MultipartTransaction;
-use crate::mysql::sink::ownership::Ownership;
-use crate::mysql::sink::pending_indexes::{IndexBuild, PendingIndexes, drop_plain_indexes};
+use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::sink::preflight;
-use crate::mysql::sink::scope_run;
 use crate::mysql::sink::target_reachability;
 use crate::mysql::sink::writer::TransactionWriter;
+use crate::mysql::sink::writer::commit_queue::{CommitQueue, CompletedWork, Work};
+use crate::mysql::sink::writer::multipart_transaction::MultipartTransaction;
 
 /// A target this task owns.
 #[derive(Debug)]
@@ -353,7 +353,7 @@ impl Target {
 
     /// Commits that a schema change is skipped.
     pub(super) async fn skip_ddl(&mut self, ddl: &Ddl, wanted: &Wanted) -> Result<Seq, Error> {
-        ddl_run::skip(ddl, wanted, &mut self.writer).await
+        run::skip(ddl, wanted, &mut self.writer).await
     }
 
     /// Drops triggers that somebody made on the job's tables, or fails because of them.

@@ -1,6 +1,6 @@
 //! Tells when this peer does not reach the target any more, whatever the sink is waiting for.
 //!
-//! `flow::sink_flow` runs this beside the sink. A commit, a schema change or a lock wait may take minutes, so silence on their
+//! `flow::sink::task` runs this beside the sink. A commit, a schema change or a lock wait may take minutes, so silence on their
 //! connections does not prove a dead link. A ping on a separate connection does, because the server answers it without locks or
 //! disk. A server that refuses the connection has answered, and counts as reached.
 

@@ -18,12 +18,12 @@ use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::stream::item::TxnPart;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
-use crate::mysql::sink::apply_session::ApplySession;
-use crate::mysql::sink::cascade_check;
 use crate::mysql::sink::owner::Owner;
-use crate::mysql::sink::row_events::RowEvents;
-use crate::mysql::sink::statement::{CheckedStatement, StatementLimits, TableSql};
-use crate::mysql::sink::triggers;
+use crate::mysql::sink::rows::apply_session::ApplySession;
+use crate::mysql::sink::rows::row_events::RowEvents;
+use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits, TableSql};
+use crate::mysql::sink::tables::cascade_check;
+use crate::mysql::sink::tables::triggers;
 use crate::mysql::source::schema::inspect::{self, TABLES_AT_ONCE, UniqueIndexNames};
 
 /// A table with fewer rows in a group goes as SQL, which can share a packet with the COMMIT. Row events cannot.

@@ -96,7 +96,7 @@ async fn what_the_engine_of_the_source_cascades_and_does_not_log_arrives_too() {
     }
 }
 
-/// What a source does not log of cascades of several steps is refused on a target that does not carry them to the end (`mysql::sink::cascade_check`).
+/// What a source does not log of cascades of several steps is refused on a target that does not carry them to the end (`mysql::sink::tables::cascade_check`).
 async fn leave_out_deep_cascades(cases: &mut Vec<Case>) {
     let target = servers().target;
     // Servers before 9 have no other foreign keys than those of the engine.

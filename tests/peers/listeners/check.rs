@@ -1,6 +1,6 @@
 //! `check` through each listener, and the warnings of a submit.
 
-use peer::commands::listeners::shell;
+use peer::api::shell;
 
 use crate::listeners::test_listeners::{TestListeners, peer_with_file};
 

@@ -1,6 +1,6 @@
 //! `peer grants` at every listener: the accounts of a job, without their passwords.
 
-use peer::commands::listeners::shell;
+use peer::api::shell;
 
 use crate::listeners::command_line::ask;
 use crate::listeners::test_listeners::{TestListeners, peer_with_file};

@@ -1,6 +1,6 @@
 //! `plan` through each listener: HTTP, shell and command line.
 
-use peer::commands::listeners::shell;
+use peer::api::shell;
 use serde_json::Value;
 
 use crate::listeners::test_listeners::{TestListeners, peer_with_file};

@@ -1,6 +1,6 @@
 //! The shell as `nc` sees it.
 
-use peer::commands::listeners::shell;
+use peer::api::shell;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

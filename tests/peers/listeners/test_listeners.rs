@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use peer::api::connection::ListenSocket;
+use peer::api::local_callers::LocalCallers;
+use peer::api::{http, shell};
 use peer::commands::CommandRunner;
 use peer::commands::job_summary::JobPhase;
-use peer::commands::listeners::connection::ListenSocket;
-use peer::commands::listeners::local_callers::LocalCallers;
-use peer::commands::listeners::{http, shell};
 use peer::telemetry::metrics::Metrics;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};

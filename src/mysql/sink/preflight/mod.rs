@@ -22,7 +22,7 @@ use crate::mysql::meta_schema::TARGET_NAME;
 use crate::mysql::preflight::{WallClock, access, pair, read_clock};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::cascade_check;
+use crate::mysql::sink::tables::cascade_check;
 
 /// Looks at the target side, with what the question tells of the other side, of the job and of other jobs.
 ///

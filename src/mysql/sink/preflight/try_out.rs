@@ -1,6 +1,6 @@
 //! What the target says of the tables that the job will make there, asked before there is a job.
 //!
-//! `mysql::sink::try_out` makes them empty and drops them; here its answers become findings, each with a way out. Beside them stands
+//! `mysql::sink::ddl::try_out` makes them empty and drops them; here its answers become findings, each with a way out. Beside them stands
 //! what no empty table can tell: rights on the real schemas, names of constraints that others have, and values that depend on the time zone.
 
 use std::collections::BTreeSet;
@@ -19,9 +19,9 @@ use crate::mysql::preflight::access::grant;
 use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::create::zoned_columns;
-use crate::mysql::sink::meta::Meta;
-use crate::mysql::sink::try_out::{Answers, Refused, try_out};
+use crate::mysql::sink::ddl::try_out::{Answers, Refused, try_out};
+use crate::mysql::sink::ownership::meta::Meta;
+use crate::mysql::sink::tables::create::zoned_columns;
 
 /// How long tables may be made. A check of the target may take 12 s in all (`actors::requests::check`), and dropping them takes about as long.
 const TIME_MAX: Duration = Duration::from_secs(4);

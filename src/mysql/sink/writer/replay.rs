@@ -15,11 +15,11 @@ use crate::core::stream::item::TxnPart;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::SchemaId;
 use crate::mysql::error::Error;
-use crate::mysql::sink::apply_session::GroupFailure;
 use crate::mysql::sink::committed_progress::NextProgress;
-use crate::mysql::sink::conflict_store::{self, RecordedConflicts};
-use crate::mysql::sink::local_writes::key_changes;
-use crate::mysql::sink::row_conflict::{RowConflict, RowWriter};
+use crate::mysql::sink::conflicts::local_writes::key_changes;
+use crate::mysql::sink::conflicts::row_conflict::{RowConflict, RowWriter};
+use crate::mysql::sink::ownership::conflict_store::{self, RecordedConflicts};
+use crate::mysql::sink::rows::apply_session::GroupFailure;
 use crate::mysql::sink::writer::{LOCK_TRIES, TransactionWriter};
 
 /// The conflicts of one transaction: all counted, the last ones kept.

@@ -26,7 +26,7 @@ const GTID_SET_AT: usize = 5;
 /// Place of the column `origin`.
 const ORIGIN_AT: usize = 9;
 
-/// The table as `mysql::sink::meta` makes it.
+/// The table as `mysql::sink::ownership::meta` makes it.
 pub(crate) static PROGRESS_TABLE: LazyLock<Arc<ScopeTable>> = LazyLock::new(|| {
     let int = |bytes| ColumnKind::Int { bytes, unsigned: true };
     let text = |bytes_max| ColumnKind::VarChar { bytes_max };

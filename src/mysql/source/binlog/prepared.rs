@@ -1,4 +1,4 @@
-//! XA transactions that are prepared and wait for XA COMMIT or XA ROLLBACK (docs/algorithms/xa.md). Their rows wait in `flow::xa_spill`.
+//! XA transactions that are prepared and wait for XA COMMIT or XA ROLLBACK (docs/algorithms/xa.md). Their rows wait in `mysql::stages::xa_spill`.
 //!
 //! Owned by the assembler, which tells it of each XA statement. Nothing of it is stored elsewhere: the GTID of an XA PREPARE enters the target's
 //! position together with that of its end, so the server sends a transaction that waits again after any restart.

@@ -1,6 +1,6 @@
 //! Finds the XA PREPARE of transactions that wait for their end, in the binlog of before a job's start.
 //!
-//! Used by `flow::prepared_start`. A job that leaves these transactions out of the set it begins with gets them from the server again, rows
+//! Used by `mysql::stages::prepared_start`. A job that leaves these transactions out of the set it begins with gets them from the server again, rows
 //! and all, as after any restart; so it can begin beside them. Reads whole binlog files with SHOW BINLOG EVENTS, the newest first.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Reads the binlog of a server as a replica does: events in, transactions out.
 //!
-//! Opens a connection of its own and pulls events; `assembler` makes transactions of them, `flow::pump` calls `next`. It reads no further than
+//! Opens a connection of its own and pulls events; `assembler` makes transactions of them, `mysql::stages::pump` calls `next`. It reads no further than
 //! asked, so a slow caller slows the server down. After an error the reader is of no use: a new one begins behind what was applied.
 
 use std::time::Duration;

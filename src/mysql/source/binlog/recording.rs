@@ -1,6 +1,6 @@
 //! A binlog dump as bytes: records one, and plays a recorded one back as events.
 //!
-//! `flow::relay` keeps the bytes in between. They are what the server sent, so nothing here needs the definitions of tables.
+//! `mysql::stages::relay` keeps the bytes in between. They are what the server sent, so nothing here needs the definitions of tables.
 
 use std::time::Duration;
 

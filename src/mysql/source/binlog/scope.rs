@@ -1,6 +1,6 @@
 //! The tables of a job as its reader sees them: those it decodes, and those that the job wants although they are not there yet.
 //!
-//! Made by `flow::source_flow` from the target's progress. `table_map` asks it about each table map, the assembler about each statement. Names are
+//! Made by `mysql::stages::source_flow` from the target's progress. `table_map` asks it about each table map, the assembler about each statement. Names are
 //! in the server's own spelling; whether the server folds them to lower case (`lower_case_table_names`) is known here too.
 
 use std::borrow::Cow;

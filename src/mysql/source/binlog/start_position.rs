@@ -1,6 +1,6 @@
 //! Which transactions lie before a position of the binlog: `start = { file, position }` as an executed set.
 //!
-//! Used once, by `flow::source_start`. Reads the file's events through SHOW BINLOG EVENTS, in pages, up to the position; that
+//! Used once, by `mysql::stages::source_start`. Reads the file's events through SHOW BINLOG EVENTS, in pages, up to the position; that
 //! takes as long as the server reads the file.
 
 use crate::core::stream::gtid_set::{Gtid, GtidSet};

@@ -1,7 +1,7 @@
 //! The name of an XA transaction, and the statements of the binlog that carry it.
 //!
 //! Read by the assembler from `XA START X'6162',X'',1` and its like, which the server writes in this one form, and from XA_PREPARE
-//! events; by `flow::source_start` from XA RECOVER. Shown in the form that XA COMMIT takes.
+//! events; by `mysql::stages::source_start` from XA RECOVER. Shown in the form that XA COMMIT takes.
 
 use std::fmt;
 

@@ -1,6 +1,6 @@
 //! Reads ranges of tables on a connection of its own (docs/algorithms/copy.md steps 2, 4, 5, 6, 13).
 //!
-//! Driven by `flow::chunk_tasks`, one step at a time: the merger decides when a chunk is opened, this file only reads. Rows come out as
+//! Driven by `mysql::stages::chunk_tasks`, one step at a time: the merger decides when a chunk is opened, this file only reads. Rows come out as
 //! canonical bytes. A failed query is an error or a discarded chunk, never the end of a table. Holds the rows of one chunk, bounded in bytes.
 
 use std::time::Duration;

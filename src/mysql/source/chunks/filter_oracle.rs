@@ -1,6 +1,6 @@
 //! Asks the source server whether rows pass a filter, where `core::filter::row_filter` cannot say (docs/algorithms/copy.md).
 //!
-//! Used by `flow::projector`. The values of the filter's columns become a table of constants of the same types and collations, so
+//! Used by `mysql::stages::projector`. The values of the filter's columns become a table of constants of the same types and collations, so
 //! the server judges them as it judges the table itself. Answers are kept, up to a bound: few values make most rows.
 
 use std::collections::HashMap;

@@ -1,6 +1,6 @@
 //! Orders keys as the source server does, by asking it (docs/algorithms/copy.md): nobody reimplements a collation.
 //!
-//! Fed by `flow::merger` with the questions of `core::copy::copy_state`, before it places the changes; answers them as a `BorderOrder`. Only for
+//! Fed by `mysql::stages::merger` with the questions of `core::copy::copy_state`, before it places the changes; answers them as a `BorderOrder`. Only for
 //! tables in copy. Keys that Rust can order are never asked for. The cache is bounded by count and emptied as a whole.
 
 use std::collections::HashMap;

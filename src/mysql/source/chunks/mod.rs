@@ -2,10 +2,8 @@
 
 pub mod canonical;
 pub mod chunk_reader;
-pub(crate) mod digester_pool;
 pub mod filter_oracle;
 pub(crate) mod key_literal;
 pub(crate) mod key_oracle;
 pub mod key_range;
-pub(crate) mod row_digest;
 pub(crate) mod waiting_users;

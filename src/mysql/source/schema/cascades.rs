@@ -2,7 +2,7 @@
 //! that gets only the parent's change can be carried.
 //!
 //! Read into each definition by `inspect`, on a source and on a target. The rules are asked by `tables` when a job starts and by
-//! `flow::source_start` when it goes on. Changes nothing.
+//! `mysql::stages::source_start` when it goes on. Changes nothing.
 
 use crate::core::table::schema::{Cascade, TableName, TableSchema};
 use crate::mysql::error::Error;

@@ -1,7 +1,7 @@
 //! Definitions of tables together with the executed set that they belong to: a statement in the set is in them, one that is not in
 //! the set is not.
 //!
-//! Used by `flow::source_start` for all tables of a job, by `flow::ddl_item` and `flow::scope_lookup` for those that come later. No lock is held meanwhile, as users
+//! Used by `mysql::stages::source_start` for all tables of a job, by `mysql::stages::ddl_item` and `mysql::stages::scope_lookup` for those that come later. No lock is held meanwhile, as users
 //! would wait for it: what changed while the definitions were read is in the binlog, and is read again.
 
 use std::collections::{BTreeMap, BTreeSet};

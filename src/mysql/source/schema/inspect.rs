@@ -1,6 +1,6 @@
 //! Reads table definitions from a server: everything else is decoded and written by them.
 //!
-//! Fed by `flow::source_flow` and preflight with a session and exact names. Refuses what a copy cannot be right for: a missing
+//! Fed by `mysql::stages::source_flow` and preflight with a session and exact names. Refuses what a copy cannot be right for: a missing
 //! table, a view, an engine without consistent reads, a type nobody knows. Does not read rows.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Reads the binlog ahead of a schema change, to find out what that change made of a table (docs/algorithms/kafka.md#definitions).
 //!
-//! Used by `flow::ddl_resolution`. It reads on a connection of its own, decodes no rows and locks nothing. A job that keeps up with its source
+//! Used by `mysql::stages::ddl_resolution`. It reads on a connection of its own, decodes no rows and locks nothing. A job that keeps up with its source
 //! has little or nothing to read here.
 
 use mysql_common::binlog::events::Event;

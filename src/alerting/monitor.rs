@@ -1,0 +1,99 @@
+//! Evaluates the alert rules and writes incidents to the log and the job table.
+//!
+//! Only one peer does so (`health::is_evaluator`). It needs no election: two peers that both evaluate write the same records.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::task::block_in_place;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::JobTableError;
+use crate::actors::requests::health;
+use crate::alerting::readings;
+use crate::core::alert::evaluator::AlertEvaluator;
+use crate::core::alert::health::ClusterHealth;
+use crate::core::alert::incident::Incident;
+use crate::core::ids::{Incarnation, NodeId};
+use crate::core::job::register::Register;
+
+/// The bounds of the pause between two evaluations.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
+/// The pause is so many times as long as the evaluation, which thus takes 1 % of a core when there are many jobs.
+const PAUSE_FACTOR: u32 = 100;
+/// How often peers are asked for their health. Binlogs and certificates are looked at once a minute.
+const HEALTH_EVERY: Duration = Duration::from_secs(30);
+/// Incidents that are written at once. They leave most of the job table's queue to operators.
+const WRITES_MAX: usize = 32;
+
+/// Evaluates whenever it is this peer's turn, until it is dropped.
+pub(crate) async fn run(peer: PeerHandle) {
+    // The channel closes only when the peer ends.
+    let _ = peer.me().await_first_sync().await;
+    let mut evaluator = AlertEvaluator::default();
+    loop {
+        sleep(PAUSE.0).await;
+        let (asked, ask_at) = (candidates(&peer), Instant::now() + HEALTH_EVERY);
+        let health = if health::is_evaluator(&peer).await {
+            Some(health::ask_all(&peer).await)
+        } else {
+            evaluator = AlertEvaluator::default();
+            None
+        };
+        while Instant::now() < ask_at && candidates(&peer) == asked {
+            let pause = match &health {
+                Some(health) => evaluate(&peer, &mut evaluator, health).await,
+                None => PAUSE.0,
+            };
+            sleep(pause).await;
+        }
+    }
+}
+
+fn candidates(peer: &PeerHandle) -> Vec<NodeId> {
+    health::alerting_peers(&peer.view().roster)
+        .map(|member| member.id.clone())
+        .collect()
+}
+
+/// Evaluates once, and returns the pause that is to follow.
+async fn evaluate(peer: &PeerHandle, evaluator: &mut AlertEvaluator, health: &ClusterHealth) -> Duration {
+    let start = Instant::now();
+    let changes = block_in_place(|| {
+        let (table, clock) = (peer.jobs().view(), peer.me().clock());
+        let (known, policy) = (Vec::from_iter(table.incidents()), table.alert_policy());
+        let readings = readings::measure(peer, health, &policy);
+        evaluator.evaluate(&readings, &known, &policy, clock.now(), clock.wall_ms())
+    });
+    let pause = (start.elapsed() * PAUSE_FACTOR).clamp(PAUSE.0, PAUSE.1);
+    for batch in changes.chunks(WRITES_MAX) {
+        let written = join_all(batch.iter().map(|incident| record(peer, incident))).await;
+        if let Some(error) = written.into_iter().find_map(Result::err) {
+            warn!(%error, "an incident was not stored; it will be retried");
+        }
+    }
+    pause
+}
+
+/// Logs an incident, and then hands it to all peers.
+///
+/// # Errors
+/// The job table did not take it.
+pub(crate) async fn record(peer: &PeerHandle, incident: &Incident) -> Result<(), JobTableError> {
+    let (rule, alert) = (incident.rule.as_str(), &incident.summary);
+    match incident.is_open() {
+        true => warn!(rule, %alert, "incident opened"),
+        false => info!(rule, %alert, "incident resolved"),
+    }
+    match peer
+        .jobs()
+        .publish(&incident.record_name(), incident.write(Incarnation(0)))
+        .await
+    {
+        // The table keeps an incident in memory if the disk refuses it.
+        Ok(_) | Err(JobTableError::Store(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
+}

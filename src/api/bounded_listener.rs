@@ -1,0 +1,383 @@
+//! A listener that keeps at most so many connections and still lets the next one in.
+//!
+//! Used by `http` and `shell`. A connection is either served (its request is being answered) or waited for (for its request,
+//! or for its client to take the answer). When all places are taken, the newcomer gets the place of the one that was waited for longest, of
+//! the user or address that has the most: who connects and dawdles, on purpose or not, cannot keep others out. A connection that is waited for
+//! longer than `wait_max` is closed in any case, however many single bytes it sends meanwhile.
+
+use std::collections::{BTreeMap, HashMap};
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::extract::connect_info::Connected;
+use axum::serve::{IncomingStream, Listener};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep_until};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+
+use crate::api::connection::{ClientKey, ConnectionOrigin, ListenSocket, Wire};
+use crate::api::local_callers::LocalCallers;
+use crate::core::access::caller::Caller;
+
+/// How long a user of this machine is taken for who he was: he may leave his group while he is connected. A guess.
+const CALLER_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// Accepts connections and gives each a place.
+pub struct BoundedListener {
+    listen_socket: ListenSocket,
+    places: Arc<Places>,
+}
+
+/// The connections of one listener.
+struct Places {
+    count_max: usize,
+    wait_max: Duration,
+    taken: Mutex<Taken>,
+}
+
+#[derive(Default)]
+struct Taken {
+    next: u64,
+    by_number: BTreeMap<u64, Standing>,
+}
+
+/// What is known of one connection.
+struct Standing {
+    client: ClientKey,
+    /// Since when it is waited for; `None` while it is served.
+    waited_since: Option<Instant>,
+    /// How long it may be waited for.
+    wait_max: Duration,
+    evicted: CancellationToken,
+}
+
+/// A connection's place; given back when the last clone is dropped.
+#[derive(Clone)]
+pub struct Place(Arc<PlaceInner>);
+
+struct PlaceInner {
+    number: u64,
+    places: Arc<Places>,
+}
+
+/// A connection as those see it who answer its requests.
+#[derive(Clone)]
+pub struct Connection {
+    place: Place,
+    origin: ConnectionOrigin,
+    /// Who was there when it was last looked, and until when that counts.
+    caller: Arc<tokio::sync::Mutex<Option<(Caller, Instant)>>>,
+    evicted: CancellationToken,
+}
+
+/// While it lives, the connection is served and keeps its place.
+pub struct Serving(Place);
+
+/// A connection that fails when its place was taken or it was waited for too long.
+pub struct BoundedStream {
+    stream: Wire,
+    connection: Connection,
+    evicted: Pin<Box<WaitForCancellationFutureOwned>>,
+    deadline: Pin<Box<Sleep>>,
+}
+
+impl BoundedListener {
+    /// Limits the connections accepted from `listen_socket`.
+    #[must_use]
+    pub fn new(listen_socket: ListenSocket, count_max: usize, wait_max: Duration) -> Self {
+        let places = Places {
+            count_max,
+            wait_max,
+            taken: Mutex::default(),
+        };
+        Self {
+            listen_socket,
+            places: Arc::new(places),
+        }
+    }
+}
+
+impl Places {
+    fn lock(&self) -> MutexGuard<'_, Taken> {
+        // Nothing under the lock can leave the map half changed.
+        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `None` if every connection is served.
+    fn take(self: &Arc<Self>, client: ClientKey) -> Option<(Place, CancellationToken)> {
+        let mut taken = self.lock();
+        if taken.by_number.len() >= self.count_max {
+            let number = taken.longest_waited_for()?;
+            if let Some(standing) = taken.by_number.remove(&number) {
+                standing.evicted.cancel();
+            }
+        }
+        let number = taken.next;
+        taken.next += 1;
+        let evicted = CancellationToken::new();
+        let standing = Standing {
+            client,
+            waited_since: Some(Instant::now()),
+            wait_max: self.wait_max,
+            evicted: evicted.clone(),
+        };
+        taken.by_number.insert(number, standing);
+        let place = PlaceInner {
+            number,
+            places: Arc::clone(self),
+        };
+        Some((Place(Arc::new(place)), evicted))
+    }
+}
+
+impl Taken {
+    fn longest_waited_for(&self) -> Option<u64> {
+        let mut counts: HashMap<ClientKey, usize> = HashMap::new();
+        for standing in self.by_number.values() {
+            *counts.entry(standing.client).or_default() += 1;
+        }
+        let waiting = self
+            .by_number
+            .iter()
+            .filter_map(|(number, standing)| Some((number, standing, standing.waited_since?)));
+        let first = waiting.min_by_key(|(number, standing, since)| (usize::MAX - counts[&standing.client], *since, **number));
+        first.map(|(number, _, _)| *number)
+    }
+}
+
+impl Place {
+    /// The request is here and is being answered.
+    #[must_use]
+    pub fn serve(&self) -> Serving {
+        self.wait_since(None);
+        Serving(self.clone())
+    }
+
+    /// Sets how long this one may be waited for, when it becomes something else than its listener is made for.
+    pub fn set_wait_max(&self, wait_max: Duration) {
+        if let Some(standing) = self.0.places.lock().by_number.get_mut(&self.0.number) {
+            standing.wait_max = wait_max;
+        }
+    }
+
+    fn wait_since(&self, since: Option<Instant>) {
+        if let Some(standing) = self.0.places.lock().by_number.get_mut(&self.0.number) {
+            standing.waited_since = since;
+        }
+    }
+
+    /// When it is closed for keeping this side waiting; `None` while it is served.
+    fn deadline(&self) -> Option<Instant> {
+        let taken = self.0.places.lock();
+        let standing = taken.by_number.get(&self.0.number)?;
+        Some(standing.waited_since? + standing.wait_max)
+    }
+}
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        self.0.wait_since(Some(Instant::now()));
+    }
+}
+
+impl Drop for PlaceInner {
+    fn drop(&mut self) {
+        self.places.lock().by_number.remove(&self.number);
+    }
+}
+
+impl Listener for BoundedListener {
+    type Io = BoundedStream;
+    type Addr = ConnectionOrigin;
+
+    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
+        loop {
+            let (stream, origin) = self.listen_socket.accept().await;
+            let Some((place, evicted)) = self.places.take(origin.client()) else {
+                // Every request in hand is being worked on; the client sees a closed connection and may try again.
+                continue;
+            };
+            let bounded = BoundedStream {
+                stream,
+                deadline: Box::pin(sleep_until(place.deadline().unwrap_or_else(Instant::now))),
+                connection: Connection {
+                    place,
+                    origin: origin.clone(),
+                    caller: Arc::default(),
+                    evicted: evicted.clone(),
+                },
+                evicted: Box::pin(evicted.cancelled_owned()),
+            };
+            return (bounded, origin);
+        }
+    }
+
+    /// Nobody asks: an origin is always a client's.
+    fn local_addr(&self) -> io::Result<Self::Addr> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+impl Connected<IncomingStream<'_, BoundedListener>> for Connection {
+    fn connect_info(stream: IncomingStream<'_, BoundedListener>) -> Self {
+        stream.io().connection()
+    }
+}
+
+impl Connection {
+    /// The connection's place, which is notified when a request is served.
+    #[must_use]
+    pub fn place(&self) -> &Place {
+        &self.place
+    }
+
+    /// Where it comes from.
+    #[must_use]
+    pub fn origin(&self) -> &ConnectionOrigin {
+        &self.origin
+    }
+
+    /// Who is at its other end, without a token. Somebody unknown if the connection lost its place before that was found out.
+    pub async fn caller(&self, rules: &LocalCallers) -> Caller {
+        let looked_up = async {
+            let mut known = self.caller.lock().await;
+            if let Some((caller, until)) = known.as_ref()
+                && Instant::now() < *until
+            {
+                return caller.clone();
+            }
+            let caller = rules.caller(&self.origin).await;
+            *known = Some((caller.clone(), Instant::now() + CALLER_TIME_MAX));
+            caller
+        };
+        let found = self.evicted.run_until_cancelled(looked_up).await;
+        found.unwrap_or_else(|| Caller::unknown(&self.origin.to_string()))
+    }
+}
+
+impl BoundedStream {
+    /// What there is to know of the connection.
+    #[must_use]
+    pub fn connection(&self) -> Connection {
+        self.connection.clone()
+    }
+
+    /// Passes `poll` on, or fails for a connection that has to go.
+    fn guard<T>(&mut self, context: &mut Context<'_>, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if self.evicted.as_mut().poll(context).is_ready() {
+            let reason = "the connection gave its place to a newer one";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason)));
+        }
+        let Some(deadline) = self.connection.place.deadline() else {
+            return poll;
+        };
+        if self.deadline.deadline() != deadline {
+            self.deadline.as_mut().reset(deadline);
+        }
+        if self.deadline.as_mut().poll(context).is_ready() {
+            let reason = "the request was not complete, or its answer not taken, in time";
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, reason)));
+        }
+        poll
+    }
+}
+
+impl AsyncRead for BoundedStream {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let poll = Pin::new(&mut self.stream).poll_read(context, into);
+        self.guard(context, poll)
+    }
+}
+
+impl AsyncWrite for BoundedStream {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let poll = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.guard(context, poll)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // With TLS a flush writes, and waits for a client that does not read.
+        let poll = Pin::new(&mut self.stream).poll_flush(context);
+        self.guard(context, poll)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let poll = Pin::new(&mut self.stream).poll_shutdown(context);
+        self.guard(context, poll)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::transport::https::HttpsCertificate;
+    use crate::transport::key::ClusterKey;
+
+    async fn bounded(count_max: usize, wait_max: Duration) -> (BoundedListener, SocketAddr) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
+        let address = listener.local_addr().expect("bound");
+        (
+            BoundedListener::new(ListenSocket::Tcp(listener), count_max, wait_max),
+            address,
+        )
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_sends_a_byte_now_and_then_ends_all_the_same() {
+        let (mut listener, address) = bounded(1, Duration::from_millis(200)).await;
+        let mut client = TcpStream::connect(address).await.expect("connects");
+        let (mut held, _) = listener.accept().await;
+        let error = loop {
+            client.write_all(b"x").await.expect("still open");
+            match held.read_u8().await {
+                Ok(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+                Err(error) => break error,
+            }
+        };
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    /// With TLS a flush writes, or waits for the handshake: it would hold a task and a file for ever.
+    #[tokio::test]
+    async fn a_flush_that_waits_for_its_client_ends_too() {
+        let key = ClusterKey::generate().expect("a key");
+        let certificate = HttpsCertificate::of_cluster(&key, vec!["db7".into()]).expect("a certificate");
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
+        let address = listener.local_addr().expect("bound");
+        let listen_socket = ListenSocket::Tls(listener, certificate.server_config().expect("a configuration"));
+        let mut listener = BoundedListener::new(listen_socket, 1, Duration::from_millis(50));
+        let _silent = TcpStream::connect(address).await.expect("connects");
+        let (mut held, _) = listener.accept().await;
+        let flushed = tokio::time::timeout(Duration::from_secs(5), held.flush()).await;
+        let error = flushed.expect("it ends").expect_err("the client said nothing");
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[tokio::test]
+    async fn a_newcomer_gets_the_place_that_was_waited_for_longest_and_never_one_that_is_served() {
+        let (mut listener, address) = bounded(2, Duration::from_secs(60)).await;
+        let _clients = [(); 4].map(|()| std::net::TcpStream::connect(address).expect("connects"));
+        let (mut first, _) = listener.accept().await;
+        let (mut second, _) = listener.accept().await;
+        let serving = first.connection().place().serve();
+        let (mut third, _) = listener.accept().await;
+        let error = second.read_u8().await.expect_err("its place is taken");
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
+        drop(serving);
+        // Now the third was waited for longer than the first, whose answer just ended.
+        let _fourth = listener.accept().await;
+        let error = third.read_u8().await.expect_err("its place is taken");
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionAborted);
+        let still_open = tokio::time::timeout(Duration::from_millis(20), first.read_u8()).await;
+        assert!(still_open.is_err(), "{still_open:?}");
+    }
+}

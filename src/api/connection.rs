@@ -1,0 +1,225 @@
+//! The ways to a peer: its Unix socket, TCP on loopback, and TCP with TLS elsewhere, as one kind of stream.
+//!
+//! `bounded_listener` accepts from a `ListenSocket` and gives each connection a place. A TLS handshake is made by the first read or write, so that a
+//! client that dawdles in it keeps nobody waiting but itself.
+
+use std::fmt;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use axum::serve::Listener;
+use rustls::ServerConfig;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio_rustls::server::TlsStream;
+use tokio_rustls::{Accept, TlsAcceptor};
+
+use crate::api::socket_owner::OwnSocket;
+
+/// A bound socket on which connections are accepted.
+pub enum ListenSocket {
+    /// TCP in clear, for loopback only.
+    Tcp(TcpListener),
+    /// TCP with TLS.
+    Tls(TcpListener, Arc<ServerConfig>),
+    /// The socket in `data_dir`.
+    Unix(UnixListener),
+}
+
+/// Where a connection comes from, as the kernel says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConnectionOrigin {
+    /// The Unix socket.
+    Socket {
+        /// The user who connected.
+        uid: u32,
+    },
+    /// TCP.
+    Tcp {
+        /// This end of it, which knows the other one.
+        socket: OwnSocket,
+        /// TLS is spoken.
+        is_tls: bool,
+    },
+}
+
+/// Who shares a limit with whom: one user on the socket, one machine on TCP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum ClientKey {
+    /// A user of this machine.
+    User(u32),
+    /// An address. All of loopback is one, and so is a /64 of IPv6, of which a machine may use every address.
+    Address(IpAddr),
+}
+
+impl ConnectionOrigin {
+    /// Whether the client is on this machine, so that the kernel may know him.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        match self {
+            Self::Socket { .. } => true,
+            Self::Tcp { socket, .. } => socket.other().ip().to_canonical().is_loopback(),
+        }
+    }
+
+    /// Whether TLS is spoken.
+    #[must_use]
+    pub fn is_tls(&self) -> bool {
+        matches!(self, Self::Tcp { is_tls: true, .. })
+    }
+
+    /// Whose connection it counts as.
+    #[must_use]
+    pub fn client(&self) -> ClientKey {
+        match self {
+            Self::Socket { uid } => ClientKey::User(*uid),
+            Self::Tcp { socket, .. } => ClientKey::of_address(socket.other().ip()),
+        }
+    }
+
+    fn of_tcp(stream: &TcpStream, from: SocketAddr, is_tls: bool) -> io::Result<Self> {
+        let socket = OwnSocket::of(stream, stream.local_addr()?, from)?;
+        Ok(Self::Tcp { socket, is_tls })
+    }
+}
+
+impl ClientKey {
+    fn of_address(address: IpAddr) -> Self {
+        Self::Address(match address.to_canonical() {
+            ip if ip.is_loopback() => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
+            ip => ip,
+        })
+    }
+}
+
+impl fmt::Display for ConnectionOrigin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Socket { .. } => f.write_str("the socket"),
+            Self::Tcp { socket, .. } => socket.other().ip().to_canonical().fmt(f),
+        }
+    }
+}
+
+impl ListenSocket {
+    /// The next connection. Waits out errors such as too many open files.
+    pub async fn accept(&mut self) -> (Wire, ConnectionOrigin) {
+        loop {
+            // A client that is gone again has no addresses any more.
+            let accepted = match self {
+                Self::Tcp(listener) => {
+                    let (stream, from) = Listener::accept(listener).await;
+                    let origin = ConnectionOrigin::of_tcp(&stream, from, false);
+                    origin.map(|origin| (Wire::Tcp(stream), origin))
+                }
+                Self::Tls(listener, config) => {
+                    let (stream, from) = Listener::accept(listener).await;
+                    let origin = ConnectionOrigin::of_tcp(&stream, from, true);
+                    let handshake = TlsAcceptor::from(Arc::clone(config)).accept(stream);
+                    origin.map(|origin| (Wire::Handshake(Box::new(handshake)), origin))
+                }
+                Self::Unix(listener) => {
+                    let (stream, _) = Listener::accept(listener).await;
+                    let user = stream.peer_cred();
+                    user.map(|user| (Wire::Unix(stream), ConnectionOrigin::Socket { uid: user.uid() }))
+                }
+            };
+            if let Ok(accepted) = accepted {
+                return accepted;
+            }
+        }
+    }
+}
+
+/// The bytes of a connection.
+pub enum Wire {
+    /// TCP in clear.
+    Tcp(TcpStream),
+    /// The Unix socket.
+    Unix(UnixStream),
+    /// TLS that is being agreed on.
+    Handshake(Box<Accept<TcpStream>>),
+    /// TLS.
+    Tls(Box<TlsStream<TcpStream>>),
+    /// The handshake failed.
+    Closed,
+}
+
+impl Wire {
+    /// Finishes the handshake, if there is one.
+    fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut (dyn Duplex + Unpin)>> {
+        if let Self::Handshake(handshake) = self {
+            let done = ready!(Pin::new(handshake).poll(context));
+            *self = match done {
+                Ok(stream) => Self::Tls(Box::new(stream)),
+                Err(error) => {
+                    *self = Self::Closed;
+                    return Poll::Ready(Err(error));
+                }
+            };
+        }
+        Poll::Ready(match self {
+            Self::Tcp(stream) => Ok(stream),
+            Self::Unix(stream) => Ok(stream),
+            Self::Tls(stream) => Ok(stream),
+            Self::Handshake(_) | Self::Closed => Err(io::ErrorKind::NotConnected.into()),
+        })
+    }
+}
+
+/// What can be read and written.
+trait Duplex: AsyncRead + AsyncWrite {}
+
+impl<T: AsyncRead + AsyncWrite> Duplex for T {}
+
+impl AsyncRead for Wire {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let stream = ready!(self.poll_open(context))?;
+        Pin::new(stream).poll_read(context, into)
+    }
+}
+
+impl AsyncWrite for Wire {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let stream = ready!(self.poll_open(context))?;
+        Pin::new(stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let stream = ready!(self.poll_open(context))?;
+        Pin::new(stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // Nothing is to be said good-bye to before the handshake is done.
+        if matches!(*self, Self::Handshake(_) | Self::Closed) {
+            return Poll::Ready(Ok(()));
+        }
+        let stream = ready!(self.poll_open(context))?;
+        Pin::new(stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_with_many_addresses_is_one_client() {
+        let client = |address: &str| ClientKey::of_address(address.parse().expect("an address"));
+        for (one, other) in [
+            ("127.0.0.1", "127.9.9.9"),
+            ("127.0.0.1", "::1"),
+            ("::ffff:10.0.0.7", "10.0.0.7"),
+            ("2001:db8::1", "2001:db8::ffff:1"),
+        ] {
+            assert_eq!(client(one), client(other), "{one} {other}");
+        }
+        assert_ne!(client("10.0.0.7"), client("10.0.0.8"));
+        assert_ne!(client("2001:db8::1"), client("2001:db8:0:1::1"));
+    }
+}

@@ -1,0 +1,337 @@
+//! `token`: who may ask the peers from elsewhere, and over TCP.
+//!
+//! A token is told once, when it is made; the peers keep its hash. It is valid on all of them.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde::{Deserialize, Serialize};
+
+use crate::actors::access::tokens::TokenChangeError;
+use crate::actors::handle::PeerHandle;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::{CommandError, CommandErrorKind};
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::text::table;
+use crate::commands::{AnswerText, PeerCommand};
+use crate::config::cluster_rules::{LABEL_FORM, is_label};
+use crate::core::access::job_pattern::JobPattern;
+use crate::core::access::role::Role;
+use crate::core::access::token::{NewToken, TokenError, TokenRecord};
+use crate::core::fault::Fault;
+use crate::core::size::{parse_time, show_time};
+
+/// Tokens for programs and other machines
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(after_help = "Example: peer token add prometheus --role viewer")]
+pub struct TokenCommand {
+    /// What to do with them.
+    #[command(subcommand)]
+    pub action: TokenAction,
+}
+
+/// What can be done with tokens.
+#[derive(Clone, Debug, PartialEq, Subcommand)]
+pub enum TokenAction {
+    /// Make a token and tell it, this once
+    #[command(after_help = "Example: peer token add ci --role operator --jobs 'shop-*' --ttl 30d")]
+    Add(AddToken),
+    /// Names, roles and ends of the tokens, never a token
+    List,
+    /// Make a token invalid on all peers
+    Remove {
+        /// Its name
+        #[arg(value_parser = token_name)]
+        name: String,
+    },
+}
+
+/// The arguments of `token add`, which are the body of its request.
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AddToken {
+    /// A name for it, which the audit and the history show
+    #[arg(value_parser = token_name)]
+    pub name: String,
+    /// viewer: looks; operator: acts on jobs and reads rows; admin: everything
+    #[arg(long, value_parser = role)]
+    pub role: Role,
+    /// Only for these jobs: names with * and ?, commas between
+    #[arg(long, value_parser = jobs, value_name = "PATTERN", default_value = "*")]
+    #[serde(default)]
+    pub jobs: JobPattern,
+    /// It ends after this time; without it, it stays until it is removed
+    #[arg(long, value_parser = seconds, value_name = "TIME")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<u64>,
+}
+
+fn role(text: &str) -> Result<Role, CommandError> {
+    let unknown = || {
+        let fix = "--role viewer";
+        CommandError::usage("role", &format!("`{text}`"), "viewer, operator or admin", fix)
+    };
+    Role::parse(text).ok_or_else(unknown)
+}
+
+fn jobs(text: &str) -> Result<JobPattern, CommandError> {
+    let unfit = || {
+        let expected = "names of jobs with * and ?, commas between, at most 200 characters";
+        CommandError::usage("jobs", &format!("`{text}`"), expected, "--jobs 'shop-*,billing'")
+    };
+    JobPattern::parse(text).ok_or_else(unfit)
+}
+
+fn seconds(text: &str) -> Result<u64, CommandError> {
+    let time = parse_time(text).filter(|time| time.as_secs() > 0);
+    let unfit = || CommandError::usage("ttl", &format!("`{text}`"), "a time of at least a second", "--ttl 30d");
+    time.map(|time| time.as_secs()).ok_or_else(unfit)
+}
+
+fn token_name(name: &str) -> Result<String, CommandError> {
+    if is_label(name) {
+        return Ok(name.to_owned());
+    }
+    let shown: String = name.chars().take(80).collect();
+    Err(CommandError::usage(
+        "token name",
+        &format!("`{shown}`"),
+        LABEL_FORM,
+        "see `token list`",
+    ))
+}
+
+impl PeerCommand for TokenCommand {
+    type Answer = TokensView;
+
+    const ROUTES: &'static [Route] = &[
+        Route::get("/v1/tokens"),
+        Route::post("/v1/tokens"),
+        Route::delete("/v1/tokens/{name}"),
+    ];
+
+    fn access(&self) -> Access<'_> {
+        match self.action {
+            TokenAction::List => Access::to_view(Role::Admin, AccessScope::Cluster),
+            TokenAction::Add(_) | TokenAction::Remove { .. } => Access::to_change(Role::Admin, AccessScope::Cluster),
+        }
+    }
+
+    fn typed(&self) -> Option<String> {
+        Some(match &self.action {
+            TokenAction::List => "list".to_owned(),
+            TokenAction::Add(new) => {
+                let end = new
+                    .ttl
+                    .map(|seconds| format!(" --ttl {}", show_time(Duration::from_secs(seconds))));
+                let end = end.unwrap_or_default();
+                format!("add {} --role {} --jobs {}{end}", new.name, new.role, new.jobs)
+            }
+            TokenAction::Remove { name } => format!("remove {name}"),
+        })
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        match &self.action {
+            TokenAction::List => HttpRequest::new(Self::ROUTES[0], ""),
+            TokenAction::Add(new) => {
+                let json = serde_json::to_string(new).expect("texts and a number always serialize");
+                HttpRequest::new(Self::ROUTES[1], "").with_body(&json)
+            }
+            TokenAction::Remove { name } => HttpRequest::new(Self::ROUTES[2], name),
+        }
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        let action = if request.route == Self::ROUTES[0] {
+            TokenAction::List
+        } else if request.route == Self::ROUTES[1] {
+            let new: AddToken = serde_json::from_slice(&request.body)
+                .map_err(|error| request.unfit_body(&error.to_string(), "{\"name\": \"prometheus\", \"role\": \"viewer\"}"))?;
+            token_name(&new.name)?;
+            // What JSON holds was not read by `parse`.
+            let jobs = jobs(&new.jobs.to_string())?;
+            TokenAction::Add(AddToken { jobs, ..new })
+        } else {
+            TokenAction::Remove {
+                name: token_name(&request.name)?,
+            }
+        };
+        Ok(Self { action })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<TokensView, CommandError> {
+        let (tokens, at) = (&peer.access().tokens, peer.wall_text());
+        let author = peer.author_name(peer.caller());
+        let now = peer.wall_ms() / 1000;
+        let (name, token) = match self.action {
+            TokenAction::List => {
+                let table = tokens.table();
+                return Ok(TokensView {
+                    tokens: table
+                        .living()
+                        .map(|(name, record)| TokenView::of(name, record, now))
+                        .collect(),
+                    ..TokensView::default()
+                });
+            }
+            TokenAction::Add(add) => {
+                let token = peer.new_token();
+                let new = NewToken {
+                    role: add.role,
+                    jobs: add.jobs,
+                    expires_at: add.ttl.map(|seconds| now.saturating_add(seconds)),
+                };
+                let added = tokens.change(|table| {
+                    table.forget_ended(now);
+                    table.add(&add.name, &token, new, &author, &at).map(|()| true)
+                });
+                added.await.map_err(|error| refused(&add.name, error))?;
+                (add.name, Some(token))
+            }
+            TokenAction::Remove { name } => {
+                let removed = tokens.change(|table| table.remove(&name, &author, &at).map(|()| true));
+                removed.await.map_err(|error| refused(&name, error))?;
+                (name, None)
+            }
+        };
+        let reached = peer.access().exchange_with_all().await;
+        let table = tokens.table();
+        let record = table.living().find(|(living, _)| *living == name);
+        Ok(TokensView {
+            tokens: record
+                .map(|(name, record)| TokenView::of(name, record, now))
+                .into_iter()
+                .collect(),
+            removed: token.is_none().then_some(name),
+            token,
+            silent: reached.silent,
+        })
+    }
+}
+
+fn refused(name: &str, error: TokenChangeError) -> CommandError {
+    let (found, expected, fix) = match &error {
+        TokenChangeError::Store(error) => return CommandError::new(CommandErrorKind::NotReady, error.fault()),
+        TokenChangeError::Refused(TokenError::Exists) => (
+            "there is one of this name",
+            "a name that is free",
+            "choose another name, or remove that one first: peer token remove NAME",
+        ),
+        TokenChangeError::Refused(TokenError::Absent) => ("no such token", "the name of a token", "see `peer token list`"),
+        TokenChangeError::Refused(TokenError::Full) => (
+            "the cluster has as many names as it keeps, removed ones included",
+            "a free place, or a name that was removed",
+            "take a name again that `peer audit` shows as removed; names of tokens with `--ttl` are free a day after their end",
+        ),
+    };
+    let kind = match error {
+        TokenChangeError::Refused(TokenError::Absent) => CommandErrorKind::Unknown,
+        _ => CommandErrorKind::Exists,
+    };
+    CommandError::new(kind, Fault::new("PEER2206", format!("token `{name}`"), found, expected, fix))
+}
+
+/// Answer of `token`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokensView {
+    /// All of them for `list`, the new one for `add`.
+    pub tokens: Vec<TokenView>,
+    /// The new token itself. It is told this once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// Name of the one that was removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removed: Option<String>,
+    /// Peers that did not answer; they learn of the change when they are back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<String>,
+}
+
+/// One token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenView {
+    /// Its name.
+    pub name: String,
+    /// What it allows.
+    pub role: Role,
+    /// For which jobs; `*` for all.
+    pub jobs: String,
+    /// Seconds until it ends, 0 if it has; `None` if it stays.
+    pub ends_in_s: Option<u64>,
+    /// Who made it.
+    pub by: String,
+    /// When.
+    pub at: String,
+}
+
+impl TokenView {
+    fn of(name: &str, record: &TokenRecord, now: u64) -> Self {
+        Self {
+            name: name.to_owned(),
+            role: record.role,
+            jobs: record.jobs.to_string(),
+            ends_in_s: record.expires_at.map(|end| end.saturating_sub(now)),
+            by: record.author.clone(),
+            at: record.at.clone(),
+        }
+    }
+}
+
+impl TokensView {
+    /// What is to be said about a change, beside the token.
+    #[must_use]
+    pub fn talk(&self) -> String {
+        let mut text = match &self.removed {
+            Some(name) => format!("token {name} is removed\n"),
+            None => "this is the only time that the token is shown; keep it where only its user reads it\n".to_owned(),
+        };
+        if !self.silent.is_empty() {
+            let silent = self.silent.join(", ");
+            let still = if self.removed.is_some() {
+                "; it is still valid there until then"
+            } else {
+                ""
+            };
+            text.push_str(&format!(
+                "not told yet, since they do not answer: {silent}. They learn of it when they are back{still}\n"
+            ));
+        }
+        text
+    }
+}
+
+impl AnswerText for TokensView {
+    fn text(&self, width: u16) -> String {
+        if let Some(token) = &self.token {
+            return format!("{token}\n{}", self.talk());
+        }
+        if self.removed.is_some() {
+            return self.talk();
+        }
+        if self.tokens.is_empty() {
+            return "no tokens; `peer token add NAME --role viewer` makes one\n".to_owned();
+        }
+        let row = |token: &TokenView| {
+            let end = match token.ends_in_s {
+                None => "stays".to_owned(),
+                Some(0) => "has ended".to_owned(),
+                // To the hour, since nobody plans by the second.
+                Some(seconds) if seconds > 7200 => format!("in {}", show_time(Duration::from_secs(seconds / 3600 * 3600))),
+                Some(seconds) => format!("in {}", show_time(Duration::from_secs(seconds))),
+            };
+            vec![
+                token.name.clone(),
+                token.role.to_string(),
+                token.jobs.clone(),
+                end,
+                token.by.clone(),
+            ]
+        };
+        table(
+            &["TOKEN", "ROLE", "JOBS", "ENDS", "MADE BY"],
+            self.tokens.iter().map(row),
+            width,
+        )
+    }
+}

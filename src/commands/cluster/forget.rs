@@ -1,0 +1,102 @@
+//! `forget`: take a peer that is gone off the list of all peers.
+//!
+//! The order spreads by gossip. A peer that was only cut off is on the list again when it answers.
+
+use clap::Args;
+
+use crate::actors::handle::PeerHandle;
+use crate::commands::PeerCommand;
+use crate::commands::arguments::peer_name;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::cluster::drain::PeerChangeView;
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job_change::table_error;
+use crate::core::access::role::Role;
+use crate::core::alert::incident::IncidentDismissal;
+use crate::core::alert::rule::AlertRule;
+use crate::core::alert::subject::AlertSubject;
+use crate::core::fault::Fault;
+use crate::core::ids::{Incarnation, NodeId};
+use crate::core::job::register::Register;
+use crate::core::member::Member;
+
+/// Take a dead peer off the list, on all peers
+///
+/// If it is alive after all, it is back when it answers.
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(after_help = "Example: peer forget bj-3")]
+pub struct ForgetPeer {
+    /// Name or id of the peer
+    #[arg(value_parser = peer_name)]
+    pub peer: String,
+}
+
+impl PeerCommand for ForgetPeer {
+    type Answer = PeerChangeView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/members/{name}/forget")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_change(Role::Admin, AccessScope::Cluster)
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], &self.peer)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        request.only_peer().map(|peer| Self { peer })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<PeerChangeView, CommandError> {
+        let (name, view) = (&self.peer, peer.view());
+        let named: Vec<&Member> = view
+            .roster
+            .iter()
+            .filter(|member| member.name == *name || member.id.0 == *name)
+            .collect();
+        if named.iter().any(|member| member.is_live()) {
+            return Err(CommandError::exists(Fault::new(
+                "PEER1713",
+                format!("peer `{name}`"),
+                "it is alive",
+                "a peer that is dead or has left",
+                format!("`peer leave {name}` ends it; its tasks move away first"),
+            )));
+        }
+        let was_missed = dismiss_incident(peer, named.first().map_or(name, |first| &first.name)).await?;
+        let Some(first) = named.first() else {
+            if was_missed {
+                // Gossip drops a dead peer after a day, and its id with it.
+                return Ok(PeerChangeView::new(name.clone(), NodeId::default(), "forget", true));
+            }
+            let names = view.roster.iter().map(|member| member.name.as_str());
+            return Err(CommandError::unknown_peer(name).or_meant(name, names));
+        };
+        // Several starts with an empty data_dir are several peers of one name.
+        let gone = named.iter().map(|member| (member.id.clone(), member.generation));
+        peer.me()
+            .membership()
+            .forget(gone, peer.wall_ms())
+            .map_err(|error| CommandError::not_ready("this peer", &error.to_string()))?;
+        Ok(PeerChangeView::new(first.name.clone(), first.id.clone(), "forget", true))
+    }
+}
+
+/// Lets a peer's `peer_gone` end; returns whether it was open.
+async fn dismiss_incident(peer: &PeerHandle, name: &str) -> Result<bool, CommandError> {
+    let subject = AlertSubject::Peer(name.to_owned());
+    let open = peer
+        .jobs()
+        .view()
+        .incidents()
+        .find(|incident| incident.is_open() && incident.rule == AlertRule::PeerGone && incident.subject == subject);
+    let Some(open) = open else { return Ok(false) };
+    let (record, dismissal) = (open.record_name(), IncidentDismissal::new(&open).write(Incarnation(0)));
+    peer.jobs()
+        .publish(&record, dismissal)
+        .await
+        .map_err(|error| table_error(&record, error))?;
+    Ok(true)
+}

@@ -1,0 +1,230 @@
+//! `conflicts`: the rows of the target that did not fit, what came beside what was found.
+//!
+//! The target has the records, so a peer that reaches it is asked (`actors::requests::target_state`). `skip` asks it in the same way.
+
+use std::fmt::Write;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::requests::target_state;
+use crate::commands::arguments::job_name;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::{CommandError, CommandErrorKind};
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job_change::living_job;
+use crate::commands::text::{put_wrapped, table};
+use crate::commands::{AnswerText, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::apply::conflict::{Conflict, ConflictList, RowDisplay, TargetInspection};
+use crate::core::ids::JobName;
+use crate::core::job::record::JobRecord;
+use crate::core::job::spec::JobSpec;
+
+/// Longest value that is shown beside another one.
+const VALUE_CHARS_MAX: usize = 40;
+
+/// Rows of the target that did not fit, with both images
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct Conflicts {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    pub job: JobName,
+}
+
+impl PeerCommand for Conflicts {
+    type Answer = ConflictsView;
+
+    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}/conflicts")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_ask(Role::Operator, AccessScope::Job(&self.job))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], &self.job.0)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self { job: request.job()? })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<ConflictsView, CommandError> {
+        let record = living_job(peer, &self.job)?;
+        Ok(ConflictsView {
+            name: self.job.0,
+            incarnation: record.incarnation.0,
+            list: inspect_target(peer, &record).await?.list,
+        })
+    }
+}
+
+/// Asks the target, through a peer that reaches it, which conflicts it recorded and which transactions it has.
+pub(crate) async fn inspect_target(peer: &PeerHandle, record: &JobRecord) -> Result<TargetInspection, CommandError> {
+    let spec = record.newest_spec().map(|(_, entry)| entry.spec.clone()).unwrap_or_default();
+    let spec: JobSpec = serde_json::from_value(spec).map_err(|error| {
+        CommandError::not_ready(
+            &format!("job {}", record.name),
+            &format!("a text this version does not read: {error}"),
+        )
+    })?;
+    let seen = target_state::inspect_target(peer.me(), record, &spec).await;
+    seen.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))
+}
+
+/// Answer of `conflicts`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ConflictsView {
+    /// The job's name.
+    pub name: String,
+    /// Incarnation of its name.
+    pub incarnation: u64,
+    /// `total`, `pruned` and `conflicts`, newest first.
+    #[serde(flatten)]
+    pub list: ConflictList,
+}
+
+impl AnswerText for ConflictsView {
+    fn text(&self, width: u16) -> String {
+        let mut text = String::new();
+        for conflict in &self.list.conflicts {
+            put_conflict(&mut text, conflict, width);
+            text.push('\n');
+        }
+        let _ = match (self.list.total, self.list.pruned) {
+            (0, _) => writeln!(text, "{}: no row that did not fit", self.name),
+            (total, 0) => writeln!(text, "{}: {total} in all, newest first", self.name),
+            (total, pruned) => writeln!(
+                text,
+                "{}: {total} in all, newest first; the oldest {pruned} are only counted",
+                self.name
+            ),
+        };
+        text
+    }
+}
+
+fn put_conflict(text: &mut String, conflict: &Conflict, width: u16) {
+    let what = match conflict.table.as_str() {
+        "" => "a skipped transaction".to_owned(),
+        table => format!(
+            "{} of {}.{table} {}: {}",
+            conflict.incoming.operation, conflict.schema, conflict.key, conflict.kind
+        ),
+    };
+    put_wrapped(text, &format!("#{}", conflict.number), &what, width);
+    let by = match conflict.author.as_str() {
+        "" if conflict.reason.is_empty() => String::new(),
+        "" => format!(": {}", conflict.reason),
+        author => format!(" by {author}: {}", conflict.reason),
+    };
+    put_wrapped(
+        text,
+        "decided",
+        &format!("{} at {}{by}", conflict.decision, conflict.at),
+        width,
+    );
+    let origin = match conflict.gtid.as_str() {
+        "" => "the copy".to_owned(),
+        gtid if conflict.binlog_file.is_empty() => gtid.to_owned(),
+        gtid => format!("{gtid}, up to {}:{}", conflict.binlog_file, conflict.binlog_pos),
+    };
+    put_wrapped(text, "from", &origin, width);
+    if conflict.table.is_empty() {
+        return;
+    }
+    let rows = side_by_side(conflict);
+    let found = match conflict.found.len() {
+        0 => "FOUND: NO ROW".to_owned(),
+        1 => "FOUND".to_owned(),
+        rows => format!("FOUND, 1 OF {rows}"),
+    };
+    text.push_str(&table(&["COLUMN", "SOURCE BEFORE", "SOURCE AFTER", &found], rows, width));
+}
+
+fn side_by_side(conflict: &Conflict) -> Vec<Vec<String>> {
+    let images = [
+        conflict.incoming.before.as_ref(),
+        conflict.incoming.after.as_ref(),
+        conflict.found.first(),
+    ];
+    let mut names: Vec<&String> = Vec::new();
+    for (name, _) in images.iter().flatten().flat_map(|image| &image.0) {
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    let row = |name: &String| {
+        let values = images
+            .iter()
+            .map(|image| image.map_or_else(String::new, |image| value(image, name)));
+        [name.clone()].into_iter().chain(values).collect()
+    };
+    names.into_iter().map(row).collect()
+}
+
+fn value(image: &RowDisplay, name: &str) -> String {
+    let found = image.0.iter().find(|(column, _)| column == name);
+    found.map_or_else(String::new, |(_, value)| value_text(value))
+}
+
+/// A value of a row beside another one.
+pub(crate) fn value_text(value: &Value) -> String {
+    match value {
+        Value::Null => "NULL".to_owned(),
+        Value::String(text) => match text.char_indices().nth(VALUE_CHARS_MAX) {
+            Some((end, _)) => format!("'{}…'", &text[..end]),
+            None => format!("'{text}'"),
+        },
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::apply::conflict::SourceChange;
+
+    fn image(value: Value) -> RowDisplay {
+        RowDisplay(vec![("id".into(), 7.into()), ("name".into(), value)])
+    }
+
+    #[test]
+    fn what_came_stands_beside_what_was_found_and_null_is_not_a_text() {
+        let conflict = Conflict {
+            number: 12,
+            at: "2026-01-01T00:00:00.000000Z".into(),
+            schema: "shop".into(),
+            table: "orders".into(),
+            kind: "different".into(),
+            key: "(7)".into(),
+            gtid: "3e11fa47-71ca-11e1-9e33-c80aa9429562:7".into(),
+            incoming: SourceChange {
+                operation: "update".into(),
+                before: Some(image(Value::Null)),
+                after: Some(image("NULL".into())),
+            },
+            found: vec![image("somebody's".into())],
+            decision: "paused".into(),
+            ..Conflict::default()
+        };
+        let view = ConflictsView {
+            name: "orders".into(),
+            incarnation: 1,
+            list: ConflictList {
+                total: 112,
+                pruned: 12,
+                conflicts: vec![conflict],
+            },
+        };
+        let text = view.text(80);
+        assert!(text.contains("update of shop.orders (7): different"), "{text}");
+        let row = text.lines().find(|line| line.starts_with("name")).expect("a line per column");
+        let words: Vec<&str> = row.split_whitespace().collect();
+        assert_eq!(words, ["name", "NULL", "'NULL'", "'somebody's'"]);
+        assert!(text.contains("the oldest 12 are only counted"), "{text}");
+        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+    }
+}

@@ -1,0 +1,206 @@
+//! `history`: what happened to a job and what each version changed, from its record, and which errors its tasks met, from the peers that ran them.
+//!
+//! `status` shows the versions that were written without knowing of each other from here, too. Explains, decides nothing.
+
+use std::fmt::Write;
+
+use clap::Args;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::handle::PeerHandle;
+use crate::commands::arguments::job_name;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job_change::no_such_job;
+use crate::commands::job_summary::JobSummary;
+use crate::commands::text::{or_unknown, table};
+use crate::commands::{AnswerText, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::ids::JobName;
+use crate::core::job::record::JobRecord;
+use crate::core::job::status::ErrorReport;
+use crate::core::job::task_report::TaskReport;
+use crate::core::job::versions::{Concurrent, ExplainedEvent, concurrent, explained};
+
+/// What happened to a job, and what each version changed
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct History {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    pub job: JobName,
+}
+
+impl PeerCommand for History {
+    type Answer = JobHistoryView;
+
+    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}/history")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], &self.job.0)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self { job: request.job()? })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<JobHistoryView, CommandError> {
+        // A purged job's tombstone still shows who purged it.
+        let table = peer.jobs().view();
+        let record = table.get(&self.job).cloned().ok_or_else(|| no_such_job(peer, &self.job))?;
+        let view = peer.view();
+        let asked = JobSummary::new(&record, &view).report_from();
+        let reports = join_all(asked.iter().map(|owner| peer.reports().ask(&record.name, owner))).await;
+        let report = TaskReport::merged(reports.into_iter().flatten());
+        Ok(JobHistoryView {
+            errors: report.errors.into_iter().rev().collect(),
+            ..JobHistoryView::of(&record)
+        })
+    }
+}
+
+/// Answer of `history`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobHistoryView {
+    /// The job's name.
+    pub name: String,
+    /// Incarnation of its name.
+    pub incarnation: u64,
+    /// Version of its text; `None` if the job is purged.
+    pub version: Option<u64>,
+    /// Newest first.
+    pub events: Vec<EventView>,
+    /// The last errors of its tasks, solved ones too, newest first, as far as the peers that met them remember; absent without.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub errors: Vec<ErrorReport>,
+}
+
+/// One thing that happened to a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventView {
+    /// Version of the job's text when it happened, or that it made.
+    pub version: u64,
+    /// When.
+    pub at: Option<String>,
+    /// Who asked.
+    pub by: Option<String>,
+    /// `submit`, `edit`, `set`, `revert`, `stop`, `pause`, `failed`, `resume`, `restart`, `purge`.
+    pub what: String,
+    /// Free text.
+    pub note: Option<String>,
+    /// One per field; `None` if it changed no text, or the text before it is not kept any more.
+    pub changes: Option<Vec<String>>,
+    /// Its text is the one in force.
+    pub in_force: bool,
+    /// Its text is kept: `revert` can go back to it.
+    pub kept: bool,
+}
+
+/// One of several versions that were written without knowing of each other.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConcurrentView {
+    /// Its number; two may have the same.
+    pub version: u64,
+    /// When it was written.
+    pub at: Option<String>,
+    /// Who wrote it.
+    pub by: Option<String>,
+    /// It is the one in force until an edit decides.
+    pub in_force: bool,
+    /// How it differs from the one in force, or from the newest while none is.
+    pub changes: Vec<String>,
+}
+
+impl JobHistoryView {
+    /// Reads the record.
+    #[must_use]
+    pub fn of(record: &JobRecord) -> Self {
+        let event = |explained: ExplainedEvent<'_>| EventView {
+            version: explained.event.version,
+            at: some_text(&explained.event.at),
+            by: some_text(&explained.event.author),
+            what: explained.event.what.clone(),
+            note: some_text(&explained.event.note),
+            changes: explained.changes,
+            in_force: explained.is_in_force,
+            kept: explained.is_kept,
+        };
+        Self {
+            name: record.name.0.clone(),
+            incarnation: record.incarnation.0,
+            version: record.is_alive().then(|| record.version()),
+            events: explained(record).into_iter().map(event).collect(),
+            errors: Vec::new(),
+        }
+    }
+}
+
+impl ConcurrentView {
+    /// The versions of which an edit must choose; none if there is no conflict.
+    #[must_use]
+    pub fn all_of(record: &JobRecord) -> Vec<Self> {
+        let view = |one: Concurrent<'_>| Self {
+            version: one.entry.version,
+            at: some_text(&one.entry.at),
+            by: some_text(&one.entry.author),
+            in_force: one.is_in_force,
+            changes: one.changes,
+        };
+        concurrent(record).into_iter().map(view).collect()
+    }
+}
+
+fn some_text(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+impl AnswerText for JobHistoryView {
+    /// What happened, newest first; what an event changed stands in its line.
+    fn text(&self, width: u16) -> String {
+        let header = ["VERSION", "AT", "BY", "WHAT", "CHANGED"];
+        let mut text = table(&header, self.events.iter().map(row), width);
+        let now = match self.version {
+            Some(version) => format!("version {version}, incarnation {}", self.incarnation),
+            None => "purged".to_owned(),
+        };
+        let kept = self.events.iter().filter(|event| event.kept).count();
+        let _ = writeln!(
+            text,
+            "{}: {now}; * is in force, + can be reverted to ({kept} kept)",
+            self.name
+        );
+        for error in &self.errors {
+            let times = match error.times() {
+                1 => String::new(),
+                times => format!(" ({times} times since {})", error.since()),
+            };
+            let _ = writeln!(text, "error at {}{times}: {} {}", error.at, error.code, error.text);
+        }
+        text
+    }
+}
+
+fn row(event: &EventView) -> Vec<String> {
+    let mark = match (event.in_force, event.kept) {
+        (true, _) => "*",
+        (false, true) => "+",
+        (false, false) => "",
+    };
+    let changed = event
+        .changes
+        .as_ref()
+        .map(|changes| changes.join("; "))
+        .filter(|text| !text.is_empty());
+    vec![
+        format!("{}{mark}", event.version),
+        or_unknown(event.at.as_deref()),
+        or_unknown(event.by.as_deref()),
+        event.what.clone(),
+        or_unknown(changed.or_else(|| event.note.clone()).as_deref()),
+    ]
+}

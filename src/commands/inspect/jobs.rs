@@ -1,0 +1,174 @@
+//! `jobs`: one line per job.
+
+use std::fmt::Write;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::handle::PeerHandle;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::inspect::headline::first_clause;
+use crate::commands::job_summary::{Desired, JobPhase, JobSummary};
+use crate::commands::text::{UNKNOWN, duration_ms, or_unknown, rate, table};
+use crate::commands::{AnswerText, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::job::merge::Effective;
+use crate::core::job::task_report::VerifyBrief;
+use crate::core::member::with_names;
+
+/// One line per job
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct Jobs;
+
+impl PeerCommand for Jobs {
+    type Answer = JobsView;
+
+    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_view(Role::Viewer, AccessScope::Jobs)
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], "")
+    }
+
+    fn from_request(_: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self)
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<JobsView, CommandError> {
+        let (table, view) = (peer.jobs().view(), peer.view());
+        let living = table
+            .records()
+            .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
+        let now_ms = peer.wall_ms();
+        Ok(JobsView {
+            jobs: living
+                .map(|record| JobLine::of(&JobSummary::new(record, &view), now_ms))
+                .collect(),
+        })
+    }
+}
+
+/// Answer of `jobs`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct JobsView {
+    /// Every job, by name.
+    pub jobs: Vec<JobLine>,
+}
+
+/// One job in one line.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct JobLine {
+    /// Its name.
+    pub name: String,
+    /// What it does now.
+    pub state: JobPhase,
+    /// What operators asked for.
+    pub desired: Desired,
+    /// Incarnation of its name.
+    pub incarnation: u64,
+    /// Version of its text.
+    pub version: u64,
+    /// Owner of the source task.
+    pub source: OwnerView,
+    /// Owner of the sink task.
+    pub sink: OwnerView,
+    /// How far behind the target is; it grows while the job stands.
+    pub lag_ms: Option<u64>,
+    /// Rows written per second, lately; `None` if nothing runs.
+    pub rows_per_s: Option<f64>,
+    /// Newest error, code first.
+    pub error: Option<String>,
+    /// What the comparison of both sides found that runs all the time; absent without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify: Option<VerifyBrief>,
+}
+
+/// Who runs a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnerView {
+    /// Name of the peer; `None` if nobody does.
+    pub peer: Option<String>,
+}
+
+impl JobLine {
+    pub(crate) fn of(seen: &JobSummary<'_>, now_ms: u64) -> Self {
+        let brief = seen.running();
+        let held = match &seen.effective {
+            Effective::Held(held) if !held.reason.is_empty() => Some(cause(seen).unwrap_or_else(|| held.reason.clone())),
+            _ => None,
+        };
+        Self {
+            name: seen.record.name.0.clone(),
+            state: seen.phase(),
+            desired: seen.desired(),
+            incarnation: seen.record.incarnation.0,
+            version: seen.record.version(),
+            source: OwnerView {
+                peer: seen.source_peer(),
+            },
+            sink: OwnerView { peer: seen.sink_peer() },
+            lag_ms: seen.lag_ms(now_ms),
+            rows_per_s: brief.map(|brief| brief.rows_per_s as f64),
+            error: held
+                .or_else(|| brief.and_then(|brief| brief.error.clone()))
+                .map(|error| with_names(&seen.view.roster, &error)),
+            verify: brief.and_then(|brief| brief.verify.clone()),
+        }
+    }
+}
+
+/// Why the job paused itself or failed.
+fn cause(seen: &JobSummary<'_>) -> Option<String> {
+    let causes = seen.record.holds.values().rev().filter_map(|hold| hold.cause.as_ref());
+    causes
+        .map(|cause| format!("{} {}", cause.error.code, first_clause(&cause.error.text)))
+        .next()
+}
+
+impl AnswerText for JobsView {
+    /// One line per job, and below them what is wrong.
+    fn text(&self, width: u16) -> String {
+        if self.jobs.is_empty() {
+            return "no jobs; `peer submit job.toml` makes one\n".to_owned();
+        }
+        let mut text = table(
+            &["JOB", "STATE", "SOURCE -> SINK", "LAG", "RATE"],
+            self.jobs.iter().map(row),
+            width,
+        );
+        for job in &self.jobs {
+            if let Some(error) = &job.error {
+                let _ = writeln!(text, "{}: {error}", job.name);
+            } else if job.state == JobPhase::Starting && job.sink.peer.is_none() {
+                let _ = writeln!(text, "{0}: no peer runs it yet; `peer status {0}` says why", job.name);
+            }
+            if let Some(rows) = job.verify.as_ref().map(|verify| verify.differences).filter(|rows| *rows > 0) {
+                let _ = writeln!(
+                    text,
+                    "{}: {rows} rows differ between source and target, see `peer verify {0}`",
+                    job.name
+                );
+            }
+        }
+        text
+    }
+}
+
+fn row(job: &JobLine) -> Vec<String> {
+    vec![
+        job.name.clone(),
+        job.state.as_str().to_owned(),
+        format!(
+            "{} -> {}",
+            or_unknown(job.source.peer.as_deref()),
+            or_unknown(job.sink.peer.as_deref())
+        ),
+        job.lag_ms.map_or_else(|| UNKNOWN.to_owned(), duration_ms),
+        job.rows_per_s.map_or_else(|| UNKNOWN.to_owned(), rate),
+    ]
+}

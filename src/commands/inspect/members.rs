@@ -1,0 +1,214 @@
+//! `members`: who is in the cluster, where, and what each peer runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::handle::PeerHandle;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::text::{or_unknown, table};
+use crate::commands::{AnswerText, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::member::{Member, MemberState};
+
+/// Who is here, where, and what they run
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct Members;
+
+impl PeerCommand for Members {
+    type Answer = MembersView;
+
+    const ROUTES: &'static [Route] = &[Route::get("/v1/members")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_view(Role::Viewer, AccessScope::Cluster)
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], "")
+    }
+
+    fn from_request(_: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self)
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<MembersView, CommandError> {
+        Ok(MembersView {
+            cluster: peer.me().cluster_name().to_owned(),
+            as_seen_by: peer.name().to_owned(),
+            members: peer.view().roster.iter().map(MemberView::from).collect(),
+            revoked: peer.access().revocations.list().names(),
+        })
+    }
+}
+
+/// Answer of `members`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MembersView {
+    /// The cluster's name.
+    pub cluster: String,
+    /// Name of the peer whose view this is.
+    pub as_seen_by: String,
+    /// Everybody it knows, itself included.
+    pub members: Vec<MemberView>,
+    /// Names of the peers that are shut out.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub revoked: BTreeSet<String>,
+}
+
+/// One peer, as another sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberView {
+    /// Its name.
+    pub name: String,
+    /// Its node id.
+    pub id: String,
+    /// Its standing.
+    pub state: MemberStanding,
+    /// Its datacenter.
+    pub datacenter: String,
+    /// Its class; empty when none was given.
+    pub class: String,
+    /// Its free tags.
+    pub meta: BTreeMap<String, String>,
+    /// Version of peer it runs.
+    pub version: Option<String>,
+    /// Fingerprint of the cluster key that it uses: equal for all once a rotation has reached everybody.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_key: Option<String>,
+    /// Whether it has a key of its own instead of the cluster key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub peer_key: bool,
+    /// Address for other peers (UDP).
+    pub address: Option<String>,
+    /// Address of its TCP shell.
+    pub admin: Option<String>,
+    /// Its address for HTTP.
+    pub http: Option<String>,
+    /// Tasks it runs.
+    pub tasks: TaskCountsView,
+    /// It is the peer that answers.
+    #[serde(rename = "self")]
+    pub is_self: bool,
+}
+
+impl From<&Member> for MemberView {
+    fn from(member: &Member) -> Self {
+        let text = |s: &String| (!s.is_empty()).then(|| s.clone());
+        Self {
+            name: member.name.clone(),
+            id: member.id.0.clone(),
+            state: MemberStanding::of(member),
+            datacenter: member.datacenter.clone(),
+            class: member.class.clone(),
+            meta: member.meta.clone(),
+            version: text(&member.version),
+            cluster_key: member.attributes.get("cluster_key").cloned(),
+            peer_key: member.has_peer_key(),
+            address: text(&member.peer_addr),
+            admin: text(&member.admin_addr),
+            http: text(&member.http_addr),
+            tasks: TaskCountsView {
+                source: u64::from(member.tasks.source),
+                sink: u64::from(member.tasks.sink),
+            },
+            is_self: member.is_self,
+        }
+    }
+}
+
+/// Standing of a peer. alive ↔ suspect → dead → alive (a new generation); alive ↔ draining; any → left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MemberStanding {
+    /// It answers.
+    Alive,
+    /// Late.
+    Suspect,
+    /// Silent for longer than the detector allows.
+    Dead,
+    /// Went in good order.
+    Left,
+    /// Alive, and takes no new tasks.
+    Draining,
+}
+
+impl MemberStanding {
+    /// Every standing.
+    pub const ALL: [Self; 5] = [Self::Alive, Self::Suspect, Self::Dead, Self::Left, Self::Draining];
+
+    /// Draining shows only on a peer that is alive: what a silent one meant to do no longer matters.
+    #[must_use]
+    pub fn of(member: &Member) -> Self {
+        match member.state {
+            MemberState::Alive if member.is_draining => Self::Draining,
+            MemberState::Alive => Self::Alive,
+            MemberState::Suspect => Self::Suspect,
+            MemberState::Dead => Self::Dead,
+            MemberState::Left => Self::Left,
+        }
+    }
+
+    /// The name, as in JSON.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Alive => "alive",
+            Self::Suspect => "suspect",
+            Self::Dead => "dead",
+            Self::Left => "left",
+            Self::Draining => "draining",
+        }
+    }
+}
+
+/// How many tasks of each kind a peer runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskCountsView {
+    /// Source tasks.
+    pub source: u64,
+    /// Sink tasks.
+    pub sink: u64,
+}
+
+impl AnswerText for MembersView {
+    fn text(&self, width: u16) -> String {
+        let rows = self.members.iter().map(row);
+        let mut text = table(
+            &["NAME", "DATACENTER", "STATE", "VERSION", "SRC", "SINK", "ADDRESS"],
+            rows,
+            width,
+        );
+        let is_alive = |member: &&MemberView| matches!(member.state, MemberStanding::Alive | MemberStanding::Draining);
+        let _ = writeln!(
+            text,
+            "cluster {}: {} of {} alive, as {} sees it",
+            self.cluster,
+            self.members.iter().filter(is_alive).count(),
+            self.members.len(),
+            self.as_seen_by
+        );
+        if !self.revoked.is_empty() {
+            let names: Vec<&str> = self.revoked.iter().map(String::as_str).collect();
+            let _ = writeln!(text, "revoked: {}", names.join(", "));
+        }
+        text
+    }
+}
+
+fn row(member: &MemberView) -> Vec<String> {
+    let mark = if member.is_self { "*" } else { "" };
+    vec![
+        format!("{}{mark}", member.name),
+        member.datacenter.clone(),
+        member.state.as_str().to_owned(),
+        or_unknown(member.version.as_deref()),
+        member.tasks.source.to_string(),
+        member.tasks.sink.to_string(),
+        or_unknown(member.address.as_deref()),
+    ]
+}

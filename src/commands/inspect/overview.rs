@@ -1,0 +1,496 @@
+//! `overview`: which jobs need an operator, since when, why, and what to do. The web page asks for it every two seconds.
+//!
+//! All jobs are judged by the job table and gossip. Only the owners of the few most urgent ones are asked for details, so a thousand
+//! jobs cost no more requests than twenty.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::actors::handle::PeerHandle;
+use crate::commands::arguments::job_name;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::{CommandError, CommandErrorKind};
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::inspect::jobs::JobLine;
+use crate::commands::inspect::members::{MemberStanding, Members, MembersView};
+use crate::commands::inspect::series::{LagsView, SeriesView};
+use crate::commands::inspect::status::{CopyView, FailureView, SinkView, Status, StatusView};
+use crate::commands::job_summary::{Desired, JobPhase, JobSummary};
+use crate::commands::moment::wall_ms;
+use crate::commands::text::wrapped;
+use crate::commands::{AnswerText, PeerCommand};
+use crate::core::access::audit::AuditEntry;
+use crate::core::access::job_pattern::JobPattern;
+use crate::core::access::role::Role;
+use crate::core::alert::incident::Incident;
+use crate::core::alert::rule::AlertRule;
+use crate::core::alert::settings::AlertPolicy;
+use crate::core::alert::subject::AlertSubject;
+use crate::core::cutover::state::Cutover;
+use crate::core::ids::{JobName, NodeId};
+use crate::core::job::failure::CONFLICT;
+use crate::core::job::stages::JobStages;
+use crate::core::job::status::ErrorReport;
+use crate::core::job::task_report::VerifyBrief;
+use crate::core::job::timeline::Timeline;
+use crate::core::member::{find, with_names};
+use crate::core::stream::retention::BinlogReport;
+
+const OVERVIEW: Route = Route::get("/v1/overview");
+const LAGS: Route = Route::get("/v1/lags");
+const SERIES: Route = Route::get("/v1/jobs/{name}/series");
+
+/// Jobs whose owners are asked for details: as many as fit on a screen.
+const DETAILED_MAX: usize = 16;
+/// Changes in one answer. `audit` has the older ones.
+const CHANGES_MAX: usize = 30;
+/// Entries of each peer's audit that are searched for them. It bounds what a poll costs whose caller may see few of them.
+const CHANGES_DEPTH: usize = 200;
+/// How long the answer waits for details. It allows a round trip between continents; a job whose owner hangs is shown without them.
+const DETAIL_TIME_MAX: Duration = Duration::from_millis(600);
+
+/// Which jobs need you, since when and why
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct Overview {
+    /// Show the peak lag of each job during the last hour instead
+    #[arg(long, conflicts_with = "series")]
+    pub lags: bool,
+    /// Show this job's lag and speed during the last hour instead
+    #[arg(long, value_parser = job_name, value_name = "JOB")]
+    pub series: Option<JobName>,
+}
+
+impl PeerCommand for Overview {
+    type Answer = OverviewAnswer;
+
+    const ROUTES: &'static [Route] = &[OVERVIEW, LAGS, SERIES];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_view(Role::Viewer, self.series.as_ref().map_or(AccessScope::Jobs, AccessScope::Job))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        match &self.series {
+            Some(job) => HttpRequest::new(SERIES, &job.0),
+            None => HttpRequest::new(if self.lags { LAGS } else { OVERVIEW }, ""),
+        }
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self {
+            lags: request.route == LAGS,
+            series: (request.route == SERIES).then(|| request.only_job()).transpose()?,
+        })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<OverviewAnswer, CommandError> {
+        Ok(match &self.series {
+            Some(job) => OverviewAnswer::Series(SeriesView::of(peer, job)?),
+            None if self.lags => OverviewAnswer::Lags(LagsView::of(peer)),
+            None => OverviewAnswer::Now(OverviewView::of(peer).await?),
+        })
+    }
+}
+
+/// Answer of `overview`. Its JSON is that of the view inside.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum OverviewAnswer {
+    /// Without a flag.
+    Now(OverviewView),
+    /// With `--lags`.
+    Lags(LagsView),
+    /// With `--series`.
+    Series(SeriesView),
+}
+
+impl AnswerText for OverviewAnswer {
+    fn text(&self, width: u16) -> String {
+        match self {
+            Self::Now(view) => view.text(width),
+            Self::Lags(view) => view.text(width),
+            Self::Series(view) => view.text(width),
+        }
+    }
+}
+
+/// The cluster at this moment.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct OverviewView {
+    /// The peer's wall clock, in milliseconds since 1970.
+    now_ms: u64,
+    caller: CallerView,
+    #[serde(flatten)]
+    peers: MembersView,
+    /// The caller's jobs, the most urgent first.
+    jobs: Vec<JobOverview>,
+    /// The caller's incidents that are open and not muted, the most urgent first.
+    alerts: Vec<Incident>,
+    /// How many more are open, but muted.
+    #[serde(default)]
+    muted_alerts: usize,
+    /// The newest first.
+    changes: Vec<AuditEntry>,
+}
+
+impl OverviewView {
+    async fn of(peer: &PeerHandle) -> Result<Self, CommandError> {
+        let (table, view) = (peer.jobs().view(), peer.view());
+        let policy = table.alert_policy();
+        let (muted, alerts) = muted_and_firing(table.incidents(), &policy, peer);
+        let alerted = BTreeSet::from_iter(alerts.iter().map(|alert| alert.subject.to_string()));
+        let mut jobs = Vec::new();
+        for record in table.records() {
+            if record.is_alive() && peer.caller().covers(&record.name) {
+                let mut job = JobOverview::of(&JobSummary::new(record, &view), &policy, peer);
+                job.watch_if(alerted.contains(&record.name.0));
+                jobs.push(job);
+                // A thousand jobs must not keep this thread from moving rows.
+                tokio::task::coop::consume_budget().await;
+            }
+        }
+        jobs.sort_by_key(|job| (job.health, job.situation, Reverse(job.since_ms)));
+        let notable = jobs
+            .iter_mut()
+            .filter(|job| job.health != JobHealth::Ok || job.situation <= JobSituation::Paused);
+        join_all(notable.take(DETAILED_MAX).map(|job| job.ask_for_detail(peer))).await;
+        Ok(Self {
+            now_ms: peer.wall_ms(),
+            caller: CallerView {
+                name: peer.caller().name().to_owned(),
+                role: peer.caller().role(),
+                jobs: Some(peer.caller().jobs().clone()).filter(|jobs| !jobs.is_everything()),
+            },
+            peers: Members.run(peer).await?,
+            jobs,
+            alerts,
+            muted_alerts: muted.len(),
+            changes: last_changes(peer).await?,
+        })
+    }
+}
+
+fn muted_and_firing(
+    incidents: impl Iterator<Item = Incident>,
+    policy: &AlertPolicy,
+    peer: &PeerHandle,
+) -> (Vec<Incident>, Vec<Incident>) {
+    let mut open =
+        Vec::from_iter(incidents.filter(|incident| incident.is_open() && incident.subject.is_within(peer.caller().jobs())));
+    open.sort_by_key(|incident| incident.rule.priority());
+    open.into_iter()
+        .partition(|incident| policy.is_muted(&incident.subject, incident.rule, peer.wall_ms()))
+}
+
+/// The threshold of the `lag` rule decides where an operator has set one.
+fn is_late(job: &JobLine, timeline: &Timeline, policy: &AlertPolicy) -> bool {
+    let subject = AlertSubject::Job(JobName(job.name.clone()));
+    job.lag_ms
+        .is_some_and(|lag_ms| match policy.is_set(&subject, AlertRule::Lag) {
+            true => policy.threshold_ms(&subject, AlertRule::Lag).is_some_and(|ms| lag_ms > ms),
+            false => timeline.is_late(lag_ms),
+        })
+}
+
+/// Unlike `audit` this asks no other peer: their entries arrive within a second or two.
+async fn last_changes(peer: &PeerHandle) -> Result<Vec<AuditEntry>, CommandError> {
+    let caller = peer.caller().clone();
+    let is_wanted = move |entry: &AuditEntry| entry.refused.is_empty() && entry.is_for(&caller);
+    let entries = peer.access().audit.newest((CHANGES_MAX, CHANGES_DEPTH), is_wanted).await;
+    let entries = entries.map_err(|error| CommandError::new(CommandErrorKind::NotReady, error.fault()))?;
+    Ok(entries.into_iter().rev().collect())
+}
+
+/// Who asks, so that the page offers only what would be allowed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct CallerView {
+    name: String,
+    role: Option<Role>,
+    /// `None` if the caller is not kept to some jobs.
+    jobs: Option<JobPattern>,
+}
+
+/// A line of `jobs`, and what it means to an operator.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct JobOverview {
+    #[serde(flatten)]
+    line: JobLine,
+    situation: JobSituation,
+    health: JobHealth,
+    /// When the situation began, in milliseconds since 1970; `None` if that is not known or the job just streams.
+    since_ms: Option<u64>,
+    /// See [`Timeline::lag_trend`].
+    lag_trend: Option<i64>,
+    /// The datacenters in which the source task and the sink task run or ran last; `None` if they never ran.
+    sites: Option<(String, String)>,
+    /// Who paused or stopped it; `None` if no operator did.
+    held_by: Option<String>,
+    /// What `resume` and `restart` take as `expect_holds`.
+    holds_digest: String,
+    /// Whether it was switched, and so never runs again.
+    is_retired: bool,
+    /// The error at which it ended; `None` if it has not.
+    cause: Option<ErrorReport>,
+    /// `None` if its owner was not asked, or did not answer in time.
+    detail: Option<JobDetail>,
+}
+
+impl JobOverview {
+    fn of(seen: &JobSummary<'_>, policy: &AlertPolicy, peer: &PeerHandle) -> Self {
+        let (record, now, now_ms) = (seen.record, peer.me().clock().now(), peer.wall_ms());
+        let (line, timeline) = (JobLine::of(seen, now_ms), peer.timelines().of(record));
+        let cause = FailureView::of(record).map(|failure| ErrorReport {
+            text: with_names(&seen.view.roster, &failure.error.text),
+            ..failure.error
+        });
+        let situation = JobSituation::of(&line, cause.as_ref().map(|cause| cause.code.as_str()), &timeline, policy, now);
+        let ago = |time: Duration| now_ms.saturating_sub(time.as_millis() as u64);
+        let since_ms = match situation {
+            JobSituation::Late => timeline.behind_for(now).map(ago),
+            JobSituation::Stuck | JobSituation::Unplaced => timeline.stuck_for(now).map(ago),
+            _ => record.holds.values().filter_map(|hold| wall_ms(&hold.at)).min(),
+        };
+        let site = |id: &NodeId| find(&seen.view.roster, id).map(|member| member.datacenter.clone());
+        let manual = record
+            .holds
+            .values()
+            .rfind(|hold| hold.kind.is_manual() && hold.cause.is_none());
+        Self {
+            line,
+            situation,
+            health: situation.health(),
+            since_ms,
+            lag_trend: timeline.lag_trend(),
+            sites: record
+                .claim
+                .as_ref()
+                .and_then(|claim| site(claim.source.as_ref()?).zip(site(&claim.owner))),
+            held_by: manual.map(|hold| hold.author.clone()),
+            holds_digest: record.holds_digest(),
+            is_retired: Cutover::has_retired(record),
+            cause,
+            detail: None,
+        }
+    }
+
+    async fn ask_for_detail(&mut self, peer: &PeerHandle) {
+        let job = JobName(self.line.name.clone());
+        // The command fails only if the job was purged a moment ago.
+        if let Ok(Ok(status)) = timeout(DETAIL_TIME_MAX, Status { job }.run(peer)).await {
+            let detail = JobDetail::from(status);
+            self.watch_if(detail.binlog.is_some());
+            self.detail = Some(detail);
+        }
+    }
+
+    fn watch_if(&mut self, has_trouble: bool) {
+        if has_trouble {
+            self.health = self.health.min(JobHealth::Watch);
+        }
+    }
+}
+
+/// The part of `status` that explains a situation. The fields have the names that they have there.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct JobDetail {
+    headline: String,
+    reason: Option<String>,
+    /// Only the newest one.
+    errors: Vec<ErrorReport>,
+    sink: SinkView,
+    /// Without the list of tables.
+    copy: CopyView,
+    stages: Option<JobStages>,
+    /// `None` unless the source may soon purge what the job needs.
+    binlog: Option<BinlogReport>,
+}
+
+impl From<StatusView> for JobDetail {
+    fn from(status: StatusView) -> Self {
+        Self {
+            headline: status.headline,
+            reason: status.reason,
+            errors: status.errors.into_iter().take(1).collect(),
+            sink: status.sink,
+            copy: CopyView {
+                tables_detail: Vec::new(),
+                ..status.copy
+            },
+            stages: status.stages,
+            binlog: status
+                .binlog
+                .filter(|binlog| binlog.warning_ms(status.lag_ms.unwrap_or(u64::MAX)).is_some()),
+        }
+    }
+}
+
+/// What a job's state means to an operator, the most urgent first (docs/page.md#when-a-job-needs-you). It is derived anew for each
+/// answer, so any of them may follow any other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum JobSituation {
+    Failed,
+    Conflict,
+    SchemaChange,
+    Held,
+    Unplaced,
+    Stuck,
+    Late,
+    Differs,
+    Copying,
+    Starting,
+    Paused,
+    Stopped,
+    Streaming,
+    Done,
+}
+
+impl JobSituation {
+    /// `cause` is the code of the error at which the job ended.
+    fn of(job: &JobLine, cause: Option<&str>, timeline: &Timeline, policy: &AlertPolicy, now: Duration) -> Self {
+        // The timeline may be a step behind.
+        let has_recovered = job.state != JobPhase::Starting && job.error.is_none();
+        match job.state {
+            JobPhase::Failed => Self::Failed,
+            JobPhase::Paused if cause == Some(CONFLICT) => Self::Conflict,
+            JobPhase::Paused if job.desired == Desired::Run => Self::SchemaChange,
+            JobPhase::Paused => Self::Paused,
+            JobPhase::Stopped => Self::Stopped,
+            JobPhase::Held => Self::Held,
+            JobPhase::Done => Self::Done,
+            JobPhase::Unplaced => Self::Unplaced,
+            _ if !has_recovered && timeline.stuck_for(now).is_some() => Self::Stuck,
+            // Changes queue behind the rows of a copy, so its lag means little while it gets on.
+            JobPhase::Copying if !timeline.is_idle() => Self::Copying,
+            _ if is_late(job, timeline, policy) => Self::Late,
+            _ if job.verify.as_ref().is_some_and(VerifyBrief::has_trouble) => Self::Differs,
+            JobPhase::Starting => Self::Starting,
+            JobPhase::Copying => Self::Copying,
+            JobPhase::Streaming => Self::Streaming,
+        }
+    }
+
+    fn health(self) -> JobHealth {
+        match self {
+            Self::Failed | Self::Conflict | Self::SchemaChange | Self::Held | Self::Unplaced | Self::Stuck => JobHealth::Act,
+            Self::Late | Self::Differs => JobHealth::Watch,
+            Self::Copying | Self::Starting | Self::Paused | Self::Stopped | Self::Streaming | Self::Done => JobHealth::Ok,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum JobHealth {
+    /// The job stands still, and nobody asked for that.
+    Act,
+    /// Its target is not what it should be, its binlog is at risk, or an alert about it is open.
+    Watch,
+    /// The job does what it was asked to.
+    Ok,
+}
+
+impl AnswerText for OverviewView {
+    fn text(&self, width: u16) -> String {
+        let (all, unhealthy) = (
+            self.jobs.len(),
+            self.jobs.iter().filter(|job| job.health != JobHealth::Ok).count(),
+        );
+        let mut text = format!("Jobs that need you: {unhealthy} of {all}.\n");
+        for member in self
+            .peers
+            .members
+            .iter()
+            .filter(|member| member.state == MemberStanding::Dead)
+        {
+            let _ = writeln!(text, "Peer {} does not answer.", member.name);
+        }
+        for detail in self.jobs.iter().filter_map(|job| job.detail.as_ref()) {
+            let slowest = detail.stages.and_then(|stages| stages.slowest);
+            let slowest = slowest.map(|stage| format!(" The bottleneck is {}.", stage.text()));
+            let words = format!("{}{}", detail.headline, slowest.unwrap_or_default());
+            let _ = writeln!(text, "\n{}", wrapped(&words, usize::from(width)).join("\n"));
+        }
+        let others = self
+            .jobs
+            .iter()
+            .filter(|job| job.health != JobHealth::Ok && job.detail.is_none())
+            .count();
+        if others > 0 {
+            let _ = writeln!(text, "\n`peer jobs` lists the other {others}.");
+        }
+        let (open, muted) = (self.alerts.len() + self.muted_alerts, self.muted_alerts);
+        if open > 0 {
+            let _ = writeln!(
+                text,
+                "\nOpen alerts: {open}, of which muted: {muted}. `peer alerts` lists them."
+            );
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::core::alert::settings::AlertSettingChange::Threshold;
+    use crate::core::alert::settings::tests::policy;
+    use crate::core::job::timeline::JobSample;
+
+    /// The situation of a job that differs from a healthy one in `fields`, and that was stalled at the last sample.
+    fn situation(fields: &Value, cause: Option<&str>, stalled_s: u64) -> JobSituation {
+        let mut line = json!({"name": "orders", "state": "streaming", "desired": "run", "incarnation": 1, "version": 1, "source": {}, "sink": {}});
+        line.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        let mut timeline = Timeline::default();
+        timeline.record(
+            Duration::ZERO,
+            JobSample {
+                is_stalled: true,
+                ..JobSample::default()
+            },
+        );
+        JobSituation::of(
+            &serde_json::from_value(line).unwrap(),
+            cause,
+            &timeline,
+            &policy(&[("batch", Threshold(AlertRule::Lag, Some(100_000)))]),
+            Duration::from_secs(stalled_s),
+        )
+    }
+
+    #[test]
+    fn a_job_needs_an_operator_unless_it_does_what_it_was_asked_to() {
+        use JobSituation::{Conflict, Copying, Differs, Late, Paused, SchemaChange, Starting, Streaming, Stuck};
+        for (fields, cause, stalled_s, expected) in [
+            (json!({"state": "paused"}), Some(CONFLICT), 0, Conflict),
+            (json!({"state": "paused"}), None, 0, SchemaChange),
+            (
+                json!({"state": "paused", "desired": "pause", "lag_ms": 90_000}),
+                None,
+                0,
+                Paused,
+            ),
+            (json!({"state": "starting"}), None, 10, Starting),
+            (json!({"state": "starting"}), None, 60, Stuck),
+            (json!({"error": "the source is gone"}), None, 60, Stuck),
+            (json!({}), None, 60, Streaming),
+            (json!({"state": "copying", "lag_ms": 90_000}), None, 0, Copying),
+            (json!({"lag_ms": 90_000}), None, 0, Late),
+            (json!({"name": "batch", "lag_ms": 90_000}), None, 0, Streaming),
+            (json!({"name": "batch", "lag_ms": 100_001}), None, 0, Late),
+            (json!({"verify": {"differences": 0, "failed_tables": 1}}), None, 0, Differs),
+            (json!({"verify": {"differences": 1}}), None, 0, Differs),
+        ] {
+            assert_eq!(situation(&fields, cause, stalled_s), expected, "{fields}");
+        }
+    }
+}

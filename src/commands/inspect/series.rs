@@ -1,0 +1,93 @@
+//! `overview --series` and `--lags`: the last hour of one job in detail, and that of all jobs by the minute.
+//!
+//! Both answer from the memory of the peer that is asked (`actors::timelines`). The web page draws its charts from them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::actors::handle::PeerHandle;
+use crate::commands::AnswerText;
+use crate::commands::error::CommandError;
+use crate::commands::job_change::living_job;
+use crate::commands::text::{count, duration_ms, or_unknown, table};
+use crate::core::ids::JobName;
+use crate::core::job::timeline::{STEP, STEPS_PER_MINUTE, peaks};
+
+/// Minutes in one line of the text of a series, so that an hour fits on a screen.
+const MINUTES_PER_LINE: usize = 3;
+
+/// Answer of `overview --series`. The lists are equally long and begin with the oldest sample; `None` stands for what was not known.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeriesView {
+    /// The peer's wall clock. The newest sample is less than a step old.
+    now_ms: u64,
+    /// Time between two samples.
+    step_ms: u64,
+    /// How far behind the target was.
+    lag_ms: Vec<Option<u64>>,
+    /// Rows written to the target.
+    rows_per_s: Vec<Option<u64>>,
+}
+
+impl SeriesView {
+    pub(crate) fn of(peer: &PeerHandle, job: &JobName) -> Result<Self, CommandError> {
+        let record = living_job(peer, job)?;
+        let timeline = peer.timelines().of(&record);
+        Ok(Self {
+            now_ms: peer.wall_ms(),
+            step_ms: STEP.as_secs() * 1000,
+            lag_ms: timeline.lags_ms(),
+            rows_per_s: timeline.rows_per_s(),
+        })
+    }
+}
+
+impl AnswerText for SeriesView {
+    fn text(&self, width: u16) -> String {
+        let by_line = |values| peaks(values, MINUTES_PER_LINE * STEPS_PER_MINUTE).into_iter().rev();
+        let lines = by_line(&self.lag_ms).zip(by_line(&self.rows_per_s)).enumerate();
+        let rows = lines.map(|(line, (lag_ms, rows))| {
+            let minutes = format!("{}-{}", line * MINUTES_PER_LINE, (line + 1) * MINUTES_PER_LINE);
+            vec![minutes, lag_text(lag_ms), or_unknown(rows.map(count).as_deref())]
+        });
+        table(&["MINUTES AGO", "PEAK LAG", "PEAK ROWS/S"], rows, width)
+    }
+}
+
+/// Answer of `overview --lags`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LagsView {
+    /// For each job the peak of each minute, oldest first, 60 at most.
+    lag_ms: BTreeMap<String, Vec<Option<u64>>>,
+}
+
+impl LagsView {
+    pub(crate) fn of(peer: &PeerHandle) -> Self {
+        let table = peer.jobs().view();
+        let living = table
+            .records()
+            .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
+        let lags = living.map(|record| {
+            (
+                record.name.0.clone(),
+                peaks(&peer.timelines().of(record).lags_ms(), STEPS_PER_MINUTE),
+            )
+        });
+        Self { lag_ms: lags.collect() }
+    }
+}
+
+impl AnswerText for LagsView {
+    fn text(&self, width: u16) -> String {
+        let rows = self.lag_ms.iter().map(|(job, lags)| {
+            let peak = |minutes| lag_text(peaks(lags, minutes).pop().flatten());
+            vec![job.clone(), peak(1), peak(5), peak(15), peak(60)]
+        });
+        table(&["JOB", "LAST MINUTE", "5 MINUTES", "15 MINUTES", "HOUR"], rows, width)
+    }
+}
+
+fn lag_text(lag_ms: Option<u64>) -> String {
+    or_unknown(lag_ms.map(duration_ms).as_deref())
+}

@@ -1,0 +1,706 @@
+//! `status`: everything about one job. `status_text` draws it as one screen.
+//!
+//! What is measured comes from the owner's report, the rest from the job table, gossip and placement. `None` means that something is not
+//! known here, never zero.
+
+use clap::Args;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::binlog_watch;
+use crate::actors::handle::PeerHandle;
+use crate::actors::placement_message::PlacementReport;
+use crate::commands::PeerCommand;
+use crate::commands::arguments::job_name;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::inspect::headline::headline;
+use crate::commands::inspect::history::ConcurrentView;
+use crate::commands::job_change::living_job;
+use crate::commands::job_summary::{Desired, JobPhase, JobSummary};
+use crate::commands::moment::wall_ms;
+use crate::commands::placement::{ExplanationView, PlacementSummaryView, PlacementView, placement_rows, placement_summary};
+use crate::core::access::role::Role;
+use crate::core::apply::commit_sizes::RecentCommits;
+use crate::core::apply::row_by_row::{Reason, RowByRow};
+use crate::core::cutover::state::{Cutover, CutoverPhase};
+use crate::core::ids::JobName;
+use crate::core::job::merge::Effective;
+use crate::core::job::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
+use crate::core::job::register::Register;
+use crate::core::job::spec::{SinkSpec, Task};
+use crate::core::job::stages::JobStages;
+use crate::core::job::status::{
+    Activity, CopyHeld, ErrorReport, LargeTransaction, LockWait, PreparedStatus, SinkStatus, SourceStatus, TableProgress,
+    TaskTotals,
+};
+use crate::core::job::task_report::{RetryReport, TaskReport};
+use crate::core::member::{Member, name_of, with_names};
+use crate::core::placement::ranking::Ranking;
+use crate::core::placement::reach::address;
+use crate::core::stream::retention::BinlogReport;
+use crate::core::verify::continuous::ContinuousReport;
+
+/// A job that runs for so long after an error has solved it. One that fails again and again does so more often.
+const SOLVED_AFTER_MS: u64 = 60_000;
+
+/// One screen about a job
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct Status {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    pub job: JobName,
+}
+
+impl PeerCommand for Status {
+    type Answer = StatusView;
+
+    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], &self.job.0)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self { job: request.job()? })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<StatusView, CommandError> {
+        let record = living_job(peer, &self.job)?;
+        let view = peer.view();
+        let seen = JobSummary::new(&record, &view);
+        let asked = seen.report_from();
+        let reports = join_all(asked.iter().map(|owner| peer.reports().ask(&record.name, owner)));
+        let of_source = async {
+            match binlog_watch::watcher(&record, &view).filter(|source| !asked.contains(source)) {
+                Some(source) => peer.reports().ask(&record.name, &source).await,
+                None => None,
+            }
+        };
+        let (reports, of_source, placement) = tokio::join!(reports, of_source, peer.reports().placement(&record.name));
+        let mut report = TaskReport::merged(reports.into_iter().flatten());
+        // Of its own sinks, which may have run long ago, that peer is not asked.
+        let of_source = of_source.unwrap_or_default();
+        (report.source, report.binlog) = (report.source.or(of_source.source), of_source.binlog.or(report.binlog));
+        let clock = peer.me().clock();
+        Ok(StatusView::of(
+            &seen,
+            report,
+            placement,
+            (clock.wall_ms(), &clock.wall_text()),
+        ))
+    }
+}
+
+/// Answer of `status`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StatusView {
+    /// What it does, since when, why, and what to do, in a sentence or two.
+    #[serde(default)]
+    pub headline: String,
+    /// The job's name.
+    pub name: String,
+    /// What it does.
+    pub state: JobPhase,
+    /// What operators asked for.
+    pub desired: Desired,
+    /// Incarnation of its name.
+    pub incarnation: u64,
+    /// Version of its text.
+    pub version: u64,
+    /// Why it is in this state.
+    pub reason: Option<String>,
+    /// The source task.
+    pub source: SourceView,
+    /// The sink task.
+    pub sink: SinkView,
+    /// Where it stands.
+    pub position: PositionView,
+    /// How far behind the target is.
+    pub lag_ms: Option<u64>,
+    /// All that the source had at the last heartbeat is committed on the target.
+    pub caught_up: bool,
+    /// Rows written per second, lately; absent if nothing runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows_per_s: Option<f64>,
+    /// What waits in front of each stage, and the slowest one; absent while no rows can flow.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stages: Option<JobStages>,
+    /// XA transactions of the source that are prepared and wait for their end; absent while there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prepared: Option<PreparedStatus>,
+    /// The large transaction that is being applied, which is not visible before its end; absent while there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<LargeTransaction>,
+    /// Target transactions of the last minute and how much was in each, the copy's left out; absent when there were none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commits: Option<RecentCommits>,
+    /// Tables with changes that were carried out one by one since the sink task started, most rows first; absent without.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub row_by_row: Vec<RowByRowView>,
+    /// What the comparison of both sides found that runs all the time; absent without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification: Option<ContinuousReport>,
+    /// How long the source keeps what the job needs, and its relay log; absent if there is nothing to say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binlog: Option<BinlogReport>,
+    /// How far its last switch is; absent if it had none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switch: Option<CutoverPhase>,
+    /// The copy.
+    pub copy: CopyView,
+    /// Counters.
+    pub totals: TotalsView,
+    /// Tries of the sink after failures, the next one first; absent while nothing waits to be tried again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retries: Vec<RetryView>,
+    /// Why it is `failed`, and which version that was; absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<FailureView>,
+    /// What is wrong now, newest first, each error once.
+    pub errors: Vec<ErrorReport>,
+    /// Errors of the job's tasks after which it runs again, newest first; absent without.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub solved_errors: Vec<ErrorReport>,
+    /// Every peer's verdict, per task.
+    pub placement: Vec<PlacementView>,
+    /// How many peers have each verdict, and the choice, per task.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub placement_summary: Vec<PlacementSummaryView>,
+    /// The last changes of the verdicts as the answering peer saw them, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub explanations: Vec<ExplanationView>,
+    /// What keeps it from running.
+    pub holds: Vec<HoldView>,
+    /// Newest first.
+    pub history: Vec<HistoryView>,
+    /// Versions written without knowing of each other, until an edit decides; absent when there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub concurrent: Vec<ConcurrentView>,
+}
+
+impl StatusView {
+    /// Puts the answer together. `placement` is the report of this peer's placement, `now` the wall clock as milliseconds and as text.
+    fn of(seen: &JobSummary<'_>, report: TaskReport, placement: PlacementReport, now: (u64, &str)) -> Self {
+        let PlacementReport {
+            awaits,
+            reason,
+            explanations,
+            ..
+        } = placement;
+        let awaits = awaits.filter(|_| matches!(seen.effective, Effective::Run(_)));
+        let report = for_people(report, &seen.view.roster);
+        let record = seen.record;
+        let mut view = Self::unmeasured(&record.name.0, record.incarnation.0, record.version(), seen.desired());
+        view.state = seen.phase();
+        view.binlog = report.binlog;
+        view.switch = Cutover::of(record).map(|cutover| cutover.phase);
+        if let Some(spec) = seen.spec() {
+            let read = report.source.as_ref().and_then(|source| source.server.clone());
+            let all: Vec<String> = spec.source.servers().iter().map(address).collect();
+            view.source.endpoint = Some(read.unwrap_or_else(|| all.join(" or ")));
+            let kind = match &spec.sink.kind {
+                SinkSpec::Mysql(_) => String::new(),
+                SinkSpec::Kafka(sink) => format!(" (Kafka, {})", sink.records.format.as_str()),
+            };
+            view.sink.endpoint = Some(address(spec.sink.endpoint()) + &kind);
+        }
+        view.sink.peer = seen.sink_peer();
+        view.source.peer = seen.source_peer();
+        view.source.now = report.source.as_ref().map(SourceStatus::text);
+        if let Some(last) = seen.last() {
+            view.absorb_last(last, now.0);
+        }
+        if let Some(sink) = &report.sink {
+            view.absorb(sink);
+            view.stages = report.source.as_ref().and_then(|source| JobStages::of(source, sink));
+            view.source.peer = sink.source.as_ref().map(|source| name_of(&seen.view.roster, source));
+        }
+        view.sink.state = view.sink.peer.as_ref().map(|_| view.state.as_str().to_owned());
+        view.source.state = view.source.peer.as_ref().map(|_| view.state.as_str().to_owned());
+        view.totals.restarts = Some(report.restarts);
+        view.totals.conflicts = report.sink.as_ref().map(|sink| sink.totals.conflicts);
+        view.totals.owner_changes = record.claim.as_ref().map(|claim| claim.moves);
+        // Why this peer could not start the job does not matter once another one runs it.
+        let reason = reason.filter(|_| !matches!(view.state, JobPhase::Copying | JobPhase::Streaming) || seen.is_owned_here());
+        let reason = reason.or_else(|| report.retries.first().map(RetryReport::text));
+        view.reason = match awaits {
+            Some(name) => Some(format!("waiting for {name} to come back (restart announced)")),
+            None => reason_of(seen, reason, report.sink.as_ref(), view.state),
+        };
+        if matches!(seen.effective, Effective::Run(_)) {
+            view.retries = report.retries.into_iter().map(RetryView::from).collect();
+        }
+        for retry in &mut view.retries {
+            retry.error.fix = named(&retry.error.fix, &record.name);
+        }
+        view.failure = FailureView::of(record);
+        if let Some(failure) = &mut view.failure {
+            failure.error.text = with_names(&seen.view.roster, &failure.error.text);
+        }
+        view.reason = view.reason.map(|reason| with_names(&seen.view.roster, &reason));
+        let errors = report.errors.into_iter().rev().map(|error| ErrorReport {
+            fix: named(&error.fix, &record.name),
+            ..error
+        });
+        let runs = matches!(view.state, JobPhase::Copying | JobPhase::Streaming | JobPhase::Done);
+        let is_well = runs && view.reason.is_none() && view.retries.is_empty();
+        let is_old = |error: &ErrorReport| wall_ms(&error.at).is_none_or(|at_ms| at_ms + SOLVED_AFTER_MS < now.0);
+        let has_recovered = report.sink.as_ref().is_some_and(|sink| sink.has_recovered);
+        let gets_on = view.caught_up || has_recovered || (view.state == JobPhase::Copying && view.sink.now.is_none());
+        // A job that stands has the error that ended it, and none if an operator holds it: what came before was solved when it ran.
+        let stands = matches!(view.state, JobPhase::Paused | JobPhase::Stopped | JobPhase::Failed);
+        let ended_by = view.failure.as_ref().map(|failure| (&failure.error.code, &failure.error.at));
+        let is_over = |error: &ErrorReport| match stands {
+            true => ended_by.is_none_or(|(code, at)| error.code != *code && error.at < *at),
+            false => is_well && (gets_on || is_old(error)),
+        };
+        let (solved, present) = errors.partition(is_over);
+        (view.solved_errors, view.errors) = (solved, present);
+        if let Some(placed) = seen.placed() {
+            let claim = seen.claim;
+            let (owner, source) = (claim.map(|claim| &claim.owner), claim.and_then(|claim| claim.source.as_ref()));
+            view.placement = placement_rows(&placed);
+            view.placement_summary = placement_summary(&placed, &seen.view.roster, owner, source);
+        }
+        view.explanations = explanations.into_iter().map(ExplanationView::from).collect();
+        view.holds = holds(seen);
+        view.history = history(seen);
+        view.concurrent = ConcurrentView::all_of(record);
+        view.headline = headline(&view, now.1);
+        view
+    }
+
+    /// A job of which nothing but its table entry is known: every measured field is `null`.
+    #[must_use]
+    pub fn unmeasured(name: &str, incarnation: u64, version: u64, desired: Desired) -> Self {
+        Self {
+            headline: String::new(),
+            name: name.to_owned(),
+            state: JobPhase::Unplaced,
+            desired,
+            incarnation,
+            version,
+            reason: None,
+            source: SourceView::default(),
+            sink: SinkView::default(),
+            position: PositionView::default(),
+            lag_ms: None,
+            caught_up: false,
+            rows_per_s: None,
+            stages: None,
+            prepared: None,
+            transaction: None,
+            commits: None,
+            row_by_row: Vec::new(),
+            verification: None,
+            binlog: None,
+            switch: None,
+            copy: CopyView::default(),
+            totals: TotalsView::default(),
+            retries: Vec::new(),
+            failure: None,
+            errors: Vec::new(),
+            solved_errors: Vec::new(),
+            placement: Vec::new(),
+            placement_summary: Vec::new(),
+            explanations: Vec::new(),
+            holds: Vec::new(),
+            history: Vec::new(),
+            concurrent: Vec::new(),
+        }
+    }
+
+    /// Takes over how far the job was when its sink ended last.
+    fn absorb_last(&mut self, last: &LastProgress, now_ms: u64) {
+        let text = |s: &String| (!s.is_empty()).then(|| s.clone());
+        self.position.applied = text(&last.applied);
+        self.position.binlog_file = text(&last.binlog_file);
+        self.position.binlog_pos = text(&last.binlog_file).map(|_| last.binlog_pos);
+        self.lag_ms = Some(last.lag_ms(now_ms));
+    }
+
+    /// Takes over what the sink flow measured: epoch, positions, lag, copy, totals. Owners and state stay as they are.
+    pub fn absorb(&mut self, sink: &SinkStatus) {
+        let text = |s: &String| (!s.is_empty()).then(|| s.clone());
+        self.sink.epoch = (sink.epoch.0 > 0).then_some(sink.epoch.0);
+        self.sink.now.clone_from(&sink.work);
+        self.sink.waits_for.clone_from(&sink.lock_wait);
+        // Before it has the target it knows less than the job table.
+        if sink.epoch.0 > 0 {
+            self.position = PositionView {
+                read: text(&sink.read),
+                received: text(&sink.received),
+                applied: text(&sink.applied),
+                binlog_file: text(&sink.binlog_file),
+                binlog_pos: text(&sink.binlog_file).map(|_| sink.binlog_pos),
+            };
+        }
+        self.lag_ms = sink.lag_ms.or(self.lag_ms);
+        self.caught_up = sink.caught_up;
+        self.rows_per_s = Some(sink.rows_per_s);
+        self.prepared.clone_from(&sink.prepared);
+        self.transaction.clone_from(&sink.transaction);
+        self.commits = sink.commits;
+        self.row_by_row = sink.row_by_row.iter().map(RowByRowView::of).collect();
+        self.verification.clone_from(&sink.verification);
+        self.copy = CopyView {
+            held: sink.copy_held,
+            ..CopyView::of(&sink.tables, sink.copy_rows_per_s)
+        };
+        self.totals.absorb(&sink.totals);
+    }
+}
+
+/// A table with changes that were carried out one by one, and why. A table with two reasons is there twice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RowByRowView {
+    /// Database on the target.
+    pub schema: String,
+    /// Table on the target.
+    pub table: String,
+    /// Why: `no_key`, `partial_images`, `cascades`, …
+    pub reason: Reason,
+    /// The same as text, with what ends it.
+    pub why: String,
+    /// Row changes.
+    pub rows: u64,
+    /// Time since the last of them.
+    pub last_ago_ms: u64,
+}
+
+impl RowByRowView {
+    fn of(found: &RowByRow) -> Self {
+        Self {
+            schema: found.schema.clone(),
+            table: found.table.clone(),
+            reason: found.reason,
+            why: found.reason.text().to_owned(),
+            rows: found.rows,
+            last_ago_ms: found.last_ago_ms,
+        }
+    }
+}
+
+/// The source task of a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceView {
+    /// Name of its owner; `None` if it has none.
+    pub peer: Option<String>,
+    /// `host:port` of the database.
+    pub endpoint: Option<String>,
+    /// What the task does.
+    pub state: Option<String>,
+    /// The same in words, with how far it is; absent if its peer does not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub now: Option<String>,
+}
+
+/// The sink task of a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SinkView {
+    /// Name of its owner; `None` if it has none.
+    pub peer: Option<String>,
+    /// `host:port` of the database.
+    pub endpoint: Option<String>,
+    /// What the task does.
+    pub state: Option<String>,
+    /// Epoch of the fence it holds.
+    pub epoch: Option<u64>,
+    /// What the target is busy with, once that takes longer than a moment; absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub now: Option<Activity>,
+    /// Whose lock keeps it waiting; absent if none does, as far as is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits_for: Option<LockWait>,
+}
+
+/// Where a job stands. GTID sets are the server's canonical text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PositionView {
+    /// Source's executed set at the last heartbeat.
+    pub read: Option<String>,
+    /// Received by the sink.
+    pub received: Option<String>,
+    /// Committed on the target.
+    pub applied: Option<String>,
+    /// Binlog file of the last applied transaction.
+    pub binlog_file: Option<String>,
+    /// And the offset in it.
+    pub binlog_pos: Option<u64>,
+}
+
+/// How far the copy is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyView {
+    /// Tables that are complete.
+    pub tables_done: Option<u64>,
+    /// Tables in all; 0: the job copies none.
+    pub tables: Option<u64>,
+    /// Rows on the target.
+    pub rows: Option<u64>,
+    /// The source's estimate of all rows.
+    pub rows_estimate: Option<u64>,
+    /// Time left at the present rate.
+    pub eta_ms: Option<u64>,
+    /// Why nothing more is read now; absent while it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held: Option<CopyHeld>,
+    /// Per table.
+    pub tables_detail: Vec<TableProgress>,
+}
+
+impl CopyView {
+    /// Sums the tables; the time left is what the estimate leaves, divided by `rows_per_s`. An estimate that the rows have
+    /// reached before the end gives no time left.
+    #[must_use]
+    pub fn of(tables: &[TableProgress], rows_per_s: Option<f64>) -> Self {
+        let has_all_rows = |t: &TableProgress| matches!(t.state.as_str(), "indexing" | "done");
+        let rows: u64 = tables.iter().map(|t| t.rows).sum();
+        let rows_estimate: Option<u64> = tables
+            .iter()
+            .map(|t| t.rows_estimate.map(|n| if has_all_rows(t) { t.rows } else { n.max(t.rows) }))
+            .sum();
+        let is_done = tables.iter().all(|t| t.state == "done");
+        let left = rows_estimate.map(|n| n.saturating_sub(rows));
+        let eta_ms = match (is_done, left, rows_per_s) {
+            (true, ..) => Some(0),
+            (false, Some(1..), Some(1.0..)) => left.zip(rows_per_s).map(|(n, rate)| (n as f64 / rate * 1000.0) as u64),
+            _ => None,
+        };
+        Self {
+            tables_done: Some(tables.iter().filter(|t| t.state == "done").count() as u64),
+            tables: Some(tables.len() as u64),
+            rows: Some(rows),
+            rows_estimate,
+            eta_ms,
+            held: None,
+            tables_detail: tables.to_vec(),
+        }
+    }
+}
+
+/// Counters since the sink task started on its present peer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TotalsView {
+    /// Source transactions applied.
+    pub transactions: Option<u64>,
+    /// Rows written, copy included.
+    pub rows: Option<u64>,
+    /// Bytes before compression.
+    pub bytes_raw: Option<u64>,
+    /// Bytes on the link.
+    pub bytes_wire: Option<u64>,
+    /// Target transactions.
+    pub groups: Option<u64>,
+    /// Rows that did not fit.
+    pub conflicts: Option<u64>,
+    /// Restarts on the same peer.
+    pub restarts: Option<u64>,
+    /// How often the sink moved from one peer to another. A restart on the same peer is none.
+    pub owner_changes: Option<u64>,
+}
+
+impl TotalsView {
+    /// Takes over the sink flow's counters; the others stay.
+    pub fn absorb(&mut self, totals: &TaskTotals) {
+        self.transactions = Some(totals.transactions);
+        self.rows = Some(totals.rows);
+        self.bytes_raw = Some(totals.bytes_raw);
+        self.bytes_wire = Some(totals.bytes_wire);
+        self.groups = Some(totals.groups);
+    }
+}
+
+/// One thing that keeps a job from running.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HoldView {
+    /// `pause`, `stop`, `conflict`, …
+    pub kind: String,
+    /// Name of the peer that took the command.
+    pub by: Option<String>,
+    /// RFC 3339 UTC.
+    pub at: Option<String>,
+    /// Why.
+    pub reason: Option<String>,
+    /// An operator put it, not the job itself.
+    #[serde(default)]
+    pub is_manual: bool,
+}
+
+/// One thing that happened to a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryView {
+    /// RFC 3339 UTC.
+    pub at: Option<String>,
+    /// Peer it happened on.
+    pub peer: Option<String>,
+    /// What happened.
+    pub event: String,
+}
+
+/// One peer's tries of the sink after failures.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetryView {
+    /// Name of the peer that tries.
+    pub peer: String,
+    /// The last error. `retry` tries here again, `replace` only after other peers had their turn.
+    #[serde(flatten)]
+    pub error: ErrorReport,
+    /// Failures that count on this peer; 0 after it gave the sink up for others.
+    pub attempts: u32,
+    /// The most of them, `restart.attempts`.
+    pub attempts_max: u32,
+    /// Moves that count: of all peers when they are limited, else those of this peer.
+    pub moves: u32,
+    /// The most of them, `reschedule.attempts`; `None` if there is no limit.
+    pub moves_max: Option<u32>,
+    /// When it is tried next, RFC 3339 UTC; `None` if it is tried at this moment.
+    pub next_at: Option<String>,
+    /// Time until then; 0: now, as soon as it is this peer's turn.
+    pub next_in_ms: u64,
+}
+
+impl From<RetryReport> for RetryView {
+    fn from(report: RetryReport) -> Self {
+        Self {
+            peer: report.peer,
+            error: report.error,
+            attempts: report.attempts,
+            attempts_max: report.attempts_max,
+            moves: report.moves,
+            moves_max: report.moves_max,
+            next_at: report.next_at,
+            next_in_ms: report.next_in_ms,
+        }
+    }
+}
+
+/// Why a job failed, or which row paused it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailureView {
+    /// Which incarnation of the job's name failed.
+    pub incarnation: u64,
+    /// Which version of its text.
+    pub version: u64,
+    /// The peer it failed on.
+    pub peer: String,
+    /// The error, with everything that gets the job going as its fix. `fatal` if no try could mend it, else the job moved as often as it may.
+    #[serde(flatten)]
+    pub error: ErrorReport,
+    /// Moves that had been made.
+    pub moves: u32,
+}
+
+impl FailureView {
+    /// `None` if the job has neither failed nor met a conflict, or if the hold is of an older version and names no cause.
+    #[must_use]
+    pub fn of(record: &JobRecord) -> Option<Self> {
+        let failed = record
+            .holds
+            .values()
+            .filter(|hold| matches!(hold.kind, HoldKind::Failed | HoldKind::Pause));
+        let (hold, cause) = failed.rev().find_map(|hold| Some((hold, hold.cause.as_deref()?)))?;
+        let job = &record.name;
+        let mend = match cause.error.fix.as_str() {
+            "" => "mend what the error names".to_owned(),
+            fix => named(fix, job),
+        };
+        let is_held = record.holds.values().any(|hold| hold.kind.is_manual());
+        let resume = if is_held {
+            format!(", and `peer resume {job}` since an operator holds it too")
+        } else {
+            String::new()
+        };
+        Some(Self {
+            incarnation: cause.run.incarnation.0,
+            version: cause.version,
+            peer: hold.author.clone(),
+            error: ErrorReport {
+                fix: match hold.kind {
+                    HoldKind::Pause => mend,
+                    _ if mend.contains("`peer restart") => format!("{mend}{resume}"),
+                    _ => format!("{mend}; then `peer restart {job}`{resume}"),
+                },
+                faults: Vec::new(),
+                ..cause.error.clone()
+            },
+            moves: cause.moves,
+        })
+    }
+}
+
+/// The report with names of peers where its texts have their ids.
+fn for_people(mut report: TaskReport, roster: &[Member]) -> TaskReport {
+    let retries = report.retries.iter_mut().map(|retry| &mut retry.error);
+    for error in report.errors.iter_mut().chain(retries) {
+        error.text = with_names(roster, &error.text);
+    }
+    if let Some(reason) = report.sink.as_mut().and_then(|sink| sink.reason.as_mut()) {
+        *reason = with_names(roster, reason);
+    }
+    report
+}
+
+/// A fix whose commands name the job, so that they can be run as they are.
+fn named(fix: &str, job: &JobName) -> String {
+    let mut fix = fix.replace("JOB", &job.0);
+    for command in ["restart", "resume", "purge"] {
+        fix = fix.replace(&format!("`peer {command}`"), &format!("`peer {command} {job}`"));
+    }
+    fix
+}
+
+fn reason_of(seen: &JobSummary<'_>, placement: Option<String>, sink: Option<&SinkStatus>, state: JobPhase) -> Option<String> {
+    match &seen.effective {
+        Effective::Held(held) if !held.reason.is_empty() => Some(held.reason.clone()),
+        Effective::Held(_) | Effective::Absent => None,
+        Effective::Run(_) if state == JobPhase::Unplaced => {
+            let unreadable = || "no peer of this version can read the job".to_owned();
+            Some(nowhere(seen).or(placement).unwrap_or_else(unreadable))
+        }
+        // What the running flow meets is nearer than why it was placed there.
+        Effective::Run(_) => sink.and_then(|sink| sink.reason.clone()).or(placement),
+    }
+}
+
+/// Why no peer may run one of the tasks: both reasons, when both have one.
+fn nowhere(seen: &JobSummary<'_>) -> Option<String> {
+    let placed = seen.placed()?;
+    let of = |task: Task, ranking: &Ranking| ranking.eligible.is_empty().then(|| ranking.why_nobody(task));
+    let reasons: Vec<String> = [of(Task::Source, &placed.source), of(Task::Sink, &placed.sink)]
+        .into_iter()
+        .flatten()
+        .collect();
+    (!reasons.is_empty()).then(|| reasons.join("; "))
+}
+
+fn holds(seen: &JobSummary<'_>) -> Vec<HoldView> {
+    let text = |text: &String| (!text.is_empty()).then(|| text.clone());
+    let view = |hold: &Hold| HoldView {
+        kind: hold.kind.as_str().to_owned(),
+        by: text(&hold.author),
+        at: text(&hold.at),
+        reason: text(&hold.reason),
+        is_manual: hold.kind.is_manual() && hold.cause.is_none(),
+    };
+    seen.record.holds.values().map(view).collect()
+}
+
+fn history(seen: &JobSummary<'_>) -> Vec<HistoryView> {
+    let event = |what: &str, version: u64, note: &str| {
+        let note = if note.is_empty() { String::new() } else { format!(": {note}") };
+        format!("{what} (version {version}){note}")
+    };
+    let view = |entry: &HistoryEntry| HistoryView {
+        at: Some(entry.at.clone()),
+        peer: Some(entry.author.clone()),
+        event: event(&entry.what, entry.version, &entry.note),
+    };
+    seen.record.history.iter().map(view).collect()
+}

@@ -1,0 +1,495 @@
+//! `verify`: compare the rows of both sides of a job while they are written.
+//!
+//! The peer of the job's sink compares (`actors::requests::verification`); this starts it, or tells how far it is.
+
+use std::fmt::Write;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::actors::handle::PeerHandle;
+use crate::commands::arguments::{job_name, table_name};
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::{CommandError, CommandErrorKind};
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::inspect::conflicts::value_text;
+use crate::commands::job_change::living_job;
+use crate::commands::job_summary::{JobPhase, JobSummary};
+use crate::commands::text::{count, put_wrapped, table};
+use crate::commands::{AnswerText, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::fault::{Fault, Faults};
+use crate::core::ids::JobName;
+use crate::core::job::record::JobRecord;
+use crate::core::placement::reach::address;
+use crate::core::table::schema::TableName;
+use crate::core::verify::report::{
+    ColumnDifference, NAMED, NAMED_MAX, NamedDifference, REPAIR_SESSION, Repair, TableResult, VerifyOrder, VerifyReport,
+};
+use crate::core::verify::suspects::DifferenceKind;
+
+/// What `help verify` says beyond the flags.
+const HELP: &str = "\
+Both servers work out digests of the same rows, and only digests travel. What
+differs is looked at again once the target has applied what the source showed,
+at last row by row: rows on their way are no difference. Without --repair apply
+nothing is written to the tables. Exit code 1 says that rows differ. After an
+interruption the same command goes on where it was.";
+
+/// Compare the rows of both sides while they change
+#[derive(Clone, Debug, Default, PartialEq, Args)]
+#[command(after_help = HELP)]
+pub struct Verify {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    pub job: JobName,
+    /// Only this table, by its name on the source; may be repeated
+    #[arg(long = "table", value_name = "SCHEMA.TABLE", value_parser = table_name)]
+    pub tables: Vec<TableName>,
+    /// Read only a part of each table, such as 5%
+    #[arg(long, value_name = "PERCENT", value_parser = one_of, default_value = "100%")]
+    pub sample: u64,
+    /// Most rows per second that are read on each side; 0 for no limit
+    #[arg(long, value_name = "ROWS", default_value_t = 0)]
+    pub rate: u64,
+    /// Name the statements for rows that differ (dry), or make those rows right (apply)
+    #[arg(long, value_name = "dry|apply", value_parser = repair, default_value = "no", hide_default_value = true)]
+    pub repair: Repair,
+    /// Rows that differ to name of each table, up to 10000; all are counted
+    #[arg(long, value_name = "ROWS", default_value_t = NAMED, value_parser = limit)]
+    pub limit: usize,
+    /// End the comparison that runs
+    #[arg(long, conflicts_with_all = ["tables", "sample", "rate", "repair", "limit", "show"])]
+    pub stop: bool,
+    /// Start nothing, show what is known
+    #[arg(long, conflicts_with_all = ["tables", "sample", "rate", "repair", "limit"])]
+    pub show: bool,
+}
+
+impl Verify {
+    fn order(&self) -> VerifyOrder {
+        VerifyOrder {
+            cutover: None,
+            tables: self.tables.clone(),
+            one_of: self.sample,
+            rows_per_s: self.rate,
+            repair: self.repair,
+            limit: (self.limit != NAMED).then_some(self.limit),
+            stop: self.stop,
+        }
+    }
+
+    /// The question how far the comparison is that this command started.
+    #[must_use]
+    pub fn shown(&self) -> Self {
+        Self {
+            show: true,
+            stop: false,
+            ..self.clone()
+        }
+    }
+
+    /// The order to end it.
+    #[must_use]
+    pub fn stopped(&self) -> Self {
+        Self {
+            stop: true,
+            show: false,
+            ..self.clone()
+        }
+    }
+}
+
+impl PeerCommand for Verify {
+    type Answer = VerifyView;
+
+    const ROUTES: &'static [Route] = &[
+        Route::post("/v1/jobs/{name}/verification"),
+        Route::get("/v1/jobs/{name}/verification"),
+    ];
+
+    fn access(&self) -> Access<'_> {
+        let scope = AccessScope::Job(&self.job);
+        let is_repair = self.repair == Repair::Apply && !self.show && !self.stop;
+        if is_repair {
+            Access::to_change(Role::Operator, scope)
+        } else {
+            Access::to_ask(Role::Operator, scope)
+        }
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        if self.show {
+            return HttpRequest::new(Self::ROUTES[1], &self.job.0);
+        }
+        let json = serde_json::to_string(&self.order()).expect("strings and numbers always serialize");
+        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_body(&json)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        let job = request.job()?;
+        if request.route == Self::ROUTES[1] {
+            return Ok(Self {
+                job,
+                sample: 1,
+                limit: NAMED,
+                show: true,
+                ..Self::default()
+            });
+        }
+        let body: &[u8] = if request.body.is_empty() { b"{}" } else { &request.body };
+        let order: VerifyOrder = serde_json::from_slice(body)
+            .map_err(|error| request.unfit_body(&error.to_string(), "{\"tables\": [], \"one_of\": 1, \"rows_per_s\": 0}"))?;
+        Ok(Self {
+            job,
+            tables: order.tables,
+            sample: order.one_of.max(1),
+            rate: order.rows_per_s,
+            repair: order.repair,
+            limit: order.limit.map_or(NAMED, |limit| limit.min(NAMED_MAX)),
+            stop: order.stop,
+            show: false,
+        })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<VerifyView, CommandError> {
+        let record = living_job(peer, &self.job)?;
+        let order = (!self.show).then(|| self.order());
+        if order
+            .as_ref()
+            .is_some_and(|order| order.repair == Repair::Apply && !order.stop)
+        {
+            require_way_back(peer, &record)?;
+        }
+        let asked = peer.verifications().ask(peer, &record, order).await;
+        Ok(VerifyView {
+            name: self.job.0,
+            report: asked.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))?,
+        })
+    }
+}
+
+/// Refuses to repair a target whose own changes have not reached the source: they would be taken for damage, and undone on the target alone.
+fn require_way_back(peer: &PeerHandle, record: &JobRecord) -> Result<(), CommandError> {
+    /// Below this lag a change arrives while its row is still looked at.
+    const LAG_MS_MAX: u64 = 1_000;
+    let (table, view) = (peer.jobs().view(), peer.view());
+    let Some(spec) = JobSummary::new(record, &view).spec().filter(|spec| spec.has_loop_guard()) else {
+        return Ok(());
+    };
+    let target = address(spec.sink.endpoint());
+    let is_late = |other: &JobSummary<'_>| {
+        let reads_target = other
+            .spec()
+            .is_some_and(|other| other.has_loop_guard() && address(&other.source.endpoint) == target);
+        let lag_ms = other.lag_ms(peer.wall_ms());
+        reads_target && (other.phase() != JobPhase::Streaming || lag_ms.is_none_or(|ms| ms > LAG_MS_MAX))
+    };
+    let Some(late) = table.records().map(|other| JobSummary::new(other, &view)).find(is_late) else {
+        return Ok(());
+    };
+    Err(CommandError::invalid(Fault::new(
+        "PEER1745",
+        format!("repair of job {}", record.name),
+        format!(
+            "job {}, which carries the changes of its target away, is not up to date",
+            late.record.name
+        ),
+        "no change of the target that is still on its way",
+        "stop the writes on the target, let that job catch up, and repair again",
+    )))
+}
+
+/// Answer of `verify`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct VerifyView {
+    /// The job's name.
+    pub name: String,
+    /// What is known so far. `None` if nothing was ever compared.
+    pub report: Option<VerifyReport>,
+}
+
+impl VerifyView {
+    /// It goes on, and will know more.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.report
+            .as_ref()
+            .is_some_and(|report| !report.is_done && report.reason.is_none())
+    }
+
+    /// It ended because the job's sink was no longer where it ran.
+    #[must_use]
+    pub fn has_lost_sink(&self) -> bool {
+        self.report.as_ref().is_some_and(|report| report.has_lost_sink)
+    }
+
+    /// How far it is, in one line.
+    #[must_use]
+    pub fn progress(&self) -> String {
+        let Some(report) = &self.report else {
+            return format!("{}: never compared", self.name);
+        };
+        let done = report.tables.iter().filter(|table| table.is_done).count();
+        let repaired: u64 = report.tables.iter().map(|table| table.repaired).sum();
+        let different = match report.differences() {
+            0 if repaired > 0 => format!("{} repaired", rows(repaired)),
+            0 => "no difference".to_owned(),
+            1 => "1 row differs".to_owned(),
+            differences => format!("{} differ", rows(differences)),
+        };
+        let unsettled = match report.tables.iter().map(|table| table.unsettled).sum() {
+            0 => String::new(),
+            unsettled => format!(", {} not comparable", rows(unsettled)),
+        };
+        format!(
+            "{}: {done} of {} tables, {} compared, {different}{unsettled}",
+            self.name,
+            report.tables.len(),
+            rows(report.rows())
+        )
+    }
+}
+
+impl AnswerText for VerifyView {
+    fn text(&self, width: u16) -> String {
+        let mut text = format!("{}\n", self.progress());
+        let Some(report) = &self.report else { return text };
+        let lines = report.tables.iter().map(|result| {
+            vec![
+                result.source.clone(),
+                if result.target == result.source {
+                    String::new()
+                } else {
+                    result.target.clone()
+                },
+                count(result.rows),
+                verdict(result, report.order.one_of),
+            ]
+        });
+        text.push_str(&table(&["TABLE", "ON THE TARGET", "ROWS", "RESULT"], lines, width));
+        let mut named = report.tables.iter().flat_map(|result| &result.named);
+        if named.any(|found| found.statement.is_some()) {
+            let _ = writeln!(text, "{REPAIR_SESSION};");
+        }
+        for result in report.tables.iter().filter(|result| !result.named.is_empty()) {
+            let has_values = result.named.iter().any(|found| !found.columns.is_empty());
+            let values = if has_values { ": source -> target" } else { "" };
+            let _ = writeln!(text, "{}{values}", result.source);
+            for found in &result.named {
+                put_wrapped(&mut text, "", &difference(found), width);
+                if let Some(statement) = &found.statement {
+                    let _ = writeln!(text, "{statement};");
+                }
+            }
+            let named: u64 = result.named.iter().map(|found| found.rows).sum();
+            match result.differences.saturating_sub(named) {
+                0 => {}
+                more => put_wrapped(
+                    &mut text,
+                    "",
+                    &format!("{more} more; `--limit` names up to {NAMED_MAX}"),
+                    width,
+                ),
+            }
+        }
+        if let Some(reason) = &report.reason {
+            put_wrapped(
+                &mut text,
+                "ended",
+                &format!("{reason}; the same command goes on from here"),
+                width,
+            );
+        }
+        text
+    }
+
+    fn refusal(&self) -> Option<Faults> {
+        let report = self.report.as_ref()?;
+        let has_failed = report.tables.iter().any(|table| table.failure.is_some());
+        (report.differences() > 0 || report.reason.is_some() || has_failed).then(Faults::default)
+    }
+}
+
+fn verdict(result: &TableResult, one_of: u64) -> String {
+    if let Some(reason) = &result.left_out {
+        return format!("not compared: {reason}");
+    }
+    if let Some(failure) = &result.failure {
+        return format!("not compared to its end: {failure}");
+    }
+    let unsettled = match result.unsettled {
+        0 => String::new(),
+        unsettled => format!(", {} changed too often to be compared", rows(unsettled)),
+    };
+    match (result.differences, result.is_done) {
+        (0, false) => format!("equal so far{unsettled}"),
+        (0, true) if one_of > 1 => format!("equal in the sample{unsettled}"),
+        (0, true) => format!("equal{unsettled}"),
+        (differences, _) if result.repaired > 0 => {
+            format!(
+                "{} differed, {} repaired{unsettled}",
+                rows(differences),
+                count(result.repaired)
+            )
+        }
+        (1, _) => format!("1 row differs{unsettled}"),
+        (differences, _) => format!("{} differ{unsettled}", rows(differences)),
+    }
+}
+
+fn difference(found: &NamedDifference) -> String {
+    let what = match found.kind {
+        DifferenceKind::Missing => "missing on the target".to_owned(),
+        DifferenceKind::Extra => "only on the target".to_owned(),
+        DifferenceKind::Different if found.columns.is_empty() => "other values".to_owned(),
+        DifferenceKind::Different => found.columns.iter().map(column).collect::<Vec<_>>().join(", "),
+    };
+    match (found.key.as_str(), found.rows) {
+        ("", number) => format!("{}: {what}", rows(number)),
+        (key, 1) => format!("{key}: {what}"),
+        (key, number) => format!("{key}, {}: {what}", rows(number)),
+    }
+}
+
+/// `amount 12.50 -> 12.51`.
+fn column(found: &ColumnDifference) -> String {
+    let [source, target] = [&found.source, &found.target].map(|value| match value {
+        // Decimals and moments are texts in JSON, and read better as they are.
+        Value::String(text) if is_number_like(text) => text.clone(),
+        value => value_text(value),
+    });
+    if source == target {
+        return format!("{} {source}, and differs behind that", found.column);
+    }
+    format!("{} {source} -> {target}", found.column)
+}
+
+fn is_number_like(text: &str) -> bool {
+    let is_edge = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_digit);
+    let bytes = text.as_bytes();
+    let is_inner = |byte: &u8| byte.is_ascii_digit() || b"-.: ".contains(byte);
+    is_edge(bytes.last()) && (is_edge(bytes.first()) || bytes[0] == b'-') && bytes.iter().all(is_inner)
+}
+
+fn rows(number: u64) -> String {
+    if number == 1 {
+        "1 row".into()
+    } else {
+        format!("{} rows", count(number))
+    }
+}
+
+fn repair(text: &str) -> Result<Repair, CommandError> {
+    match text {
+        "no" => Ok(Repair::No),
+        "dry" => Ok(Repair::Dry),
+        "apply" => Ok(Repair::Apply),
+        _ => Err(CommandError::usage(
+            "--repair",
+            &format!("`{text}`"),
+            "dry or apply",
+            "`--repair dry` first, to see what `--repair apply` would write",
+        )),
+    }
+}
+
+fn limit(text: &str) -> Result<usize, CommandError> {
+    match text.parse() {
+        Ok(limit) if limit <= NAMED_MAX => Ok(limit),
+        _ => Err(CommandError::usage(
+            "--limit",
+            &format!("`{text}`"),
+            &format!("a number of rows up to {NAMED_MAX}"),
+            "where more rows differ, `--repair apply` or a new copy of the table helps more than their names",
+        )),
+    }
+}
+
+/// `5%` as one of so many.
+fn one_of(text: &str) -> Result<u64, CommandError> {
+    let percent = text.strip_suffix('%').unwrap_or(text).trim().parse::<f64>().ok();
+    match percent.filter(|percent| (0.1..=100.0).contains(percent)) {
+        Some(percent) => Ok((100.0 / percent).round() as u64),
+        None => Err(CommandError::usage(
+            "--sample",
+            &format!("`{text}`"),
+            "a part from 0.1% to 100%",
+            "peer verify orders --sample 5%",
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_is_one_of_so_many_ranges() {
+        let parts = ["5%", "100%", "33", "0.1%"].map(|text| one_of(text).expect(text));
+        assert_eq!(parts, [20, 1, 3, 1000]);
+        assert!(one_of("0%").is_err() && one_of("all").is_err() && table_name("orders").is_err());
+    }
+
+    #[test]
+    fn the_text_says_what_differs_and_where() {
+        let named = |key: &str, kind| NamedDifference {
+            key: key.into(),
+            kind,
+            rows: 1,
+            statement: None,
+            columns: Vec::new(),
+        };
+        let amount = ColumnDifference {
+            column: "amount".into(),
+            source: "12.50".into(),
+            target: "12.51".into(),
+        };
+        let note = ColumnDifference {
+            column: "note".into(),
+            source: Value::Null,
+            target: "NULL".into(),
+        };
+        let result = TableResult {
+            source: "shop.orders".into(),
+            target: "shop.orders".into(),
+            rows: 200_507,
+            differences: 3,
+            named: vec![
+                named("id=7", DifferenceKind::Missing),
+                NamedDifference {
+                    columns: vec![amount, note],
+                    ..named("id=9", DifferenceKind::Different)
+                },
+            ],
+            is_done: true,
+            ..TableResult::default()
+        };
+        let left_out = TableResult {
+            source: "shop.log".into(),
+            target: "shop.log".into(),
+            left_out: Some("it is still being copied".into()),
+            ..TableResult::default()
+        };
+        let view = VerifyView {
+            name: "orders".into(),
+            report: Some(VerifyReport {
+                is_done: true,
+                tables: vec![result, left_out],
+                ..VerifyReport::default()
+            }),
+        };
+        let text = view.text(80);
+        for expected in [
+            "orders: 1 of 2 tables, 201k rows compared, 3 rows differ",
+            "id=7: missing on the target",
+            "id=9: amount 12.50 -> 12.51, note NULL -> 'NULL'",
+            "1 more; `--limit` names up to 10000",
+            "not compared: it is still being copied",
+        ] {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
+        assert!(view.refusal().is_some());
+    }
+}

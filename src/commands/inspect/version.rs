@@ -1,0 +1,82 @@
+//! `version`: what a peer is and runs. The command line answers for itself, without a peer.
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::handle::PeerHandle;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::text::or_unknown;
+use crate::commands::{AnswerText, PeerCommand};
+use crate::core::access::role::Role;
+
+/// The version of this program
+#[derive(Clone, Debug, PartialEq, Args)]
+pub struct Version;
+
+impl PeerCommand for Version {
+    type Answer = VersionView;
+
+    const ROUTES: &'static [Route] = &[Route::get("/v1/version")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_view(Role::Viewer, AccessScope::Cluster)
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], "")
+    }
+
+    fn from_request(_: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self)
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<VersionView, CommandError> {
+        Ok(VersionView {
+            name: Some(peer.name().to_owned()),
+            id: Some(peer.node().0.clone()),
+            cluster: Some(peer.me().cluster_name().to_owned()),
+            ..VersionView::of_this_program()
+        })
+    }
+}
+
+/// Answer of `version`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionView {
+    /// Version of this program.
+    pub version: String,
+    /// Name of the peer that answers; `None` if no peer was asked.
+    pub name: Option<String>,
+    /// Its node id.
+    pub id: Option<String>,
+    /// Its cluster.
+    pub cluster: Option<String>,
+}
+
+impl VersionView {
+    /// What is known without a peer.
+    #[must_use]
+    pub fn of_this_program() -> Self {
+        Self {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            name: None,
+            id: None,
+            cluster: None,
+        }
+    }
+}
+
+impl AnswerText for VersionView {
+    fn text(&self, _: u16) -> String {
+        match &self.name {
+            Some(name) => format!(
+                "peer {} on {name}, cluster {}\n",
+                self.version,
+                or_unknown(self.cluster.as_deref())
+            ),
+            None => format!("peer {}\n", self.version),
+        }
+    }
+}

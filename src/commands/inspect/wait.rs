@@ -1,0 +1,177 @@
+//! `wait`: returns when the target has some transactions of the source. It is for the users' own scripts, such as a cut-over.
+//!
+//! A peer waits a few seconds at most, so that waiting callers do not fill its listeners. The command line asks again until its time is up.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::actors::handle::PeerHandle;
+use crate::commands::arguments::duration;
+use crate::commands::arguments::job_name;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::inspect::status::{Status, StatusView};
+use crate::commands::job_summary::JobPhase;
+use crate::commands::{AnswerText, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::fault::{Fault, Faults};
+use crate::core::ids::JobName;
+use crate::core::stream::gtid_set::GtidSet;
+
+/// The longest wait within one request.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// Time between two looks at the job: half of that between two reports of its sink.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Wait until the target has these transactions
+///
+/// It also waits for the end of a copy. The exit code is 1 when the time is up, or when the job is paused, stopped or failed.
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(after_help = "Example: peer wait orders --gtid 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-140 --timeout 30s")]
+pub struct WaitForGtids {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    pub job: JobName,
+    /// GTIDs of the source, as `SELECT @@gtid_executed` prints them
+    #[arg(long, value_name = "SET", value_parser = gtid_set)]
+    pub gtid: GtidSet,
+    /// Longest wait; in the shell and over HTTP it is 5 s at most
+    #[arg(long, default_value = "10m", value_parser = duration, value_name = "TIME")]
+    pub timeout: Duration,
+}
+
+/// An empty set is refused: it is what a script passes on after its query has failed. The `mysql` client prints line breaks as `\n`.
+fn gtid_set(text: &str) -> Result<GtidSet, String> {
+    let set = GtidSet::parse(&text.replace("\\n", "")).map_err(|error| error.to_string())?;
+    if set.is_empty() {
+        Err("the set is empty, expected one such as `UUID:1-140`".into())
+    } else {
+        Ok(set)
+    }
+}
+
+/// The body of the request.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WaitBody {
+    gtid: String,
+    #[serde(default)]
+    timeout_ms: u64,
+}
+
+impl PeerCommand for WaitForGtids {
+    type Answer = WaitView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/wait")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        let body = WaitBody {
+            gtid: self.gtid.to_string(),
+            timeout_ms: u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX),
+        };
+        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_json(&body)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        let unfit = |found: String| request.unfit_body(&found, "{\"gtid\": \"SET\", \"timeout_ms\": 5000}");
+        let body: WaitBody = serde_json::from_slice(&request.body).map_err(|error| unfit(error.to_string()))?;
+        Ok(Self {
+            job: request.only_job()?,
+            gtid: gtid_set(&body.gtid).map_err(unfit)?,
+            timeout: Duration::from_millis(body.timeout_ms),
+        })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<WaitView, CommandError> {
+        let deadline = Instant::now() + self.timeout.min(WAIT_MAX);
+        loop {
+            let view = WaitView::of(Status { job: self.job.clone() }.run(peer).await?, &self.gtid);
+            if !view.is_pending() || Instant::now() >= deadline {
+                return Ok(view);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Answer of `wait`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitView {
+    /// The job's name.
+    pub name: String,
+    /// The target has the transactions, and all tables are copied.
+    pub reached: bool,
+    /// The GTIDs that the target is not known to have; empty if there are none.
+    pub missing: String,
+    /// What the job does.
+    pub state: JobPhase,
+    /// The same as a sentence.
+    pub headline: String,
+}
+
+impl WaitView {
+    /// Compares the status of a job with the GTIDs that are waited for.
+    #[must_use]
+    pub fn of(status: StatusView, wanted: &GtidSet) -> Self {
+        let applied = status.position.applied.and_then(|text| GtidSet::parse(&text).ok());
+        let missing = wanted.subtract(&applied.unwrap_or_default());
+        // The state comes by gossip, and may be older than the sink's own report of a table that has just come.
+        let is_copied = status.copy.tables.is_some() && status.copy.tables_done == status.copy.tables;
+        Self {
+            name: status.name,
+            reached: missing.is_empty() && is_copied && status.state == JobPhase::Streaming,
+            missing: missing.to_string(),
+            state: status.state,
+            headline: status.headline,
+        }
+    }
+
+    /// Whether waiting longer may help.
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        !self.reached
+            && matches!(
+                self.state,
+                JobPhase::Unplaced | JobPhase::Starting | JobPhase::Copying | JobPhase::Streaming
+            )
+    }
+}
+
+impl AnswerText for WaitView {
+    fn text(&self, _: u16) -> String {
+        match self.reached {
+            true => format!("The target of {} has these transactions.\n", self.name),
+            false => format!("Not reached: {}\n", self.headline),
+        }
+    }
+
+    fn refusal(&self) -> Option<Faults> {
+        let found = match self.missing.as_str() {
+            _ if self.reached => return None,
+            "" => format!("it is {}, so its tables may not be complete", self.state.as_str()),
+            missing => format!("its target lacks {missing}"),
+        };
+        let fix = format!(
+            "see `peer status {}`, and make sure that the GTIDs are those of its source",
+            self.name
+        );
+        Some(
+            Fault::new(
+                "PEER1744",
+                format!("job {}", self.name),
+                found,
+                "a job that streams and has applied them",
+                fix,
+            )
+            .into(),
+        )
+    }
+}

@@ -1,0 +1,295 @@
+//! `check`: every prerequisite of a job, on both databases and in the cluster. `submit` checks in the same way.
+//!
+//! `actors::requests::check` asks the peers that reach the databases. Here is how the answer reads.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::requests::check::check_job;
+use crate::commands::arguments::JobText;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job::plan::update_recheck;
+use crate::commands::job::submit::json_of;
+use crate::commands::job_change::living_job;
+use crate::commands::text::wrapped;
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::check::cluster::{LOGIN, needs_login};
+use crate::core::check::finding::Severity;
+use crate::core::check::report::{CheckLine, Checks};
+use crate::core::fault::Faults;
+use crate::core::job::record::JobRecord;
+use crate::core::job::update_plan::Recheck;
+
+/// What `help check` says beyond the flags.
+const HELP: &str = "\
+Example: peer check orders.toml
+
+Each side is looked at by a peer that reaches it. What the job cannot run with
+(`FAIL`) comes first, then risks that it runs with (`warn`), each with the
+statement or the change that mends it. What is `ok` is only counted. Each number has a page in docs/errors.
+submit checks a new job in the same way and refuses what fails on a database.
+
+Exit codes: 0 nothing fails; 1 something does, or the text has faults.";
+
+/// Columns before the text of a check: `FAIL  PEER1353  `.
+const MARGIN: usize = 16;
+/// Columns before what is expected and the fix.
+const DEEP_MARGIN: usize = 26;
+
+/// Every prerequisite of a job, each with its fix
+///
+/// Both databases and the cluster are looked at, and nothing is changed.
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(after_help = HELP)]
+pub struct Check {
+    /// The job.
+    #[command(flatten)]
+    pub file: JobText,
+    /// List what is as it should be, too
+    #[arg(long)]
+    pub all: bool,
+}
+
+/// What the request says beside the job's text.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Query {
+    #[serde(default)]
+    all: bool,
+}
+
+impl PeerCommand for Check {
+    type Answer = CheckView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/check")];
+    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+
+    fn access(&self) -> Access<'_> {
+        Access::to_ask(Role::Operator, AccessScope::Text)
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], "")
+            .with_flag("all", self.all)
+            .with_body(&self.file.text)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self {
+            file: request.job_text()?,
+            all: request.query::<Query>("?all=true")?.all,
+        })
+    }
+
+    fn job_text(&mut self) -> Option<&mut JobText> {
+        Some(&mut self.file)
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<CheckView, CommandError> {
+        let spec = self.file.parse().await?;
+        let known = living_job(peer, &spec.name).ok();
+        let mut checks = check_job(peer, &spec, known.is_some()).await;
+        // A job that goes on has its tables on the target, and must not be told to move them away.
+        let goes_on = |old: &JobRecord| update_recheck(old, &json_of(&spec), &peer.view()) != Recheck::Everything;
+        if known.is_some_and(|old| old.claim.is_some() && goes_on(&old)) {
+            checks = checks.of_going_on();
+        }
+        Ok(CheckView {
+            all: self.all,
+            ..CheckView::of(&spec.name.0, peer.name(), checks)
+        })
+    }
+}
+
+/// Answer of `check`: every prerequisite of the job, as one peer had it looked at. Nothing was changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckView {
+    /// The job's name.
+    pub name: String,
+    /// Name of the peer that asked the others.
+    pub as_seen_by: String,
+    /// Nothing fails.
+    pub ok: bool,
+    /// Every check, those of the source first.
+    pub checks: Vec<CheckLine>,
+    /// The text lists what is ok, too.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub all: bool,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_false(flag: &bool) -> bool {
+    !flag
+}
+
+impl CheckView {
+    /// The view of a report.
+    #[must_use]
+    pub fn of(name: &str, as_seen_by: &str, checks: Checks) -> Self {
+        Self {
+            name: name.to_owned(),
+            as_seen_by: as_seen_by.to_owned(),
+            ok: checks.is_ok(),
+            all: false,
+            checks: checks.0,
+        }
+    }
+}
+
+impl CheckView {
+    /// It fails for no other reason than a login that fails, which is told already.
+    fn follows(&self, check: &CheckLine) -> bool {
+        let fails = |check: &CheckLine| check.finding.severity == Severity::Fail;
+        let Some(side) = needs_login(&check.finding.id).filter(|_| fails(check)) else {
+            return false;
+        };
+        let is_login = |other: &CheckLine| other.side == side && other.finding.id == LOGIN;
+        self.checks.iter().any(|other| fails(other) && is_login(other))
+    }
+}
+
+impl AnswerText for CheckView {
+    /// What fails, then what an operator should know, then how much is as it should be.
+    fn text(&self, width: u16) -> String {
+        let of = |severity| self.checks.iter().filter(move |check| check.finding.severity == severity);
+        let following: Vec<&str> = self.checks.iter().filter(|check| self.follows(check)).map(id).collect();
+        let (warns, fine) = (of(Severity::Warn).count(), of(Severity::Ok).count());
+        let fails = of(Severity::Fail).count() - following.len();
+        let verdict = if self.ok { "can run" } else { "cannot run yet" };
+        let mut text = format!("{} {verdict}: {fails} FAIL, {warns} warn, {fine} ok\n", self.name);
+        text.push_str(&lines(of(Severity::Fail).filter(|check| !self.follows(check)), width));
+        if !following.is_empty() {
+            let head = format!("{:MARGIN$}", "");
+            let words = format!("So no peer can run that side of the job ({}).", following.join(", "));
+            put(&mut text, &head, MARGIN, &words, width);
+        }
+        text.push_str(&lines(of(Severity::Warn), width));
+        if self.all {
+            text.push_str(&lines(of(Severity::Ok), width));
+            return text;
+        }
+        let fine: Vec<&CheckLine> = of(Severity::Ok).collect();
+        for part in fine.chunk_by(|a, b| (a.side, &a.peer) == (b.side, &b.peer)) {
+            let by = part.first().filter(|check| !check.peer.is_empty());
+            let by = by.map(|check| format!(", as {} sees it", check.peer)).unwrap_or_default();
+            let side = part.first().map_or("", |check| check.side.as_str());
+            let _ = writeln!(text, "ok    {} of the {side}{by}", counted(part.len()));
+        }
+        if !fine.is_empty() {
+            text.push_str("`peer check FILE --all` lists what is ok, too\n");
+        }
+        text
+    }
+
+    /// The text shows what fails.
+    fn refusal(&self) -> Option<Faults> {
+        (!self.ok).then(Faults::default)
+    }
+}
+
+fn id(check: &CheckLine) -> &str {
+    &check.finding.id
+}
+
+fn counted(checks: usize) -> String {
+    match checks {
+        1 => "1 check".to_owned(),
+        checks => format!("{checks} checks"),
+    }
+}
+
+/// One line per check, with its fix when it needs one.
+pub(crate) fn lines<'a>(checks: impl IntoIterator<Item = &'a CheckLine>, width: u16) -> String {
+    let mut text = String::new();
+    for CheckLine { finding, .. } in checks {
+        let head = format!("{:<4}  {:<8}  ", finding.severity.as_str(), finding.id);
+        // The object has the address already.
+        let address = finding.object.rsplit(' ').next().unwrap_or_default();
+        let found = finding.found.strip_prefix(&format!("`{address}` ")).unwrap_or(&finding.found);
+        let words = format!("{}: {found}", finding.object);
+        put(&mut text, &head, MARGIN, &words, width);
+        if finding.severity == Severity::Ok {
+            continue;
+        }
+        for (label, words) in [("expected", &finding.expected), ("fix", &finding.fix)] {
+            let head = format!("{:MARGIN$}{label:<10}", "");
+            put(&mut text, &head, DEEP_MARGIN, words, width);
+        }
+    }
+    text
+}
+
+fn put(text: &mut String, head: &str, margin: usize, words: &str, width: u16) {
+    let room = usize::from(width).saturating_sub(margin).max(20);
+    for (at, row) in wrapped(words, room).iter().enumerate() {
+        if at == 0 {
+            let _ = writeln!(text, "{head}{row}");
+        } else {
+            let _ = writeln!(text, "{:margin$}{row}", "");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::check::finding::Finding;
+    use crate::core::check::report::Side;
+
+    #[test]
+    fn a_bad_check_shows_what_would_be_right_and_the_statement() {
+        let mut checks = Checks::default();
+        checks.add(Side::Source, "sh-1", [Finding::ok("PEER1353", "log_bin", "ON")]);
+        let bad = Finding::bad(
+            Severity::Fail,
+            "PEER1356",
+            "binlog_format",
+            "STATEMENT",
+            "ROW",
+            "SET PERSIST binlog_format = 'ROW'; -- then let the clients connect anew, all of them that write to it",
+        );
+        checks.add(Side::Source, "sh-1", [bad]);
+        let view = CheckView::of("orders", "sh-1", checks);
+        let text = view.text(80);
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(lines[0], "orders cannot run yet: 1 FAIL, 0 warn, 1 ok");
+        assert_eq!(lines[1], "FAIL  PEER1356  binlog_format: STATEMENT");
+        assert_eq!(lines[2], "                expected  ROW");
+        assert!(
+            lines[3].starts_with("                fix       SET PERSIST binlog_format = 'ROW';"),
+            "{text}"
+        );
+        assert_eq!(lines[lines.len() - 2], "ok    1 check of the source, as sh-1 sees it");
+        assert!(lines.iter().all(|line| line.chars().count() <= 80), "{text}");
+        let all = CheckView { all: true, ..view }.text(80);
+        assert!(all.ends_with("ok    PEER1353  log_bin: ON\n"), "{all}");
+    }
+
+    #[test]
+    fn a_refused_login_is_said_once_and_not_for_every_peer() {
+        let bad = |id, object: &str, found: &str| Finding::bad(Severity::Fail, id, object, found, "e", "f");
+        let mut checks = Checks::default();
+        checks.add(
+            Side::Target,
+            "sh-1",
+            [bad("PEER1351", "target a:1", "`a:1` answered error 1045")],
+        );
+        checks.add(
+            Side::Cluster,
+            "sh-1",
+            [bad("PEER1852", "peers", "none; sh-1: `a:1` answered error 1045")],
+        );
+        checks.add(Side::Cluster, "sh-1", [bad("PEER1853", "place for the source task", "none")]);
+        let text = CheckView::of("orders", "sh-1", checks).text(80);
+        assert!(text.contains("FAIL  PEER1351  target a:1: answered error 1045\n"), "{text}");
+        assert_eq!(text.matches("1045").count(), 1, "{text}");
+        assert!(text.contains("(PEER1852)") && text.contains("FAIL  PEER1853"), "{text}");
+    }
+}

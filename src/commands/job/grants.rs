@@ -1,0 +1,194 @@
+//! `grants`: the SQL that makes a job's two accounts with the least rights that they need. No database is asked.
+
+use std::fmt::Write;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::handle::PeerHandle;
+use crate::commands::arguments::{JobText, job_name};
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job_change::living_job;
+use crate::commands::target::readable_spec;
+use crate::commands::{AnswerText, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::check::grants::{AccountGrants, GrantNeed, JobGrants};
+use crate::core::ids::JobName;
+use crate::core::job::spec::JobSpec;
+
+/// What `help grants` says beyond the flags.
+const HELP: &str = "\
+Examples: peer grants orders        peer grants orders.toml
+
+What has a dot, a slash or is `-` is a file. Put the passwords in place of … and
+run each part on its database. What stands behind -- is not always needed.";
+
+/// The SQL for a job's two accounts
+///
+/// They get the least rights that they need. No database is asked.
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(after_help = HELP)]
+pub struct PrintGrants {
+    /// Name of a job, or its job.toml; - reads standard input. In the shell <<EOF, then the text and a line EOF
+    #[arg(value_name = "JOB|FILE", value_parser = JobOrText::from_argument)]
+    pub job: JobOrText,
+    /// Print what `peer switch` needs on top of that instead
+    #[arg(long)]
+    pub switch: bool,
+}
+
+/// The query of the request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct GrantsQuery {
+    #[serde(default)]
+    switch: bool,
+}
+
+/// A job of the job table, or a text that need not be there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobOrText {
+    /// Its name.
+    Name(JobName),
+    /// The text of a job.toml.
+    Text(JobText),
+}
+
+impl JobOrText {
+    fn from_argument(word: &str) -> Result<Self, CommandError> {
+        // A job's name has none of these.
+        if word == "-" || word.contains(['.', '/', '<']) {
+            return Ok(Self::Text(JobText::from_argument(word)));
+        }
+        job_name(word).map(Self::Name)
+    }
+}
+
+impl PeerCommand for PrintGrants {
+    type Answer = GrantsView;
+
+    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}/grants"), Route::post("/v1/grants")];
+
+    const MAY_QUOTE_ROWS: bool = false;
+
+    fn access(&self) -> Access<'_> {
+        match &self.job {
+            JobOrText::Name(job) => Access::to_view(Role::Viewer, AccessScope::Job(job)),
+            // Nothing is asked of the databases that the text names.
+            JobOrText::Text(_) => Access::to_view(Role::Viewer, AccessScope::Jobs),
+        }
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        let request = match &self.job {
+            JobOrText::Name(name) => HttpRequest::new(Self::ROUTES[0], &name.0),
+            JobOrText::Text(text) => HttpRequest::new(Self::ROUTES[1], "").with_body(&text.text),
+        };
+        request.with_flag("switch", self.switch)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        let job = if request.route == Self::ROUTES[0] {
+            JobOrText::Name(request.job()?)
+        } else {
+            JobOrText::Text(request.job_text()?)
+        };
+        let GrantsQuery { switch } = request.query("?switch=true")?;
+        Ok(Self { job, switch })
+    }
+
+    fn job_text(&mut self) -> Option<&mut JobText> {
+        match &mut self.job {
+            JobOrText::Name(_) => None,
+            JobOrText::Text(text) => Some(text),
+        }
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<GrantsView, CommandError> {
+        let spec = match self.job {
+            JobOrText::Text(text) => text.parse().await?,
+            JobOrText::Name(name) => readable_spec(&*living_job(peer, &name)?)?,
+        };
+        if self.switch {
+            spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
+            return Ok(GrantsView {
+                grants: JobGrants::of_switch(&spec),
+                name: spec.name.0,
+            });
+        }
+        Ok(GrantsView::of(&spec))
+    }
+}
+
+/// Answer of `grants`: the SQL that makes a job's two accounts. It holds no password.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantsView {
+    /// The job's name.
+    pub name: String,
+    /// `source` and `target`.
+    #[serde(flatten)]
+    pub grants: JobGrants,
+}
+
+impl GrantsView {
+    /// The view of a job.
+    #[must_use]
+    pub fn of(spec: &JobSpec) -> Self {
+        Self {
+            name: spec.name.0.clone(),
+            grants: JobGrants::of(spec),
+        }
+    }
+}
+
+impl AnswerText for GrantsView {
+    /// The statements for both databases, each below what it is for. What is not always needed is a comment.
+    fn text(&self, _: u16) -> String {
+        let mut text = String::new();
+        for (side, account) in [("source", &self.grants.source), ("target", &self.grants.target)] {
+            let _ = writeln!(text, "-- On the {side} of {}, {}:", self.name, account.address);
+            for need in [GrantNeed::Always, GrantNeed::Sometimes, GrantNeed::CheckOnly] {
+                put_statements(&mut text, account, need);
+            }
+            if side == "source" {
+                text.push('\n');
+            }
+        }
+        text
+    }
+}
+
+fn put_statements(text: &mut String, account: &AccountGrants, need: GrantNeed) {
+    let about_check = if need == GrantNeed::CheckOnly { "`peer check` " } else { "" };
+    let comment = if need == GrantNeed::Always { "" } else { "-- " };
+    let mut reason = "";
+    for statement in account.statements.iter().filter(|statement| statement.need == need) {
+        if statement.reason != reason {
+            reason = &statement.reason;
+            let _ = writeln!(text, "-- {about_check}{reason}:");
+        }
+        let _ = writeln!(text, "{comment}{};", statement.sql);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::placement::ranking::tests::spec;
+
+    #[test]
+    fn what_is_not_always_needed_is_a_comment() {
+        let text = GrantsView::of(&spec("orders")).text(80);
+        assert!(text.starts_with("-- On the source of orders, "), "{text}");
+        assert!(
+            text.contains("\nGRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO "),
+            "{text}"
+        );
+        assert!(
+            text.contains("\n-- only where applications use XA transactions:\n-- GRANT XA_RECOVER_ADMIN ON *.* TO "),
+            "{text}"
+        );
+    }
+}

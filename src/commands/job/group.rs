@@ -1,0 +1,441 @@
+//! `group`: names for a primary and its replicas, and the switch that all jobs with such a name follow (docs/groups.md).
+//!
+//! It changes where jobs connect, and nothing on any server. Before that, the two servers are asked with the accounts of these jobs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::requests::remote_server::{RemoteServer, is_transient};
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::{CommandError, CommandErrorKind};
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::inspect::status::Status;
+use crate::commands::job_change::table_error;
+use crate::commands::text::table;
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::config::cluster_rules::{LABEL_FORM, is_label};
+use crate::config::job_endpoint::host_and_port;
+use crate::config::secrets;
+use crate::core::access::role::Role;
+use crate::core::fault::Fault;
+use crate::core::ids::Incarnation;
+use crate::core::job::database_group::{DatabaseGroup, unknown_group};
+use crate::core::job::register::Register;
+use crate::core::job::spec::{JobSpec, Task};
+use crate::core::stream::gtid_set::GtidSet;
+
+/// The most members, so that a group stays a small record (guess).
+const MEMBERS_MAX: usize = 32;
+/// How long the old primary may take to answer before it counts as dead. After a crash, the switch takes this much longer.
+const OLD_PRIMARY_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// Name a primary and its replicas; switch all their jobs
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(after_help = "Example: peer group set orders-db --members m1=db1:3306,m2=db2:3306 --primary m1")]
+pub struct GroupCommand {
+    /// What to do.
+    #[command(subcommand)]
+    pub action: GroupAction,
+}
+
+/// What can be done with groups.
+#[derive(Clone, Debug, PartialEq, Subcommand)]
+pub enum GroupAction {
+    /// The groups, their members and their jobs
+    List,
+    /// Make a group, or change its members
+    Set(SetGroup),
+    /// Let all jobs of a group connect to another member
+    Switch(SwitchGroup),
+    /// Forget a group that no job uses
+    Remove {
+        /// Name of the group
+        #[arg(value_parser = label)]
+        name: String,
+    },
+}
+
+/// The arguments of `group set`, which are the body of its request.
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetGroup {
+    /// Name of the group; jobs say host = "group:NAME"
+    #[arg(value_parser = label)]
+    #[serde(skip)]
+    name: String,
+    /// All members, with commas between them
+    #[arg(long, required = true, value_delimiter = ',', value_name = "NAME=HOST:PORT")]
+    members: Vec<String>,
+    /// The member that jobs connect to
+    #[arg(long, value_name = "MEMBER")]
+    primary: String,
+}
+
+/// The arguments of `group switch`, which are the body of its request.
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SwitchGroup {
+    /// Name of the group
+    #[arg(value_parser = label)]
+    #[serde(skip)]
+    name: String,
+    /// The new primary, by its name or as HOST:PORT
+    member: String,
+    /// Do not ask the servers first
+    #[arg(long)]
+    #[serde(default)]
+    force: bool,
+}
+
+fn label(name: &str) -> Result<String, CommandError> {
+    let unfit = || CommandError::usage("name", &format!("`{name:.80}`"), LABEL_FORM, "see `group list`");
+    is_label(name).then(|| name.to_owned()).ok_or_else(unfit)
+}
+
+impl PeerCommand for GroupCommand {
+    type Answer = GroupsView;
+
+    const ROUTES: &'static [Route] = &[
+        Route::get("/v1/groups"),
+        Route::post("/v1/groups/{name}"),
+        Route::post("/v1/groups/{name}/switch"),
+        Route::delete("/v1/groups/{name}"),
+    ];
+    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+
+    fn access(&self) -> Access<'_> {
+        match self.action {
+            GroupAction::List => Access::to_view(Role::Viewer, AccessScope::Jobs),
+            GroupAction::Switch(_) => Access::to_change(Role::Operator, AccessScope::Cluster),
+            GroupAction::Set(_) | GroupAction::Remove { .. } => Access::to_change(Role::Admin, AccessScope::Cluster),
+        }
+    }
+
+    fn typed(&self) -> Option<String> {
+        Some(match &self.action {
+            GroupAction::List => "list".to_owned(),
+            GroupAction::Set(set) => format!(
+                "set {} --members {} --primary {}",
+                set.name,
+                set.members.join(","),
+                set.primary
+            ),
+            GroupAction::Switch(switch) => format!(
+                "switch {} {}{}",
+                switch.name,
+                switch.member,
+                if switch.force { " --force" } else { "" }
+            ),
+            GroupAction::Remove { name } => format!("remove {name}"),
+        })
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        match &self.action {
+            GroupAction::List => HttpRequest::new(Self::ROUTES[0], ""),
+            GroupAction::Set(set) => HttpRequest::new(Self::ROUTES[1], &set.name).with_json(set),
+            GroupAction::Switch(switch) => HttpRequest::new(Self::ROUTES[2], &switch.name).with_json(switch),
+            GroupAction::Remove { name } => HttpRequest::new(Self::ROUTES[3], name),
+        }
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        let name = || label(&request.name);
+        let action = match Self::ROUTES.iter().position(|route| *route == request.route) {
+            Some(1) => GroupAction::Set(SetGroup {
+                name: name()?,
+                ..request.json(r#"{"members": ["m1=db1:3306"], "primary": "m1"}"#)?
+            }),
+            Some(2) => GroupAction::Switch(SwitchGroup {
+                name: name()?,
+                ..request.json(r#"{"member": "m2"}"#)?
+            }),
+            Some(3) => GroupAction::Remove { name: name()? },
+            _ => GroupAction::List,
+        };
+        Ok(Self { action })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<GroupsView, CommandError> {
+        let known = |name: &str| {
+            peer.jobs()
+                .view()
+                .group(name)
+                .ok_or_else(|| CommandError::new(CommandErrorKind::Unknown, unknown_group(name)))
+        };
+        let (group, is_forced) = match self.action {
+            GroupAction::List => return Ok(GroupsView::of(peer, peer.jobs().view().groups(), None)),
+            GroupAction::Set(set) => (with_primary(set.group()?, &set.primary)?, false),
+            GroupAction::Switch(switch) => (with_primary(known(&switch.name)?, &switch.member)?, switch.force),
+            GroupAction::Remove { name } => (
+                DatabaseGroup {
+                    members: BTreeMap::new(),
+                    ..known(&name)?
+                },
+                false,
+            ),
+        };
+        if let Some(old) = known(&group.name)
+            .ok()
+            .filter(|old| !is_forced && old.primary_address() != group.primary_address())
+        {
+            let users = users(peer, &group.name);
+            let checks = users.iter().map(|(spec, task)| check_switch(peer, spec, *task, &old, &group));
+            join_all(checks)
+                .await
+                .into_iter()
+                .collect::<Result<(), Fault>>()
+                .map_err(CommandError::exists)?;
+        }
+        store(peer, group).await
+    }
+}
+
+impl SetGroup {
+    fn group(&self) -> Result<DatabaseGroup, CommandError> {
+        let mut group = DatabaseGroup {
+            name: self.name.clone(),
+            ..DatabaseGroup::default()
+        };
+        for text in &self.members {
+            let member = text
+                .split_once('=')
+                .and_then(|(name, address)| Some((label(name).ok()?, host_and_port(address)?)));
+            let is_new = |(name, address): &(String, (String, u16))| {
+                group.members.iter().all(|known| known.0 != name && known.1 != address)
+            };
+            let Some((name, address)) = member.filter(is_new).filter(|_| group.members.len() < MEMBERS_MAX) else {
+                let expected = format!("up to {MEMBERS_MAX} times NAME=HOST:PORT, each name and each server once");
+                return Err(CommandError::usage(
+                    "--members",
+                    &format!("`{text:.80}`"),
+                    &expected,
+                    "--members m1=db1:3306,m2=db2:3306",
+                ));
+            };
+            group.members.insert(name, address);
+        }
+        Ok(group)
+    }
+}
+
+fn with_primary(group: DatabaseGroup, member: &str) -> Result<DatabaseGroup, CommandError> {
+    let address = host_and_port(member);
+    let Some((primary, _)) = group
+        .members
+        .iter()
+        .find(|known| known.0 == member || Some(known.1) == address.as_ref())
+    else {
+        let names = Vec::from_iter(group.members.keys().cloned()).join(", ");
+        let (found, expected) = (format!("no member `{member:.80}`"), format!("one of {names}"));
+        return Err(CommandError::invalid(Fault::new(
+            "PEER1746",
+            format!("group {}", group.name),
+            found,
+            expected,
+            "add it with `peer group set`",
+        )));
+    };
+    Ok(DatabaseGroup {
+        primary: primary.clone(),
+        ..group
+    })
+}
+
+/// Returns the jobs that use a group, each with the task that connects to it.
+fn users(peer: &PeerHandle, group: &str) -> Vec<(JobSpec, Task)> {
+    let task = |spec: &JobSpec| {
+        [Task::Source, Task::Sink]
+            .into_iter()
+            .find(|task| spec.database(*task).group() == Some(group))
+    };
+    peer.jobs()
+        .view()
+        .records()
+        .filter_map(|record| record.job_spec())
+        .filter_map(|spec| task(&spec).map(|task| (spec, task)))
+        .collect()
+}
+
+/// Refuses a new primary with which a job would lose or miss transactions.
+async fn check_switch(
+    peer: &PeerHandle,
+    spec: &JobSpec,
+    task: Task,
+    old: &DatabaseGroup,
+    new: &DatabaseGroup,
+) -> Result<(), Fault> {
+    let (object, job, from, to) = (format!("group {}", old.name), &spec.name, &old.primary, &new.primary);
+    let (Some(old_address), Some(new_address)) = (old.primary_address(), new.primary_address()) else {
+        return Err(Fault::new(
+            "PEER1746",
+            object,
+            format!("job {job} uses it"),
+            "a group that no job uses",
+            "purge its jobs first",
+        ));
+    };
+    let refuse = |found: String, fix: &str| {
+        let expected = "a new primary that alone takes writes, and has all transactions of the old one";
+        Fault::new(
+            "PEER1747",
+            &object,
+            found,
+            expected,
+            format!("{fix}; `group switch --force` does without these checks"),
+        )
+    };
+    // The new primary is asked last, so that what it commits meanwhile does not seem to be missing on it.
+    let applied = Status { job: job.clone() }
+        .run(peer)
+        .await
+        .ok()
+        .and_then(|status| GtidSet::parse(&status.position.applied?).ok());
+    let server = |address| RemoteServer::new(peer, spec, task).at(address);
+    let before = match tokio::time::timeout(OLD_PRIMARY_TIME_MAX, server(old_address).inspect()).await {
+        Ok(Err(fault)) if !is_transient(&fault) => {
+            return Err(refuse(
+                format!("{from} is alive, and may take writes: {}", fault.found),
+                &fault.fix,
+            ));
+        }
+        answer => answer.ok().and_then(Result::ok),
+    };
+    let after = server(new_address)
+        .inspect()
+        .await
+        .map_err(|fault| refuse(format!("job {job} cannot use {to}: {}", fault.found), &fault.fix))?;
+    let mut needed = applied.filter(|_| task == Task::Source).unwrap_or_default();
+    if let Some(before) = before.filter(|before| before.server_uuid != after.server_uuid) {
+        if before.is_writable {
+            return Err(refuse(
+                format!("{from} still takes writes"),
+                "run SET GLOBAL super_read_only = ON there",
+            ));
+        }
+        needed.union(&before.executed);
+    }
+    let missing = needed.subtract(&after.executed);
+    let written_to = peer
+        .jobs()
+        .view()
+        .get(job)
+        .and_then(|record| Some(record.claim.as_ref()?.target_uuid.clone()))
+        .unwrap_or_default();
+    let is_related = after
+        .executed
+        .sources()
+        .any(|(server, _)| server.to_string().starts_with(&written_to));
+    if !missing.is_empty() {
+        Err(refuse(
+            format!("{to} lacks {} transactions: {missing}", missing.count()),
+            "let it catch up",
+        ))
+    } else if task == Task::Source && after.server_uuid == written_to {
+        Err(refuse(format!("{to} is the target of job {job}"), "correct its address"))
+    } else if task == Task::Sink && !written_to.is_empty() && !is_related {
+        Err(refuse(
+            format!("{to} is no replica of server {written_to}, to which job {job} has written"),
+            "correct its address",
+        ))
+    } else if task == Task::Sink && !after.is_writable {
+        Err(refuse(
+            format!("{to} is read-only, and job {job} writes to it"),
+            "promote it first",
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+async fn store(peer: &PeerHandle, mut group: DatabaseGroup) -> Result<GroupsView, CommandError> {
+    let name = DatabaseGroup::record_name(&group.name);
+    let before = peer
+        .jobs()
+        .view()
+        .get(&name)
+        .and_then(|record| DatabaseGroup::of(record))
+        .unwrap_or_default();
+    group.version = peer.wall_ms().max(before.version + 1);
+    let published = peer.jobs().publish(&name, group.write(Incarnation(0))).await;
+    let seen_by = published.map_err(|error| table_error(&name, error))?;
+    Ok(GroupsView::of(peer, [group].into_iter(), Some(seen_by)))
+}
+
+/// Answer of `group`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupsView {
+    /// All groups for `list`, else the one that was changed.
+    groups: Vec<GroupView>,
+    /// Peers that are known to have the change; `None` for `list`.
+    seen_by: Option<usize>,
+    /// Live peers in all.
+    peers: usize,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct GroupView {
+    name: String,
+    primary: String,
+    /// `HOST:PORT` by the name of the member; empty if the group was removed.
+    members: BTreeMap<String, String>,
+    jobs: Vec<String>,
+}
+
+impl GroupsView {
+    /// A caller who is kept to some jobs sees only their groups.
+    fn of(peer: &PeerHandle, groups: impl Iterator<Item = DatabaseGroup>, seen_by: Option<usize>) -> Self {
+        let view = |DatabaseGroup {
+                        name, members, primary, ..
+                    }| GroupView {
+            jobs: users(peer, &name)
+                .into_iter()
+                .filter(|(spec, _)| peer.caller().covers(&spec.name))
+                .map(|(spec, _)| spec.name.0)
+                .collect(),
+            members: members
+                .into_iter()
+                .map(|(name, (host, port))| (name, secrets::endpoint(&host, port)))
+                .collect(),
+            name,
+            primary,
+        };
+        let groups = groups
+            .map(view)
+            .filter(|group| peer.caller().jobs().is_everything() || !group.jobs.is_empty());
+        Self {
+            groups: groups.collect(),
+            seen_by,
+            peers: peer.view().live_count(),
+        }
+    }
+}
+
+impl AnswerText for GroupsView {
+    fn text(&self, width: u16) -> String {
+        let row = |group: &GroupView| {
+            let members = group.members.iter().map(|(name, address)| format!("{name}={address}"));
+            vec![
+                group.name.clone(),
+                group.primary.clone(),
+                Vec::from_iter(members).join(" "),
+                group.jobs.join(" "),
+            ]
+        };
+        let groups = match &self.groups[..] {
+            [] => "no groups; `peer group set` makes one\n".to_owned(),
+            [group] if group.members.is_empty() => format!("group {} is removed\n", group.name),
+            groups => table(&["GROUP", "PRIMARY", "MEMBERS", "JOBS"], groups.iter().map(row), width),
+        };
+        groups
+            + &self
+                .seen_by
+                .map(|count| format!("{count} of {} live peers know of it\n", self.peers))
+                .unwrap_or_default()
+    }
+}

@@ -1,0 +1,15 @@
+//! Commands that create or change a job.
+
+pub mod check;
+pub mod grants;
+pub(crate) mod group;
+pub(crate) mod holds;
+pub(crate) mod move_task;
+pub mod plan;
+pub(crate) mod purge;
+pub(crate) mod resync;
+pub(crate) mod revert;
+pub(crate) mod set;
+pub(crate) mod skip;
+pub mod submit;
+pub(crate) mod switch;

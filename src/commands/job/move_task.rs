@@ -1,0 +1,211 @@
+//! `move`: hands a task of a job to a named peer.
+//!
+//! That peer is preferred afterwards, but nothing is pinned: when it dies or drains, the task goes elsewhere as any other does.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::JobTableChange;
+use crate::actors::requests::check::reach_target_through;
+use crate::actors::requests::remote_server::RemoteServer;
+use crate::commands::arguments::{job_name, peer_name};
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job::submit::next_version;
+use crate::commands::job_change::living_job;
+use crate::commands::target::readable_spec;
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::fault::Fault;
+use crate::core::ids::{JobName, NodeId};
+use crate::core::job::merge::{Effective, effective};
+use crate::core::job::record::JobRecord;
+use crate::core::job::spec::{ChosenPeer, SinkSpec, Task};
+use crate::core::placement::ranking::Outcome;
+use crate::core::placement::summary::Placed;
+
+/// How long a hand-over may take: a stop has 5 s, and a takeover as long again.
+const MOVE_TIME_MAX: Duration = Duration::from_secs(20);
+/// Time between two looks at the job table.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Hand a job's sink or source task to another peer
+///
+/// That peer is preferred until the next `submit --update`. If it dies or drains, the task goes elsewhere.
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
+#[command(after_help = "Example: peer move orders --sink bj-2")]
+#[serde(deny_unknown_fields)]
+pub struct MoveTask {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    #[serde(skip)]
+    job: JobName,
+    /// The peer that shall write to the target
+    #[arg(long, value_parser = peer_name, value_name = "PEER")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sink: Option<String>,
+    /// The peer that shall read the source
+    #[arg(long, value_parser = peer_name, value_name = "PEER")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<String>,
+}
+
+impl PeerCommand for MoveTask {
+    type Answer = MoveView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/move")];
+    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+
+    fn access(&self) -> Access<'_> {
+        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_json(self)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self {
+            job: request.job()?,
+            ..request.json(r#"{"sink": "PEER"}"#)?
+        })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<MoveView, CommandError> {
+        let (task, to) = match (self.sink, self.source) {
+            (Some(name), None) => (Task::Sink, peer_name(&name)?),
+            (None, Some(name)) => (Task::Source, peer_name(&name)?),
+            _ => {
+                return Err(CommandError::usage(
+                    "`move`",
+                    "both flags or none",
+                    "--sink or --source",
+                    "peer move JOB --sink PEER",
+                ));
+            }
+        };
+        let (peer, view) = (
+            peer.clone(),
+            MoveView {
+                name: self.job,
+                task,
+                peer: to,
+            },
+        );
+        let node = view.check(&peer).await?;
+        // A caller who hangs up must not leave the other peers excluded.
+        tokio::spawn(async move { view.hand_over(&peer, &node).await.map(|()| view) })
+            .await
+            .expect("a move does not panic, and nobody cancels it")
+    }
+}
+
+/// Answer of `move`: this task of this job runs on this peer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveView {
+    name: JobName,
+    task: Task,
+    peer: String,
+}
+
+impl MoveView {
+    /// Returns the id of the peer, if it may run the task and reaches its database.
+    async fn check(&self, own: &PeerHandle) -> Result<NodeId, CommandError> {
+        let record = living_job(own, &self.name)?;
+        if !matches!(effective(&record), Effective::Run(_)) {
+            return Err(self.refusal(
+                "the job does not run",
+                "see `peer status`; only the task of a running job can move",
+            ));
+        }
+        let mut spec = readable_spec(&record)?;
+        (spec.source.preferences.chosen, spec.sink.preferences.chosen) = (None, None);
+        let placed = Placed::of(
+            &spec,
+            &own.view().roster,
+            runner(&record, Task::Sink),
+            runner(&record, Task::Source),
+        );
+        let verdicts = if self.task == Task::Sink {
+            placed.sink.verdicts
+        } else {
+            placed.source.verdicts
+        };
+        let named = verdicts
+            .into_iter()
+            .filter(|verdict| verdict.name == self.peer)
+            .min_by_key(|verdict| verdict.verdict == Outcome::Dead);
+        let verdict = named.ok_or_else(|| CommandError::unknown_peer(&self.peer))?;
+        if verdict.verdict != Outcome::Eligible {
+            return Err(self.refusal(
+                &format!("it is {}: {}", verdict.verdict.as_str(), verdict.rule),
+                "choose a peer that `peer plan` shows as eligible",
+            ));
+        }
+        let reached = match (self.task, &spec.sink.kind) {
+            (Task::Sink, SinkSpec::Kafka(_)) => reach_target_through(own.me(), &verdict.peer, &spec).await,
+            (Task::Sink, SinkSpec::Mysql(_)) | (Task::Source, _) => RemoteServer::new(own, &spec, self.task)
+                .inspect_through(&verdict.peer)
+                .await
+                .map(drop),
+        };
+        reached
+            .map(|()| verdict.peer)
+            .map_err(|fault| self.refusal(&fault.found, &fault.fix))
+    }
+
+    async fn hand_over(&self, own: &PeerHandle, node: &NodeId) -> Result<(), CommandError> {
+        let chosen = |is_moving| ChosenPeer {
+            name: self.peer.clone(),
+            is_moving,
+        };
+        let has_arrived = || living_job(own, &self.name).is_ok_and(|record| runner(&record, self.task) == Some(node));
+        if !has_arrived() {
+            next_version(own, &self.name, JobTableChange::Prefer(self.task, Some(chosen(true)))).await?;
+        }
+        let deadline = Instant::now() + MOVE_TIME_MAX;
+        while !has_arrived() && Instant::now() < deadline {
+            sleep(POLL_INTERVAL).await;
+        }
+        let preferred = has_arrived().then(|| chosen(false));
+        next_version(own, &self.name, JobTableChange::Prefer(self.task, preferred.clone())).await?;
+        preferred.map(drop).ok_or_else(|| {
+            self.refusal(
+                "it did not take the task in time, and the move is taken back",
+                "see `peer status`, and the log of that peer",
+            )
+        })
+    }
+
+    fn refusal(&self, found: &str, fix: &str) -> CommandError {
+        let object = format!("peer {} for the {} task of job {}", self.peer, self.task.as_str(), self.name);
+        CommandError::exists(Fault::new(
+            "PEER1748",
+            object,
+            found,
+            "a running job, and a peer that may run the task and reaches its database",
+            fix,
+        ))
+    }
+}
+
+/// Returns the peer that runs a task; `None` if none does.
+fn runner(record: &JobRecord, task: Task) -> Option<&NodeId> {
+    let claim = record.claim.as_ref().filter(|claim| !claim.is_released)?;
+    if task == Task::Sink {
+        Some(&claim.owner)
+    } else {
+        claim.source.as_ref()
+    }
+}
+
+impl AnswerText for MoveView {
+    fn text(&self, _: u16) -> String {
+        format!("The {} task of {} runs on {}.\n", self.task.as_str(), self.name, self.peer)
+    }
+}

@@ -1,0 +1,806 @@
+//! `plan`: what `submit --update` of a text would do. Nothing is changed.
+//!
+//! The answer is what one peer sees: the differences and what they cost (`core::job::update_plan`), where the tasks would run, the tables as a
+//! peer near the source has them, and other jobs that go into the same ones. `submit` refuses with the faults from here.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::actors::cluster_view::ClusterView;
+use crate::actors::handle::PeerHandle;
+use crate::actors::requests::check::check_job;
+use crate::actors::requests::job_overlap::job_clashes;
+use crate::actors::requests::table_plan::planned_tables;
+use crate::commands::arguments::JobText;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job::resync::shared_copied_again;
+use crate::commands::job_summary::JobSummary;
+use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
+use crate::commands::text::{count, put, put_wrapped};
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::check::finding::{Finding, Severity, faults};
+use crate::core::check::overlap::Own;
+use crate::core::check::report::{CheckLine, Checks};
+use crate::core::check::table_plan::{ColumnPlan, TablePlan, TablesPlan};
+use crate::core::fault::{Fault, Faults};
+use crate::core::job::merge::{Effective, with_orders};
+use crate::core::job::record::JobRecord;
+use crate::core::job::spec::JobSpec;
+use crate::core::job::update_plan::{Difference, Impact, Recheck, UpdateBase, differences, recheck};
+use crate::core::placement::summary::Placed;
+use crate::core::scope::job_scope::ScopeEffect;
+
+/// What `help plan` says beyond the flags.
+const HELP: &str = "\
+Example: peer plan orders.toml
+
+Each difference takes effect at once (live), restarts the tasks, copies the
+tables that are new or changed while all others stream on, needs a new copy, or
+is refused while the job runs. For an operator the databases are checked as
+the update would check them; `check` does that for a new job.
+The answer is that of one peer: it says how many others have the same job table.
+
+Exit codes: 0 nothing would change, or what would is listed (`result` in --json);
+1 the text has faults, or the update would be refused.";
+
+/// Differences shown; the rest is in the JSON.
+const DIFFERENCES_MAX: usize = 20;
+/// Tables shown; the rest is in the JSON.
+const TABLES_MAX: usize = 40;
+/// Digits of the table's digest shown: enough to compare by eye.
+const DIGEST_DIGITS: usize = 12;
+
+/// What submit --update would do; changes nothing
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(after_help = HELP)]
+pub struct Plan {
+    /// The job.
+    #[command(flatten)]
+    pub file: JobText,
+}
+
+impl PeerCommand for Plan {
+    type Answer = PlanView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/plan")];
+    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+
+    const MAY_QUOTE_ROWS: bool = false;
+
+    fn access(&self) -> Access<'_> {
+        Access::to_ask(Role::Viewer, AccessScope::Text)
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], "").with_body(&self.file.text)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self {
+            file: request.job_text()?,
+        })
+    }
+
+    fn job_text(&mut self) -> Option<&mut JobText> {
+        Some(&mut self.file)
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<PlanView, CommandError> {
+        let spec = self.file.parse().await?;
+        let (table, view) = (peer.jobs().view(), peer.view());
+        let old = table.get(&spec.name).filter(|record| record.is_alive());
+        let old = old.map(AsRef::as_ref);
+        let mut plan = plan_view(&spec, old, &view, table.root(), peer.name());
+        let before = old.and_then(|old| spec_with_progress(old, &view));
+        let (mut tables, planned) = tokio::join!(planned_tables(peer.me(), &spec), async {
+            match &before {
+                Some(before) => Some(planned_tables(peer.me(), before).await),
+                None => None,
+            }
+        });
+        let scope = before.as_ref().map(JobSpec::scope);
+        if let (Some(scope), Some(planned)) = (&scope, planned) {
+            tables.compare(scope, &spec, planned);
+        }
+        // If the source could not be asked, the tables are those that the text names.
+        let own = if tables.own.is_empty() {
+            Own::named(&spec)
+        } else {
+            tables.own.clone()
+        };
+        if let Some(scope) = &scope {
+            plan.faults.extend(shared_copied_again(peer, scope, &spec, &own).await);
+        }
+        let others = job_clashes(peer, &spec, &own).await;
+        let json = serde_json::to_value(&spec).expect("a spec has only text keys");
+        let begins = old.is_none_or(|old| update_recheck(old, &json, &view) == Recheck::Everything);
+        let mut plan = plan.with_tables(tables).with_other_jobs(others, begins);
+        // The check reads rows, which a viewer may not.
+        if let Some(old) = old.filter(|_| plan.result == PlanResult::Update && peer.caller().may(Role::Operator))
+            && let Err(refusal) = check_update(peer, old, &spec).await
+        {
+            (plan.result, plan.faults) = (PlanResult::Refused, refusal.faults.0);
+        }
+        Ok(plan)
+    }
+}
+
+/// Answer of `plan`: what `submit --update` of the same text would do, as one peer sees it. Nothing was changed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PlanView {
+    /// The job's name.
+    pub name: String,
+    /// Name of the peer that looked.
+    pub as_seen_by: String,
+    /// What a submit would come to.
+    pub result: PlanResult,
+    /// Version of the job's text now; `None` if there is no such job.
+    pub version: Option<u64>,
+    /// A live peer runs it now.
+    pub running: bool,
+    /// What differs from the job as it is, the costliest first. Empty for a new job.
+    pub differences: Vec<DifferenceView>,
+    /// Every peer's verdict, per task.
+    pub placement: Vec<PlacementView>,
+    /// How many peers have each verdict, and the choice, per task.
+    pub placement_summary: Vec<PlacementSummaryView>,
+    /// The job table that was looked at.
+    pub table: TableDigestView,
+    /// The tables as the source has them now, each with where it goes; `None` if they are not known.
+    #[serde(default)]
+    pub tables: Option<Vec<TablePlan>>,
+    /// Why they are not known, or why the job would fail with them.
+    #[serde(default)]
+    pub tables_faults: Vec<Fault>,
+    /// Findings about other jobs that write into the same tables of the target.
+    #[serde(default)]
+    pub other_jobs: Vec<Finding>,
+    /// Why the submit would be refused; empty when it would not.
+    pub faults: Vec<Fault>,
+}
+
+impl PlanView {
+    /// The same with what the source has.
+    #[must_use]
+    pub fn with_tables(self, plan: TablesPlan) -> Self {
+        Self {
+            tables: plan.tables,
+            tables_faults: plan.faults,
+            ..self
+        }
+    }
+
+    /// The same with findings about other jobs. One that fails is a refusal for a job that begins in its tables.
+    #[must_use]
+    pub fn with_other_jobs(mut self, findings: Vec<Finding>, begins: bool) -> Self {
+        self.other_jobs = findings;
+        if begins {
+            self.faults.extend(faults(&self.other_jobs, Severity::Fail).0);
+        }
+        if !self.faults.is_empty() {
+            self.result = PlanResult::Refused;
+        }
+        self
+    }
+}
+
+/// What a submit would come to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PlanResult {
+    /// A new job.
+    Create,
+    /// The same content is there already.
+    Unchanged,
+    /// The next version of a known job.
+    Update,
+    /// It would be turned down; the faults have the reasons.
+    Refused,
+}
+
+/// One difference between the job as it is and as it would be.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DifferenceView {
+    /// The key that differs, such as `link.rate_bytes`.
+    pub path: String,
+    /// What changes.
+    pub text: String,
+    /// `live`, `restart`, `copy_tables`, `new_copy` or `refused`.
+    pub impact: String,
+    /// What the impact means for this key.
+    pub note: String,
+}
+
+/// How far the peers agree on the job table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableDigestView {
+    /// Digest of the whole table of the peer that looked.
+    pub digest: String,
+    /// Live peers whose table has this digest, that peer included.
+    pub agree: u64,
+    /// Live peers in all.
+    pub peers: u64,
+}
+
+/// What a submit of `spec` would do to `old`; `root` is the digest of this peer's job table.
+fn plan_view(spec: &JobSpec, old: Option<&JobRecord>, view: &ClusterView, root: &str, as_seen_by: &str) -> PlanView {
+    let seen = old.map(|record| JobSummary::new(record, view));
+    let standing = seen.as_ref().map_or(UpdateBase::Fresh, standing);
+    let json = serde_json::to_value(spec).expect("a spec has only text keys");
+    let found = old.map_or_else(Vec::new, |old| update_of(old, &json, standing));
+    let faults = refusals(&spec.name.0, &found);
+    let claim = seen.as_ref().and_then(|seen| seen.claim);
+    let (owner, source) = (claim.map(|claim| &claim.owner), claim.and_then(|claim| claim.source.as_ref()));
+    let placed = Placed::of(spec, &view.roster, owner, source);
+    PlanView {
+        name: spec.name.0.clone(),
+        as_seen_by: as_seen_by.to_owned(),
+        result: match (old, found.is_empty(), faults.is_empty()) {
+            (None, ..) => PlanResult::Create,
+            (Some(_), _, false) => PlanResult::Refused,
+            (Some(_), true, true) => PlanResult::Unchanged,
+            (Some(_), false, true) => PlanResult::Update,
+        },
+        version: old.map(JobRecord::version),
+        running: standing == UpdateBase::Running,
+        differences: found.into_iter().map(difference).collect(),
+        placement: placement_rows(&placed),
+        placement_summary: placement_summary(&placed, &view.roster, owner, source),
+        table: digest(view, root),
+        tables: None,
+        tables_faults: Vec::new(),
+        other_jobs: Vec::new(),
+        faults,
+    }
+}
+
+fn standing(seen: &JobSummary<'_>) -> UpdateBase {
+    match (&seen.record.claim, &seen.claim, &seen.effective) {
+        (None, ..) => UpdateBase::Fresh,
+        (Some(_), Some(_), Effective::Run(_)) => UpdateBase::Running,
+        _ => UpdateBase::Idle,
+    }
+}
+
+/// What keeps an update with these differences from being taken, one fault for each; empty: it is taken.
+fn refusals(job: &str, differences: &[Difference]) -> Vec<Fault> {
+    let costly = differences.iter().filter(|found| found.impact.is_refused());
+    let fault = |found: &Difference| {
+        let new_job = format!("`peer purge {job}`, then submit it again, or give it another name");
+        let (code, expected, fix) = match found.path.as_str() {
+            "source.endpoint.host" | "source.endpoint.port" => ("PEER1705", "the source whose rows it has applied", new_job),
+            "sink.endpoint.host" | "sink.endpoint.port" => {
+                let fix = format!("`peer stop {job}`, then submit the update, then `peer resume {job}`");
+                ("PEER1711", "a job that does not run", fix)
+            }
+            _ => ("PEER1711", "what its progress in the target was made with", new_job),
+        };
+        Fault::new(code, format!("job {job}"), found.text.clone(), expected, fix)
+    };
+    costly.map(fault).collect()
+}
+
+fn difference(found: Difference) -> DifferenceView {
+    DifferenceView {
+        path: found.path,
+        text: found.text,
+        impact: found.impact.as_str().to_owned(),
+        note: found.note.to_owned(),
+    }
+}
+
+fn digest(view: &ClusterView, root: &str) -> TableDigestView {
+    let live: Vec<_> = view.facts.iter().filter(|peer| peer.is_live()).collect();
+    // What this peer gossips of itself may be half a second old; it agrees with itself all the same.
+    let agree = live
+        .iter()
+        .filter(|peer| peer.is_self || peer.table_root.as_deref() == Some(root));
+    TableDigestView {
+        digest: root.to_owned(),
+        agree: agree.count() as u64,
+        peers: live.len() as u64,
+    }
+}
+
+/// Runs the checks of the databases again if an update affects them, and refuses it if one fails. Returns what an operator
+/// should know. An update that is refused for another reason needs no look.
+pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
+    let (json, view) = (serde_json::to_value(spec).expect("a spec has only text keys"), peer.view());
+    if !update_faults(old, &json, &view).is_empty() {
+        return Ok(Vec::new());
+    }
+    let recheck = update_recheck(old, &json, &view);
+    if recheck == Recheck::None {
+        return Ok(Vec::new());
+    }
+    let checks = check_job(peer, spec, true).await;
+    warnings_or_refusal(match recheck {
+        Recheck::None | Recheck::Everything => checks,
+        Recheck::Databases => checks.of_going_on(),
+        Recheck::Tables => checks.of_other_tables(),
+    })
+}
+
+/// Returns the warnings of a check, or refuses with its failures.
+pub(super) fn warnings_or_refusal(checks: Checks) -> Result<Vec<CheckLine>, CommandError> {
+    let refusals = checks.refusals();
+    if refusals.is_empty() {
+        Ok(checks.remarks())
+    } else {
+        Err(CommandError::invalid(refusals))
+    }
+}
+
+/// What has to be looked at before `old` gets the text `new`.
+#[must_use]
+pub fn update_recheck(old: &JobRecord, new: &Value, view: &ClusterView) -> Recheck {
+    let standing = standing(&JobSummary::new(old, view));
+    recheck(&update_of(old, new, standing), standing)
+}
+
+/// What keeps `old` from getting the text `new`, as far as this peer sees; empty: nothing.
+#[must_use]
+pub fn update_faults(old: &JobRecord, new: &Value, view: &ClusterView) -> Vec<Fault> {
+    let standing = standing(&JobSummary::new(old, view));
+    refusals(&old.name.0, &update_of(old, new, standing))
+}
+
+fn update_of(old: &JobRecord, new: &Value, standing: UpdateBase) -> Vec<Difference> {
+    let (entry, new) = (old.newest_spec().map(|(_, entry)| entry), with_orders(new.clone(), old));
+    entry.map_or_else(Vec::new, |entry| differences(&entry.spec, &new, standing))
+}
+
+/// The job as it is, if its target may hold something of it.
+pub(super) fn spec_with_progress(old: &JobRecord, view: &ClusterView) -> Option<JobSpec> {
+    let has_progress = standing(&JobSummary::new(old, view)) != UpdateBase::Fresh;
+    let (_, entry) = old.newest_spec().filter(|_| has_progress)?;
+    // One that this version cannot read is compared by nobody here.
+    serde_json::from_value(entry.spec.clone()).ok()
+}
+
+impl AnswerText for PlanView {
+    fn text(&self, width: u16) -> String {
+        let mut text = String::new();
+        put(&mut text, "plan", &format!("{}, as seen by {}", self.name, self.as_seen_by));
+        put_wrapped(&mut text, "result", &result(self), width);
+        for difference in self.differences.iter().take(DIFFERENCES_MAX) {
+            let words = format!("{}: {}", impact(&difference.impact), difference.text);
+            put_wrapped(&mut text, "change", &words, width);
+            put_wrapped(&mut text, "", &difference.note, width);
+        }
+        let more = self.differences.len().saturating_sub(DIFFERENCES_MAX);
+        if more > 0 {
+            put(&mut text, "", &format!("and {more} more"));
+        }
+        let digest: String = self.table.digest.chars().take(DIGEST_DIGITS).collect();
+        let (agree, peers) = (self.table.agree, self.table.peers);
+        put_wrapped(
+            &mut text,
+            "table",
+            &format!("job table {digest}; {agree} of {peers} live peers have the same"),
+            width,
+        );
+        tables(&mut text, self, width);
+        text.push('\n');
+        text.push_str(&placement_text(&self.placement, &self.placement_summary, width));
+        text
+    }
+
+    fn refusal(&self) -> Option<Faults> {
+        (!self.faults.is_empty()).then(|| Faults(self.faults.clone()))
+    }
+}
+
+/// The tables of the source with where they go, or why they are not known.
+fn tables(text: &mut String, view: &PlanView, width: u16) {
+    for fault in &view.tables_faults {
+        let words = format!("{} {}: {}; {}", fault.code, fault.object, fault.found, fault.fix);
+        put_wrapped(text, "tables", &words, width);
+    }
+    let of_plan = view.tables.as_deref().unwrap_or_default();
+    effects(text, of_plan, width);
+    let is_left = |table: &&TablePlan| table.effect != Some(ScopeEffect::Leaves);
+    let all: Vec<&TablePlan> = of_plan.iter().filter(is_left).collect();
+    let mut label = "tables";
+    for table in all.iter().take(TABLES_MAX) {
+        put_wrapped(text, std::mem::take(&mut label), &way(table), width);
+    }
+    let more = all.len().saturating_sub(TABLES_MAX);
+    if more > 0 {
+        put(text, "", &format!("and {more} more"));
+    }
+    for finding in &view.other_jobs {
+        let Finding {
+            id,
+            severity,
+            found,
+            expected,
+            fix,
+            ..
+        } = finding;
+        put_wrapped(text, "jobs", &format!("{} {id}: {found}", severity.as_str()), width);
+        if *severity > Severity::Ok {
+            put_wrapped(text, "", &format!("expected {expected}; {fix}"), width);
+        }
+    }
+}
+
+/// Which tables an update copies, with how many rows, which it lets go, and how many stream on.
+fn effects(text: &mut String, tables: &[TablePlan], width: u16) {
+    let of = |wanted: ScopeEffect| tables.iter().filter(move |table| table.effect == Some(wanted));
+    let copied: Vec<&TablePlan> = of(ScopeEffect::Comes).chain(of(ScopeEffect::CopiedAgain)).collect();
+    let leaving: Vec<&str> = of(ScopeEffect::Leaves).map(|table| table.source.as_str()).collect();
+    if copied.is_empty() && leaving.is_empty() {
+        return;
+    }
+    let rows = |table: &TablePlan| match table.rows_estimate {
+        Some(rows) => format!("about {} rows", count(rows)),
+        None => "nobody knows how many rows".to_owned(),
+    };
+    let mut label = "copied";
+    for table in copied.iter().take(TABLES_MAX) {
+        let why = if table.effect == Some(ScopeEffect::Comes) {
+            "new"
+        } else {
+            "again"
+        };
+        put_wrapped(
+            text,
+            std::mem::take(&mut label),
+            &format!("{} ({why}), {}", table.source, rows(table)),
+            width,
+        );
+    }
+    if copied.len() > 1 {
+        let all = copied.iter().filter_map(|table| table.rows_estimate).sum();
+        put_wrapped(
+            text,
+            "",
+            &format!("{} tables, about {} rows in all", copied.len(), count(all)),
+            width,
+        );
+    }
+    if !leaving.is_empty() {
+        let shown = leaving.iter().take(TABLES_MAX).copied().collect::<Vec<_>>().join(", ");
+        put_wrapped(text, "leaving", &format!("{shown}; their rows on the target stay"), width);
+    }
+    put(
+        text,
+        "others",
+        &format!("{} tables stream on", of(ScopeEffect::Stays).count()),
+    );
+}
+
+/// `shop.orders -> shop_dr.orders (id, total as amount) where id < 10`.
+fn way(table: &TablePlan) -> String {
+    let mut words = match &table.topic {
+        Some(topic) => format!("{} -> topic {topic}", table.source),
+        None => format!("{} -> {}", table.source, table.target),
+    };
+    let column = |column: &ColumnPlan| match column.source == column.target {
+        true => column.source.clone(),
+        false => format!("{} as {}", column.source, column.target),
+    };
+    if !table.columns.is_empty() {
+        let columns: Vec<String> = table.columns.iter().map(column).collect();
+        words.push_str(&format!(" ({})", columns.join(", ")));
+    }
+    if let Some(filter) = &table.filter {
+        words.push_str(&format!(" where {filter}"));
+    }
+    words
+}
+
+fn result(view: &PlanView) -> String {
+    let version = view.version.unwrap_or(0);
+    let runs = if view.running { ", which runs," } else { "" };
+    match view.result {
+        PlanResult::Create => "a new job; `peer submit` takes it".to_owned(),
+        PlanResult::Unchanged => format!("nothing would change: version {version} has this content"),
+        PlanResult::Update => {
+            let count = view.differences.len();
+            let s = if count == 1 { "" } else { "s" };
+            format!("version {version}{runs} would change in {count} place{s}; `peer submit --update` does it")
+        }
+        PlanResult::Refused if view.version.is_none() => "the job would not be taken: `peer submit` refuses it".to_owned(),
+        PlanResult::Refused => format!("version {version}{runs} would not be changed: the update is refused"),
+    }
+}
+
+/// The text for a class; a newer peer's class stays as it is.
+fn impact(word: &str) -> &str {
+    let known = Impact::ALL.into_iter().find(|impact| impact.as_str() == word);
+    known.map_or(word, |impact| impact.text())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::commands::placement::PlacementTotalsView;
+    use crate::config::job::parse_job;
+    use crate::core::ids::{Epoch, JobInstanceId, JobName, NodeId};
+    use crate::core::job::operations::{self as operations, Actor, Written};
+    use crate::core::job::record::Claim;
+    use crate::core::member::{Member, MemberState};
+    use crate::gossip::view::PeerFacts;
+
+    fn spec(source: &str, rate: &str) -> JobSpec {
+        let text = format!(
+            "name = \"orders\"\n[source]\nhost = \"{source}\"\nuser = \"u\"\npassword = \"\"\n[sink]\nhost = \"b\"\nuser = \"u\"\n\
+             password = \"\"\n[[sink.constraint]]\nattribute = \"${{node.datacenter}}\"\nvalue = \"beijing\"\n\
+             [link]\nrate = \"{rate}\"\n[[tables]]\nschema = \"s\"\ntable = \"t\"\n"
+        );
+        parse_job(&text).expect("a valid job")
+    }
+
+    fn submitted(spec: &JobSpec) -> JobRecord {
+        let mut actor = Actor {
+            id: "a".into(),
+            next: 1,
+            author: "a person".into(),
+            at: "t".into(),
+        };
+        let json = serde_json::to_value(spec).expect("json");
+        match operations::submit(None, &JobName("orders".into()), json, JobInstanceId("1".into()), &mut actor) {
+            Ok(Written::Changed(record)) => record,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn claimed(record: &JobRecord, owner: &str) -> JobRecord {
+        let claim = Claim {
+            incarnation: record.incarnation,
+            owner: NodeId(owner.into()),
+            epoch: Epoch(1),
+            ..Claim::default()
+        };
+        operations::claim(record, claim)
+    }
+
+    /// bj-1 is this peer, bj-2 has another table, sh-1 is dead.
+    fn view() -> ClusterView {
+        let peers = [
+            ("bj-1", "beijing", "root", MemberState::Alive),
+            ("bj-2", "beijing", "other", MemberState::Alive),
+            ("sh-1", "shanghai", "root", MemberState::Dead),
+        ];
+        let member = |(name, datacenter, _, state): (&str, &str, &str, MemberState)| Member {
+            id: NodeId(name.into()),
+            name: name.into(),
+            datacenter: datacenter.into(),
+            capacity: 8,
+            is_self: name == "bj-1",
+            state,
+            ..Member::default()
+        };
+        let facts = |(name, _, root, state): (&str, &str, &str, MemberState)| PeerFacts {
+            id: NodeId(name.into()),
+            address: "127.0.0.1:1".parse().expect("an address"),
+            state,
+            leaving: None,
+            table_root: Some(root.into()),
+            access_root: None,
+            tasks: Vec::new(),
+            is_self: name == "bj-1",
+        };
+        ClusterView {
+            roster: Arc::new(peers.map(member).to_vec()),
+            facts: Arc::new(peers.map(facts).to_vec()),
+        }
+    }
+
+    fn plan(spec: &JobSpec, old: Option<&JobRecord>) -> PlanView {
+        plan_view(spec, old, &view(), "root", "bj-1")
+    }
+
+    #[test]
+    fn a_new_job_has_a_place_and_no_differences() {
+        let plan = plan(&spec("a", "0"), None);
+        assert_eq!((plan.result, plan.version, plan.running), (PlanResult::Create, None, false));
+        assert!(plan.differences.is_empty() && plan.faults.is_empty());
+        assert_eq!((plan.table.agree, plan.table.peers), (1, 2), "a dead peer does not count");
+        let sink = plan
+            .placement_summary
+            .iter()
+            .find(|task| task.task == "sink")
+            .expect("the sink");
+        assert_eq!((sink.totals.eligible, sink.totals.dead), (2, 1));
+        assert_eq!(sink.why, "the best of the 2 that may");
+        assert!(sink.chosen.is_some() && sink.score.is_some() && sink.running.is_none());
+        assert_eq!(plan.placement.len(), 6, "every peer for both tasks");
+    }
+
+    #[test]
+    fn the_same_content_changes_nothing_and_another_says_what_it_costs() {
+        let old = claimed(&submitted(&spec("a", "0")), "bj-2");
+        assert_eq!(plan(&spec("a", "0"), Some(&old)).result, PlanResult::Unchanged);
+        let plan = plan(&spec("a", "3 MB/s"), Some(&old));
+        assert_eq!((plan.result, plan.version, plan.running), (PlanResult::Update, Some(1), true));
+        assert_eq!(plan.differences.len(), 1);
+        assert_eq!(
+            (plan.differences[0].path.as_str(), plan.differences[0].impact.as_str()),
+            ("link.rate_bytes", "live")
+        );
+        let sink = plan
+            .placement_summary
+            .iter()
+            .find(|task| task.task == "sink")
+            .expect("the sink");
+        assert_eq!(sink.running.as_deref(), Some("bj-2"));
+    }
+
+    #[test]
+    fn a_plan_and_a_submit_refuse_the_same() {
+        let old = claimed(&submitted(&spec("a", "0")), "bj-2");
+        let mut other_tables = spec("a", "0");
+        other_tables.tables[0].table = "u".into();
+        let mut other_target = spec("a", "0");
+        other_target.sink.endpoint_mut().port = 1;
+        let cases = [
+            (spec("a", "3 MB/s"), None),
+            (spec("c", "0"), Some("PEER1705")),
+            (other_tables, None),
+            (other_target, Some("PEER1711")),
+        ];
+        for (spec, code) in cases {
+            let plan = plan(&spec, Some(&old));
+            let json = serde_json::to_value(&spec).expect("json");
+            assert_eq!(plan.faults, update_faults(&old, &json, &view()));
+            assert_eq!(plan.faults.first().map(|fault| fault.code.as_str()), code);
+            assert_eq!(plan.result == PlanResult::Refused, code.is_some());
+        }
+    }
+
+    #[test]
+    fn each_refused_field_is_shown_with_what_to_do() {
+        let spec = serde_json::to_value(spec("a", "0")).expect("json");
+        let faults = |new: &Value, standing| refusals("orders", &differences(&spec, new, standing));
+        let mut new = spec.clone();
+        new["tables"] = serde_json::json!([{"schema": "s", "table": "u"}]);
+        new["sink"]["meta_schema"] = "other".into();
+        new["source"]["start"] = "now".into();
+        new["link"]["batch_bytes"] = 9.into();
+        for standing in [UpdateBase::Running, UpdateBase::Idle] {
+            let found = faults(&new, standing);
+            let codes: Vec<&str> = found.iter().map(|fault| fault.code.as_str()).collect();
+            assert_eq!(codes, ["PEER1711", "PEER1711"]);
+            assert!(
+                found[0].found.contains("meta_schema") && found[1].fix.contains("peer purge orders"),
+                "{found:?}"
+            );
+        }
+        assert!(faults(&new, UpdateBase::Fresh).is_empty());
+        let mut moved = spec.clone();
+        moved["sink"]["endpoint"]["host"] = "c".into();
+        assert!(faults(&moved, UpdateBase::Running)[0].fix.contains("peer stop orders"));
+        assert!(faults(&moved, UpdateBase::Idle).is_empty());
+    }
+
+    #[test]
+    fn another_source_is_refused_once_the_job_was_owned() {
+        let old = submitted(&spec("a", "0"));
+        assert_eq!(plan(&spec("c", "0"), Some(&old)).result, PlanResult::Update);
+        let plan = plan(&spec("c", "0"), Some(&claimed(&old, "sh-1")));
+        assert_eq!((plan.result, plan.running), (PlanResult::Refused, false), "its owner is dead");
+        assert_eq!(plan.faults[0].code, "PEER1705");
+        assert_eq!(plan.differences[0].impact, "refused");
+    }
+
+    fn answer() -> PlanView {
+        PlanView {
+            name: "orders".into(),
+            as_seen_by: "bj-1".into(),
+            result: PlanResult::Update,
+            version: Some(3),
+            running: true,
+            differences: vec![DifferenceView {
+                path: "tables".into(),
+                text: "tables: added s.t".into(),
+                impact: "copy_tables".into(),
+                note: "a note".into(),
+            }],
+            placement: ["bj-1", "bj-2"]
+                .map(|peer| PlacementView {
+                    task: "sink".into(),
+                    peer: peer.into(),
+                    verdict: "eligible".into(),
+                    rule: None,
+                    score: Some(0.5),
+                    affinity: None,
+                    spread: None,
+                })
+                .to_vec(),
+            placement_summary: vec![PlacementSummaryView {
+                task: "sink".into(),
+                chosen: Some("bj-1".into()),
+                score: Some(0.5),
+                running: None,
+                why: "the best of the 2 that may".into(),
+                totals: PlacementTotalsView {
+                    eligible: 2,
+                    dead: 1,
+                    ..PlacementTotalsView::default()
+                },
+            }],
+            table: TableDigestView {
+                digest: "0123456789abcdef".into(),
+                agree: 2,
+                peers: 3,
+            },
+            tables: Some(vec![TablePlan {
+                topic: None,
+                source: "shop.orders".into(),
+                target: "dr.orders".into(),
+                columns: vec![
+                    ColumnPlan {
+                        source: "id".into(),
+                        target: "id".into(),
+                    },
+                    ColumnPlan {
+                        source: "total".into(),
+                        target: "amount".into(),
+                    },
+                ],
+                filter: Some("id < 10".into()),
+                rows_estimate: Some(1_200_000),
+                effect: Some(ScopeEffect::Comes),
+            }]),
+            tables_faults: Vec::new(),
+            other_jobs: vec![Finding::bad(
+                Severity::Fail,
+                "PEER1826",
+                "other jobs",
+                "job old writes s.t",
+                "one job",
+                "purge it",
+            )],
+            faults: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn the_screen_says_result_cost_table_place_and_totals() {
+        let text = answer().text(80);
+        for expected in [
+            "orders, as seen by bj-1",
+            "version 3, which runs, would change in 1 place; `peer submit --update` does it",
+            "copies what changed: tables: added s.t",
+            "copied shop.orders (new), about 1.2M rows",
+            "job table 0123456789ab; 2 of 3 live peers have the same",
+            "tables shop.orders -> dr.orders (id, total as amount) where id < 10",
+            "jobs FAIL PEER1826: job old writes s.t expected one job; purge it",
+            "bj-1*",
+            "2 eligible, 1 dead; *bj-1 (score 0.500): the best of the 2 that may",
+        ] {
+            assert!(
+                text.split_whitespace().collect::<Vec<_>>().join(" ").contains(expected),
+                "{expected}: {text}"
+            );
+        }
+        assert!(!text.contains("bj-2*"), "{text}");
+        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+    }
+
+    #[test]
+    fn each_result_has_its_words() {
+        let words = |result| {
+            let mut view = answer();
+            view.result = result;
+            super::result(&view)
+        };
+        assert!(words(PlanResult::Create).contains("a new job"));
+        assert!(words(PlanResult::Unchanged).contains("nothing would change"));
+        assert!(words(PlanResult::Refused).contains("refused"));
+        let mut new = answer();
+        (new.result, new.version) = (PlanResult::Refused, None);
+        assert!(super::result(&new).contains("would not be taken"));
+    }
+}

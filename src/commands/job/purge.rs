@@ -1,0 +1,107 @@
+//! `purge`: forget a job and its progress, in the job table and in the target.
+
+use clap::Args;
+use serde::Deserialize;
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::JobTableChange;
+use crate::actors::requests::job_overlap::paired_with;
+use crate::actors::requests::target_commands::purge_target;
+use crate::commands::PeerCommand;
+use crate::commands::arguments::job_name;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job::holds::hold_until_resume;
+use crate::commands::job_change::refuse_during_switch;
+use crate::commands::job_change::{ChangeView, change_job, living_job};
+use crate::commands::target::{TargetView, endpoint, not_done, readable_spec};
+use crate::core::access::role::Role;
+use crate::core::ids::JobName;
+use crate::core::job::pair;
+
+/// Forget a job and its progress; your tables and rows stay
+#[derive(Clone, Debug, PartialEq, Args, Deserialize)]
+#[command(after_help = "Example: peer purge orders --yes")]
+#[serde(deny_unknown_fields)]
+pub struct Purge {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    #[serde(skip)]
+    pub job: JobName,
+    /// Do not ask; the shell cannot ask and needs it
+    #[arg(long)]
+    #[serde(skip)]
+    pub yes: bool,
+    /// Delete the job's progress in the target from the asked peer, which need not have owned the job. Only peer's own notes in `peer_meta`
+    /// are deleted: the tables that the job has written stay with all their rows
+    #[arg(long)]
+    #[serde(default)]
+    pub target: bool,
+}
+
+impl PeerCommand for Purge {
+    type Answer = ChangeView;
+
+    const ROUTES: &'static [Route] = &[Route::delete("/v1/jobs/{name}")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_flag("target", self.target)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self {
+            job: request.job()?,
+            yes: true,
+            ..request.query("?target=true")?
+        })
+    }
+
+    fn check_for_shell(&self) -> Result<(), CommandError> {
+        if self.yes {
+            return Ok(());
+        }
+        Err(CommandError::usage(
+            "`purge`",
+            "no `--yes`: the job and its progress would be forgotten",
+            "`purge JOB --yes`",
+            "type `help purge` for its flags",
+        ))
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
+        refuse_during_switch(&*living_job(peer, &self.job)?)?;
+        if let Some(other) = paired_with(&peer.jobs().view(), &self.job).find(|other| other.holds.is_empty()) {
+            return Err(CommandError::exists(pair::still_needed(&self.job, &other.name)));
+        }
+        if self.target {
+            return purge_with_target(peer, &self.job).await;
+        }
+        change_job(peer, &self.job, JobTableChange::Purge, "purge", None).await
+    }
+}
+
+/// Deletes the job's rows in the target before the job is forgotten, so that a target out of reach leaves a job to ask about.
+async fn purge_with_target(peer: &PeerHandle, job: &JobName) -> Result<ChangeView, CommandError> {
+    hold_until_resume(peer, job, "purge --target").await?;
+    let record = living_job(peer, job)?;
+    let sink = readable_spec(&record)?.sink.kind;
+    let left = "the job is held and not forgotten";
+    let forgot = purge_target(peer, &record, &sink).await;
+    let forgot = forgot.map_err(|error| not_done(job, &sink, left, ("purge", "--target"), error))?;
+    let purged = change_job(peer, job, JobTableChange::Purge, "purge", None).await?;
+    let target = TargetView {
+        endpoint: endpoint(&sink),
+        ended_epoch: None,
+        ended_owner: None,
+        forgot,
+    };
+    Ok(ChangeView {
+        target: Some(target),
+        ..purged
+    })
+}

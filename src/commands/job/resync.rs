@@ -1,0 +1,241 @@
+//! `resync`: copy tables of a job again, while the others stream on.
+//!
+//! The order is a new version of the job's text, so that it reaches whichever peer runs the sink, and the target remembers which orders it has
+//! carried out (`core::scope::job_scope`).
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::JobTableChange;
+use crate::actors::requests::job_overlap::writers_of_cluster;
+use crate::actors::requests::table_plan::job_tables;
+use crate::commands::PeerCommand;
+use crate::commands::arguments::{job_name, table_name};
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job::submit::{SubmitView, next_version};
+use crate::commands::job_change::living_job;
+use crate::commands::target::readable_spec;
+use crate::core::access::role::Role;
+use crate::core::check::overlap::{Certainty, OverlappingTable, Own};
+use crate::core::fault::{Fault, Faults};
+use crate::core::ids::JobName;
+use crate::core::job::spec::JobSpec;
+use crate::core::scope::job_scope::{JobScope, ScopeEffect};
+use crate::core::scope::selection::choose_one;
+use crate::core::table::schema::TableName;
+
+/// What `help resync` says beyond the flags.
+const HELP: &str = "\
+Example: peer resync orders --table shop.items --yes
+
+The rows of the source take the place of those on the target, range by range, so
+the table is never empty; rows that the source does not have go. A table with a
+second unique key, or without a key, is emptied first. `peer status` shows how
+far the copy is. All other tables stream on.";
+
+/// Copy a table again while the rest streams
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(after_help = HELP)]
+pub struct Resync {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    pub job: JobName,
+    /// A table, by its name on the source; may be repeated
+    #[arg(long = "table", value_name = "SCHEMA.TABLE", value_parser = table_name, required = true)]
+    pub tables: Vec<TableName>,
+    /// Do not ask; the shell cannot ask and needs it
+    #[arg(long)]
+    pub yes: bool,
+}
+
+/// The body of the request.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ResyncBody {
+    tables: Vec<String>,
+}
+
+impl PeerCommand for Resync {
+    type Answer = SubmitView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/resync")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        let body = ResyncBody {
+            tables: self.tables.iter().map(ToString::to_string).collect(),
+        };
+        let json = serde_json::to_string(&body).expect("strings always serialize");
+        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_body(&json)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        let expected = "{\"tables\": [\"SCHEMA.TABLE\"]}";
+        let body: ResyncBody =
+            serde_json::from_slice(&request.body).map_err(|error| request.unfit_body(&error.to_string(), expected))?;
+        if body.tables.is_empty() {
+            return Err(request.unfit_body("no table", expected));
+        }
+        Ok(Self {
+            job: request.job()?,
+            tables: body.tables.iter().map(|table| table_name(table)).collect::<Result<_, _>>()?,
+            yes: true,
+        })
+    }
+
+    fn check_for_shell(&self) -> Result<(), CommandError> {
+        if self.yes {
+            return Ok(());
+        }
+        Err(CommandError::usage(
+            "`resync`",
+            "no `--yes`: rows of the target would be replaced",
+            "`resync JOB --table SCHEMA.TABLE --yes`",
+            "type `help resync` for what becomes of them",
+        ))
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
+        let record = living_job(peer, &self.job)?;
+        let spec = readable_spec(&record)?;
+        let mut faults = unknown(&spec, &self.tables);
+        let own = job_tables(peer.me(), &spec).await;
+        let asked = self
+            .tables
+            .iter()
+            .filter_map(|table| choose_one(&spec.tables, &spec.selection, table));
+        let asked: Vec<Own> = asked.map(|chosen| Own::of(&chosen, None)).collect();
+        let writers = writers_of_cluster(peer.jobs(), &spec, &asked).await;
+        faults.extend(shared_tables(&spec, &asked, &own, &writers));
+        if !faults.is_empty() {
+            return Err(CommandError::invalid(Faults(faults)));
+        }
+        next_version(peer, &self.job, JobTableChange::Resync(self.tables)).await
+    }
+}
+
+/// The tables that an update from `before` to `next` would copy again although others write into them too. `tables` are those of `next`.
+pub(super) async fn shared_copied_again(peer: &PeerHandle, before: &JobScope, next: &JobSpec, tables: &[Own]) -> Vec<Fault> {
+    let again = copied_again(before, next, tables);
+    shared_tables(next, &again, tables, &writers_of_cluster(peer.jobs(), next, &again).await)
+}
+
+fn copied_again(before: &JobScope, next: &JobSpec, tables: &[Own]) -> Vec<Own> {
+    // No job file has the orders to copy a table again, and none of them ends with another text.
+    let after = JobScope::new(next.tables.clone(), next.selection.clone(), before.resyncs().clone());
+    let is_again = |own: &&Own| before.effect(&after, &own.source) == Some(ScopeEffect::CopiedAgain);
+    tables.iter().filter(is_again).cloned().collect()
+}
+
+/// Returns a fault for each table in `copied` that shares its table on the target with another writer. `all` are the tables of the job, `writers`
+/// those of other jobs.
+fn shared_tables(spec: &JobSpec, copied: &[Own], all: &[Own], writers: &[OverlappingTable]) -> Vec<Fault> {
+    let fault = |table: &Own| {
+        let sibling = all
+            .iter()
+            .find(|other| other.source != table.source && other.target == table.target);
+        let other = match sibling {
+            Some(sibling) => format!("table {}", sibling.source),
+            None if spec.has_loop_guard() => "the target's own site (loop = \"guard\")".to_owned(),
+            None if table.is_merged => "somebody else (merge = true)".to_owned(),
+            None if writers.iter().any(|writer| {
+                writer.certainty == Certainty::Writes && writer.target.eq_ignore_ascii_case(&table.target.to_string())
+            }) =>
+            {
+                "another job".to_owned()
+            }
+            None => return None,
+        };
+        Some(not_again(spec, table, &other))
+    };
+    copied.iter().filter_map(fault).collect()
+}
+
+fn not_again(spec: &JobSpec, table: &Own, other: &str) -> Fault {
+    Fault::new(
+        "PEER1743",
+        format!("table {}", table.source),
+        format!(
+            "{other} writes into {} too, and a new copy would delete those rows",
+            table.target
+        ),
+        "a table that only this job writes",
+        match spec.has_loop_guard() {
+            // Rows that are deleted on the target by hand would be deleted on the source too.
+            true => format!(
+                "keep its rule as it is, and mend differences with `peer verify {} --repair apply` (docs/two-way.md)",
+                spec.name
+            ),
+            false => format!(
+                "take the table out of job {}, delete its rows on the target by hand, and add it again",
+                spec.name
+            ),
+        },
+    )
+}
+
+/// One fault for each table that the job does not choose.
+fn unknown(spec: &JobSpec, tables: &[TableName]) -> Vec<Fault> {
+    let is_unknown = |table: &&TableName| choose_one(&spec.tables, &spec.selection, table).is_none();
+    let fault = |table: &TableName| {
+        Fault::new(
+            "PEER1741",
+            format!("table {table}"),
+            format!("job {} does not choose it", spec.name),
+            "a table of the job, by its name on the source",
+            format!("`peer status {}` lists them; names are spelled as on the source", spec.name),
+        )
+    };
+    tables.iter().filter(is_unknown).map(fault).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::core::placement::ranking::tests::spec;
+    use crate::core::scope::merge::Rows;
+    use crate::core::scope::selection::{Renaming, Selection, TablePattern, TableRule};
+
+    #[test]
+    fn an_update_does_not_copy_a_table_again_that_others_write_too() {
+        let scope = |filter: &str| {
+            let rule = TableRule {
+                which: TablePattern {
+                    schema: "s".to_owned().into(),
+                    table: Some("t".to_owned().into()),
+                },
+                filter: Some(filter.to_owned()),
+                columns: Vec::new(),
+                to: Renaming::default(),
+                merge: true,
+            };
+            let selection = Selection {
+                rules: vec![rule],
+                ..Selection::default()
+            };
+            JobScope::new(Vec::new(), selection, BTreeMap::new())
+        };
+        let own = |is_merged| Own {
+            source: TableName::new("s", "t"),
+            target: TableName::new("s", "t"),
+            rows: Rows::default(),
+            key: None,
+            is_merged,
+        };
+        let faults = |before: &str, next: &str, is_merged| {
+            let next = spec("orders").with_scope(&scope(next));
+            shared_tables(&next, &copied_again(&scope(before), &next, &[own(is_merged)]), &[], &[]).len()
+        };
+        assert_eq!(faults("id < 10", "id < 20", true), 1);
+        assert_eq!(faults("id < 10", "id < 20", false), 0);
+        assert_eq!(faults("id < 10", "id < 10", true), 0, "it streams on");
+    }
+}

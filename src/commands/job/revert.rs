@@ -1,0 +1,73 @@
+//! `revert`: the next version of a job, with the text of an earlier one.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde::Deserialize;
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::JobTableChange;
+use crate::commands::arguments::job_name;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job::plan::check_update;
+use crate::commands::job::submit::{SubmitView, next_version, refuse_update};
+use crate::commands::job_change::living_job;
+use crate::commands::known_databases::check_spec;
+use crate::commands::{CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::ids::JobName;
+use crate::core::job::spec::JobSpec;
+use crate::core::job::versions::spec_of;
+
+/// Make the next version from an earlier one
+#[derive(Clone, Debug, PartialEq, Args, Deserialize)]
+#[command(after_help = "Example: peer revert orders 2")]
+#[serde(deny_unknown_fields)]
+pub struct Revert {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    #[serde(skip)]
+    pub job: JobName,
+    /// One of those that `peer history` shows as kept
+    pub version: u64,
+}
+
+impl PeerCommand for Revert {
+    type Answer = SubmitView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/revert")];
+    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+
+    fn access(&self) -> Access<'_> {
+        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], &self.job.0).with("version", self.version)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        Ok(Self {
+            job: request.job()?,
+            ..request.query("?version=2")?
+        })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
+        let old = living_job(peer, &self.job)?;
+        let mut warnings = Vec::new();
+        if let Ok(wanted) = spec_of(&old, self.version) {
+            refuse_update(peer, &old, wanted).await?;
+            // One that this version cannot read is refused where it is to run.
+            if let Ok(spec) = serde_json::from_value::<JobSpec>(wanted.clone()) {
+                // An admin may have taken the job away from the databases of that version.
+                let spec = check_spec(peer, spec, true).await?;
+                warnings = check_update(peer, &old, &spec).await?;
+            }
+        }
+        let reverted = next_version(peer, &self.job, JobTableChange::Revert(self.version)).await?;
+        Ok(SubmitView { warnings, ..reverted })
+    }
+}

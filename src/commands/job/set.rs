@@ -1,0 +1,88 @@
+//! `set`: the next version of a job, with other settings.
+
+use clap::Args;
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::JobTableChange;
+use crate::commands::PeerCommand;
+use crate::commands::arguments::job_name;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job::submit::{SubmitView, check_references, next_version};
+use crate::commands::job_change::living_job;
+use crate::commands::target::readable_spec;
+use crate::config::job_set::parse_settings;
+use crate::core::access::role::Role;
+use crate::core::ids::JobName;
+
+/// Change what can change while a job runs
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(
+    after_help = "Example: peer set orders link.rate=\"10 MB/s\" apply.group_transactions=500\n\n\
+    Keys: link.rate, link.batch_bytes, link.batch_delay, apply.group_transactions, apply.group_bytes,\n\
+    apply.check, sink.on_conflict"
+)]
+pub struct Set {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    pub job: JobName,
+    /// What to set
+    #[arg(required = true, value_name = "KEY=VALUE")]
+    pub settings: Vec<String>,
+}
+
+impl PeerCommand for Set {
+    type Answer = SubmitView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/set")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+    }
+
+    /// A setting that is refused may be a password, and viewers read the audit.
+    fn typed(&self) -> Option<String> {
+        let keys = self
+            .settings
+            .iter()
+            .filter_map(|setting| Some(format!("{}=…", setting.split_once('=')?.0)));
+        parse_settings(&self.settings)
+            .is_err()
+            .then(|| Vec::from_iter(keys).join(" "))
+    }
+
+    /// The body has one setting per line.
+    fn to_request(&self) -> HttpRequest {
+        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_body(&self.settings.join("\n"))
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        let unfit = |found: &str| request.unfit_body(found, "one KEY=VALUE per line, such as `link.rate=10 MB/s`");
+        let text = std::str::from_utf8(&request.body).map_err(|error| unfit(&error.to_string()))?;
+        let settings: Vec<String> = text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
+        if settings.is_empty() {
+            return Err(unfit("nothing to set"));
+        }
+        Ok(Self {
+            job: request.job()?,
+            settings,
+        })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
+        let settings = parse_settings(&self.settings).map_err(CommandError::invalid)?;
+        let record = living_job(peer, &self.job)?;
+        if let Some(setting) = settings.iter().find(|setting| setting.is_about_conflicts()) {
+            readable_spec(&record)?
+                .require_mysql(&format!("`{setting}`"))
+                .map_err(CommandError::invalid)?;
+        }
+        if let Some((_, newest)) = record.newest_spec() {
+            let mut next = newest.spec.clone();
+            settings.iter().for_each(|setting| setting.put(&mut next));
+            check_references(peer, &next)?;
+        }
+        next_version(peer, &self.job, JobTableChange::Set(settings)).await
+    }
+}

@@ -1,0 +1,150 @@
+//! `skip`: leave out one transaction of the source, which cannot or must not be applied.
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::JobTableChange;
+use crate::commands::PeerCommand;
+use crate::commands::arguments::job_name;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::inspect::conflicts::inspect_target;
+use crate::commands::job_change::{ChangeView, change_job, living_job};
+use crate::core::access::role::Role;
+use crate::core::fault::Fault;
+use crate::core::ids::JobName;
+use crate::core::job::skip::REASON_CHARS_MAX;
+use crate::core::stream::gtid_set::{Gtid, GtidSet};
+
+/// What `help skip` says beyond the flags.
+const HELP: &str = "\
+Example: peer skip orders 3e11fa47-71ca-11e1-9e33-c80aa9429562:7 --reason \"known bad\"
+
+None of its rows is applied, and its GTID counts as done. It is kept in the
+job's history and in `peer conflicts`. A schema change without which later rows
+could not be applied is not left out. `peer resume` or `peer restart` gets the
+job going.";
+
+/// Leave out one transaction of the source
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(after_help = HELP)]
+pub struct SkipTransaction {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    pub job: JobName,
+    /// The transaction, UUID:NUMBER or UUID:TAG:NUMBER
+    #[arg(value_parser = one_gtid)]
+    pub gtid: Gtid,
+    /// Why, for those who read the history later
+    #[arg(long, value_name = "TEXT", value_parser = reason_text)]
+    pub reason: String,
+}
+
+/// The body of the request.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SkipBody {
+    gtid: String,
+    reason: String,
+}
+
+impl PeerCommand for SkipTransaction {
+    type Answer = ChangeView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/skip")];
+
+    fn access(&self) -> Access<'_> {
+        Access::to_change(Role::Operator, AccessScope::Job(&self.job))
+    }
+
+    fn typed(&self) -> Option<String> {
+        Some(format!("{}, because: {}", self.gtid, self.reason))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        let body = SkipBody {
+            gtid: self.gtid.to_string(),
+            reason: self.reason.clone(),
+        };
+        let json = serde_json::to_string(&body).expect("strings always serialize");
+        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_body(&json)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        let body: SkipBody = serde_json::from_slice(&request.body)
+            .map_err(|error| request.unfit_body(&error.to_string(), "{\"gtid\": \"UUID:NUMBER\", \"reason\": \"TEXT\"}"))?;
+        Ok(Self {
+            job: request.job()?,
+            gtid: one_gtid(&body.gtid)?,
+            reason: reason_text(&body.reason)?,
+        })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
+        let record = living_job(peer, &self.job)?;
+        if inspect_target(peer, &record).await?.executed.contains(&self.gtid) {
+            return Err(CommandError::exists(Fault::new(
+                "PEER1732",
+                format!("transaction {}", self.gtid),
+                "it is applied on the target already, or was skipped",
+                "one that is not applied yet",
+                format!("`peer status {}` shows where the job stands and what it waits for", self.job),
+            )));
+        }
+        let skip = JobTableChange::Skip(self.gtid, self.reason);
+        change_job(peer, &self.job, skip, "skip", None).await
+    }
+}
+
+fn reason_text(reason: &str) -> Result<String, CommandError> {
+    let reason = reason.trim();
+    let found = match reason.chars().count() {
+        0 => "none".to_owned(),
+        count if count > REASON_CHARS_MAX => format!("{count} characters"),
+        _ => return Ok(reason.to_owned()),
+    };
+    Err(CommandError::usage(
+        "reason",
+        &found,
+        &format!("a text of at most {REASON_CHARS_MAX} characters"),
+        "the reason is for those who read `peer history` later",
+    ))
+}
+
+/// Reads exactly one transaction.
+fn one_gtid(text: &str) -> Result<Gtid, CommandError> {
+    Gtid::parse(text.trim()).map_err(|error| {
+        let found = match GtidSet::parse(text) {
+            Ok(set) if set.count() != 1 => format!("`{text}`, {} transactions", set.count()),
+            _ => error.to_string(),
+        };
+        let fix = "peer skip orders 3e11fa47-71ca-11e1-9e33-c80aa9429562:7 --reason \"known bad\"";
+        CommandError::usage("GTID", &found, "one transaction, UUID:NUMBER or UUID:TAG:NUMBER", fix)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const UUID: &str = "3e11fa47-71ca-11e1-9e33-c80aa9429562";
+
+    #[test]
+    fn a_skip_is_one_transaction_and_a_reason() {
+        let gtid = one_gtid(&format!("{}:7", UUID.to_uppercase())).expect("one transaction");
+        assert_eq!(gtid.to_string(), format!("{UUID}:7"));
+        for (gtid, found) in [
+            ("7", "7"),
+            ("x:1-2", "hex digits"),
+            (&format!("{UUID}:1-3"), "3 transactions"),
+            (&format!("{UUID}:0"), "0"),
+        ] {
+            let refused = one_gtid(gtid).expect_err(gtid);
+            assert!(refused.to_string().contains(found), "{gtid}: {refused}");
+        }
+        assert_eq!(reason_text(" known ").expect("a reason"), "known");
+        assert!(reason_text(" ").is_err() && reason_text(&"x".repeat(300)).is_err());
+    }
+}

@@ -1,0 +1,364 @@
+//! `submit`: take a job, or the next version of one.
+//!
+//! A job that its databases cannot carry is refused with everything that `check` finds; one that lacks a peer is taken and waits.
+//! `set` and `revert` make a next version, too, and answer the same.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::{JobTableChange, JobTableError};
+use crate::actors::requests::check::check_job;
+use crate::actors::requests::job_overlap::reference_fault;
+use crate::actors::requests::table_plan::job_tables;
+use crate::actors::requests::target_commands::adopt_in_target;
+use crate::commands::arguments::JobText;
+use crate::commands::arguments::duration;
+use crate::commands::authorization::{Access, AccessScope};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job::check;
+use crate::commands::job::plan::{check_update, spec_with_progress, update_faults, warnings_or_refusal};
+use crate::commands::job::resync::shared_copied_again;
+use crate::commands::job_change::{living_job, refuse_during_switch, table_error};
+use crate::commands::target::not_done;
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::check::finding::Severity;
+use crate::core::check::report::{CheckLine, Side};
+use crate::core::fault::{Fault, Faults};
+use crate::core::ids::{Incarnation, JobId, JobInstanceId, JobName};
+use crate::core::job::merge::with_orders;
+use crate::core::job::operations::OperationError;
+use crate::core::job::record::JobRecord;
+use crate::core::job::spec::JobSpec;
+use crate::core::job::spec_diff::differences;
+
+/// Accept a job; --wait follows it until it streams
+#[derive(Clone, Debug, PartialEq, Args)]
+#[command(after_help = "Example: peer submit orders.toml --wait")]
+pub struct Submit {
+    /// The job.
+    #[command(flatten)]
+    pub file: JobText,
+    /// Follow the job until it streams
+    #[arg(long)]
+    pub wait: bool,
+    /// Longest wait; the job goes on after it
+    #[arg(long, default_value = "10m", value_parser = duration, requires = "wait", value_name = "TIME")]
+    pub timeout: Duration,
+    /// Make the next version when the job exists with another content
+    #[arg(long)]
+    pub update: bool,
+    /// Only when the present version is this one
+    #[arg(long, requires = "update", value_name = "N")]
+    pub expect_version: Option<u64>,
+    /// Resume from progress that another cluster or an earlier incarnation left in the target; ends its owner
+    #[arg(long)]
+    pub adopt: bool,
+    /// Take a new job without looking at its databases first
+    #[arg(long)]
+    pub no_check: bool,
+}
+
+/// Longest `--wait` unless another time is given.
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(600);
+
+/// The query of the request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SubmitQuery {
+    #[serde(default)]
+    update: bool,
+    expect_version: Option<u64>,
+    #[serde(default)]
+    adopt: bool,
+    check: Option<bool>,
+}
+
+impl PeerCommand for Submit {
+    type Answer = SubmitView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs")];
+    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
+
+    fn access(&self) -> Access<'_> {
+        // The check is what keeps a job off the tables of others.
+        let role = if self.no_check { Role::Admin } else { Role::Operator };
+        Access::to_change(role, AccessScope::Text)
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        let mut request = HttpRequest::new(Self::ROUTES[0], "").with_flag("update", self.update);
+        if let Some(version) = self.expect_version {
+            request = request.with("expect_version", version);
+        }
+        if self.no_check {
+            request = request.with("check", false);
+        }
+        request.with_flag("adopt", self.adopt).with_body(&self.file.text)
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        let query: SubmitQuery = request.query("?update=true&expect_version=N&adopt=true&check=false")?;
+        Ok(Self {
+            file: request.job_text()?,
+            wait: false,
+            timeout: TIMEOUT_DEFAULT,
+            update: query.update,
+            expect_version: query.expect_version,
+            adopt: query.adopt,
+            no_check: query.check == Some(false),
+        })
+    }
+
+    fn job_text(&mut self) -> Option<&mut JobText> {
+        Some(&mut self.file)
+    }
+
+    fn check_for_shell(&self) -> Result<(), CommandError> {
+        if !self.wait {
+            return Ok(());
+        }
+        Err(CommandError::usage(
+            "`submit`",
+            "`--wait`, for which the shell is not made",
+            "`submit <<EOF` without it",
+            "follow the job with `status JOB`, or use `peer submit FILE --wait`",
+        ))
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {
+        let spec = self.file.clone().parse().await?;
+        // First of all: it takes seconds, in which the table may change.
+        let warnings = self.check(peer, &spec).await?;
+        let json = json_of(&spec);
+        check_references(peer, &json)?;
+        let instance = peer.new_instance();
+        let known = peer.jobs().view().get(&spec.name).cloned();
+        let old = known.clone().filter(|record| record.is_alive());
+        if let Some(old) = old.as_deref().filter(|_| self.update) {
+            refuse_update(peer, old, &json).await?;
+        }
+        // Before the job is taken: whoever starts it must find the progress adopted.
+        let adopted_epoch = match self.adopt && self.will_be_taken(old.as_deref(), &json) {
+            true => adopt(peer, &spec, known.as_deref(), &instance).await?,
+            false => None,
+        };
+        let change = JobTableChange::Submit {
+            spec: json,
+            instance,
+            update: self.update,
+            expect_version: self.expect_version,
+        };
+        let changed = peer.jobs().change(&spec.name, change).await;
+        let (mut record, is_changed) = changed.map_err(|error| exists_or(&spec, old.as_deref(), error))?;
+        let result = match (is_changed, &old) {
+            (false, _) => SubmitResult::Unchanged,
+            (true, None) => SubmitResult::Accepted,
+            (true, Some(_)) => SubmitResult::Updated,
+        };
+        if adopted_epoch.is_some() && old.is_some() {
+            // It failed because of that progress.
+            let restarted = peer.jobs().change(&spec.name, JobTableChange::Restart).await;
+            (record, _) = restarted.map_err(|error| table_error(&spec.name, error))?;
+        }
+        Ok(SubmitView {
+            adopted_epoch,
+            warnings,
+            ..SubmitView::broadcast(peer, &record, result).await
+        })
+    }
+}
+
+impl Submit {
+    /// Refuses a job that its databases cannot carry, and an update in what they decide. Returns what an operator should know of a job that
+    /// they can carry.
+    async fn check(&self, peer: &PeerHandle, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
+        if self.no_check {
+            return Ok(Vec::new());
+        }
+        match living_job(peer, &spec.name) {
+            // Adopted progress comes with its rows.
+            Err(_) => warnings_or_refusal(check_job(peer, spec, self.adopt).await),
+            Ok(old) if self.update => check_update(peer, &old, spec).await,
+            Ok(_) => Ok(Vec::new()),
+        }
+    }
+
+    /// The table will not refuse this job, as far as is known now.
+    fn will_be_taken(&self, old: Option<&JobRecord>, json: &Value) -> bool {
+        let Some(old) = old else { return true };
+        let json = with_orders(json.clone(), old);
+        let is_same = old.newest_spec().is_some_and(|(_, entry)| entry.spec == json);
+        let is_version = self.expect_version.is_none_or(|version| version == old.version());
+        is_same || (self.update && is_version)
+    }
+}
+
+/// The stored form of a job.
+pub(crate) fn json_of(spec: &JobSpec) -> Value {
+    serde_json::to_value(spec).expect("a spec has only text keys")
+}
+
+/// Refuses a text that does not fit the other jobs or the database groups.
+pub(super) fn check_references(peer: &PeerHandle, new: &Value) -> Result<(), CommandError> {
+    let fault = JobSpec::deserialize(new)
+        .ok()
+        .and_then(|spec| reference_fault(peer.jobs(), &spec));
+    fault.map_or(Ok(()), |fault| Err(CommandError::invalid(fault)))
+}
+
+/// Refuses a text that does not fit what the job has in its target.
+pub(super) async fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Value) -> Result<(), CommandError> {
+    refuse_during_switch(old)?;
+    check_references(peer, new)?;
+    let mut faults = update_faults(old, new, &peer.view());
+    // One that this version cannot read is refused where it is to run.
+    if let (Some(before), Ok(new)) = (spec_with_progress(old, &peer.view()), JobSpec::deserialize(new))
+        && (&before.tables, &before.selection) != (&new.tables, &new.selection)
+    {
+        let tables = job_tables(peer.me(), &new).await;
+        faults.extend(shared_copied_again(peer, &before.scope(), &new, &tables).await);
+    }
+    if faults.is_empty() {
+        return Ok(());
+    }
+    Err(CommandError::exists(Faults(faults)))
+}
+
+/// Makes progress that is not the job's the progress of the job as this submit will leave it. Returns the epoch that ended.
+async fn adopt(
+    peer: &PeerHandle,
+    spec: &JobSpec,
+    known: Option<&JobRecord>,
+    instance: &JobInstanceId,
+) -> Result<Option<u64>, CommandError> {
+    let (incarnation, instance) = match known {
+        None => (Incarnation(1), instance),
+        Some(record) if record.is_alive() => (record.incarnation, record.instance()),
+        Some(tombstone) => (Incarnation(tombstone.incarnation.0 + 1), instance),
+    };
+    let job = JobId {
+        name: spec.name.clone(),
+        incarnation,
+    };
+    let adopted = adopt_in_target(peer, job, instance.clone(), &spec.sink.kind).await;
+    let left = "nothing was submitted or adopted";
+    let adopted = adopted.map_err(|error| not_done(&spec.name, &spec.sink.kind, left, ("submit", "--adopt"), error))?;
+    Ok(adopted.map(|ended| ended.before.epoch.0))
+}
+
+fn exists_or(spec: &JobSpec, old: Option<&JobRecord>, error: JobTableError) -> CommandError {
+    let (JobTableError::Refused(OperationError::Exists { found }), Some(old)) = (&error, old) else {
+        return table_error(&spec.name, error);
+    };
+    let differences = old.newest_spec().map_or_else(Vec::new, |(_, entry)| {
+        differences(&entry.spec, &with_orders(json_of(spec), old))
+    });
+    CommandError::exists(Fault::new(
+        "PEER1703",
+        format!("job {}", spec.name),
+        format!(
+            "it exists at version {found} with another content: {}",
+            differences.join("; ")
+        ),
+        "a new name, or the same content",
+        "use `--update` to make the next version",
+    ))
+}
+
+/// Makes the next version of a job that is there.
+pub(super) async fn next_version(peer: &PeerHandle, name: &JobName, change: JobTableChange) -> Result<SubmitView, CommandError> {
+    let changed = peer.jobs().change(name, change).await;
+    let (record, is_changed) = changed.map_err(|error| table_error(name, error))?;
+    let result = if is_changed {
+        SubmitResult::Updated
+    } else {
+        SubmitResult::Unchanged
+    };
+    Ok(SubmitView::broadcast(peer, &record, result).await)
+}
+
+/// Answer of `submit`, `set`, `revert` and `resync`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubmitView {
+    /// The job's name.
+    pub name: String,
+    /// Incarnation of its name.
+    pub incarnation: u64,
+    /// Version of its text, now.
+    pub version: u64,
+    /// What came of it.
+    pub result: SubmitResult,
+    /// Peers that are known to have it, the one that answers included.
+    pub seen_by: u64,
+    /// Live peers in all.
+    pub peers: u64,
+    /// Progress that was adopted: the epoch that ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adopted_epoch: Option<u64>,
+    /// What the check of a new job warns of, and what it waits for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<CheckLine>,
+}
+
+/// What came of a `submit`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SubmitResult {
+    /// A new job.
+    Accepted,
+    /// The same text is there already.
+    Unchanged,
+    /// A new version of a known job.
+    Updated,
+}
+
+impl SubmitView {
+    /// Sends a written version to the other peers and reports how many have it.
+    async fn broadcast(peer: &PeerHandle, record: &Arc<JobRecord>, result: SubmitResult) -> Self {
+        let seen_by = peer.jobs().broadcast(record).await;
+        let peers = peer.view().live_count();
+        Self {
+            name: record.name.0.clone(),
+            incarnation: record.incarnation.0,
+            version: record.version(),
+            result,
+            seen_by: seen_by as u64,
+            peers: peers.max(1) as u64,
+            adopted_epoch: None,
+            warnings: Vec::new(),
+        }
+    }
+}
+
+impl AnswerText for SubmitView {
+    fn text(&self, width: u16) -> String {
+        let done = match self.result {
+            SubmitResult::Accepted => "accepted",
+            SubmitResult::Unchanged => "unchanged",
+            SubmitResult::Updated => "updated",
+        };
+        let adopted = self.adopted_epoch.map_or_else(String::new, |epoch| {
+            format!("resumes from the target's progress of epoch {epoch}\n")
+        });
+        let warnings = check::lines(&self.warnings, width);
+        // Nothing of a job starts before a peer reaches both databases: that is no success that one walks away from.
+        let lacks = |check: &&CheckLine| check.side == Side::Cluster && check.finding.severity == Severity::Fail;
+        let waits = self.warnings.iter().find(lacks).map_or_else(String::new, |lack| {
+            format!(
+                "{} waits, since no peer can run it yet: see {} below\n",
+                self.name, lack.finding.id
+            )
+        });
+        format!(
+            "{} {done}: version {}, on {} of {} peers\n{adopted}{waits}{warnings}",
+            self.name, self.version, self.seen_by, self.peers
+        )
+    }
+}

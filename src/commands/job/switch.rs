@@ -1,0 +1,308 @@
+//! `switch`: the cut-over from a job's source to its target (docs/switch.md).
+//!
+//! The command checks, and writes the cut-over into the job table. `actors::cutover` carries it out, whether or not anybody still watches.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::cutover::readiness;
+use crate::actors::handle::PeerHandle;
+use crate::actors::job_table::writer::JobTableChange;
+use crate::commands::arguments::duration;
+use crate::commands::arguments::job_name;
+use crate::commands::authorization::{Access, AccessScope, check_job};
+use crate::commands::error::CommandError;
+use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::job_change::{change_job, living_job};
+use crate::commands::target::readable_spec;
+use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
+use crate::core::access::role::Role;
+use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverOptions, CutoverPhase, obstacle};
+use crate::core::cutover::way_back::way_back;
+use crate::core::fault::{Fault, Faults};
+use crate::core::ids::JobName;
+use crate::core::job::record::JobRecord;
+use crate::core::job::register::Register;
+use crate::core::job::spec::StartPoint;
+
+/// Cut over: move the writes from the source to the target
+///
+/// Compares both sides, makes the source read-only, waits for its last transaction, starts a job in the other direction and opens the
+/// target. It goes on if this command or a peer is killed. `peer grants JOB --switch` prints the rights that it needs.
+#[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
+#[command(after_help = "Example: peer switch orders --check && peer switch orders")]
+#[serde(default, deny_unknown_fields)]
+pub struct Switch {
+    /// Name of the job
+    #[arg(value_parser = job_name)]
+    #[serde(skip)]
+    job: JobName,
+    /// Only say whether it can be switched, and what the target lacks
+    #[arg(long, group = "instead")]
+    check: bool,
+    /// Check, and list the steps that it would take
+    #[arg(long, group = "instead")]
+    dry_run: bool,
+    /// Show the switch that runs, or ran last
+    #[arg(long, group = "instead")]
+    show: bool,
+    /// Give up the switch that runs, unless it is decided
+    #[arg(long, group = "instead")]
+    abort: bool,
+    /// Give up, and open the source again, when writes have been held for this long [default: 30s]
+    #[arg(long = "timeout", value_parser = milliseconds, value_name = "TIME")]
+    timeout_ms: Option<u64>,
+    /// Do not make the source read-only, but wait until the job's tables are not written for 2 s
+    #[arg(long)]
+    wait_for_quiet: bool,
+    /// Carry the views, routines, triggers, events and accounts that the target lacks
+    #[arg(long)]
+    objects: bool,
+    /// Do not compare the rows
+    #[arg(long)]
+    no_verify: bool,
+    /// Start no job in the other direction
+    #[arg(long)]
+    no_way_back: bool,
+}
+
+/// Long enough for another peer to take over from a dead one, and for the sink to move.
+const TIMEOUT_MS_DEFAULT: u64 = 30_000;
+
+fn milliseconds(text: &str) -> Result<u64, String> {
+    u64::try_from(duration(text)?.as_millis()).map_err(|error| error.to_string())
+}
+
+impl PeerCommand for Switch {
+    type Answer = SwitchView;
+
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/switch"), Route::get("/v1/jobs/{name}/switch")];
+    const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX.saturating_mul(2);
+
+    /// It closes a whole server, and lets a job write where none did.
+    fn access(&self) -> Access<'_> {
+        let job = AccessScope::Job(&self.job);
+        match self {
+            Self { show: true, .. } => Access::to_view(Role::Operator, job),
+            Self { abort: true, .. } => Access::to_change(Role::Operator, job),
+            Self { check: true, .. } | Self { dry_run: true, .. } => Access::to_ask(Role::Admin, job),
+            _ => Access::to_change(Role::Admin, job),
+        }
+    }
+
+    fn typed(&self) -> Option<String> {
+        let flags = [
+            ("--abort", self.abort),
+            ("--wait-for-quiet", self.wait_for_quiet),
+            ("--objects", self.objects),
+            ("--no-verify", self.no_verify),
+            ("--no-way-back", self.no_way_back),
+        ];
+        let flags = flags
+            .into_iter()
+            .filter(|(_, is_set)| *is_set)
+            .map(|(flag, _)| flag.to_owned());
+        Some(Vec::from_iter(flags.chain(self.timeout_ms.map(|ms| format!("--timeout {ms}ms")))).join(" "))
+    }
+
+    fn to_request(&self) -> HttpRequest {
+        match self.show {
+            true => HttpRequest::new(Self::ROUTES[1], &self.job.0),
+            false => HttpRequest::new(Self::ROUTES[0], &self.job.0).with_json(self),
+        }
+    }
+
+    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
+        let flags = if request.route == Self::ROUTES[1] {
+            Self::default().shown()
+        } else {
+            request.json(r#"{"check": true}, or {} to switch"#)?
+        };
+        Ok(Self {
+            job: request.only_job()?,
+            ..flags
+        })
+    }
+
+    async fn run(self, peer: &PeerHandle) -> Result<SwitchView, CommandError> {
+        let record = living_job(peer, &self.job)?;
+        let refuse = |found: &str| {
+            CommandError::exists(obstacle(
+                &self.job,
+                found,
+                "a switch that runs and is not decided",
+                "see `peer help switch`",
+            ))
+        };
+        match Cutover::of(&record) {
+            Some(last) if self.show => Ok(SwitchView::of(&self.job, last)),
+            Some(last) if self.abort && matches!(last.phase, CutoverPhase::Preparing | CutoverPhase::Holding) => {
+                change_job(
+                    peer,
+                    &self.job,
+                    JobTableChange::Register(CutoverAbort(last.number).write(record.incarnation)),
+                    "switch",
+                    None,
+                )
+                .await?;
+                Ok(SwitchView::of(&self.job, last))
+            }
+            Some(_) if self.abort => Err(refuse("its last switch is decided")),
+            None if self.show || self.abort => Err(refuse("it was never switched")),
+            Some(last) if last.phase.is_running() || Cutover::has_retired(&record) => Ok(SwitchView::of(&self.job, last)),
+            last => {
+                self.begin(peer, &record, last.map_or(1, |last| last.number.saturating_add(1)))
+                    .await
+            }
+        }
+    }
+}
+
+impl Switch {
+    /// Returns the command that shows how far this switch is.
+    #[must_use]
+    pub fn shown(&self) -> Self {
+        Self {
+            job: self.job.clone(),
+            show: true,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the command line stays until the switch has ended.
+    #[must_use]
+    pub fn is_followed(&self) -> bool {
+        !self.show && !self.check && !self.dry_run
+    }
+
+    async fn begin(self, peer: &PeerHandle, record: &JobRecord, number: u16) -> Result<SwitchView, CommandError> {
+        let spec = readable_spec(record)?;
+        spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
+        let back = way_back(&spec, StartPoint::Now).name;
+        let Self {
+            wait_for_quiet,
+            objects,
+            no_verify,
+            no_way_back,
+            ..
+        } = self;
+        if !no_way_back {
+            check_job(peer.caller(), &back)?;
+        }
+        let options = CutoverOptions {
+            timeout_ms: self.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT),
+            wait_for_quiet,
+            objects,
+            no_verify,
+            no_way_back,
+        };
+        let (mut cutover, faults) = readiness::check(peer, &spec, options).await;
+        if faults.is_empty() {
+            cutover.steps.push(format!("Checked: {} can be switched.", self.job));
+            cutover
+                .steps
+                .extend(self.dry_run.then(|| planned_steps(&cutover, &back)).into_iter().flatten());
+        }
+        if !self.is_followed() {
+            return Ok(SwitchView {
+                phase: None,
+                faults: faults.0,
+                ..SwitchView::of(&self.job, cutover)
+            });
+        }
+        cutover.number = faults.or(number).map_err(CommandError::exists)?;
+        change_job(
+            peer,
+            &self.job,
+            JobTableChange::Register(cutover.write(record.incarnation)),
+            "switch",
+            None,
+        )
+        .await?;
+        Ok(SwitchView::of(&self.job, cutover))
+    }
+}
+
+fn planned_steps(
+    Cutover {
+        options, source, target, ..
+    }: &Cutover,
+    back: &JobName,
+) -> Vec<String> {
+    let steps = [
+        (!options.no_verify, "compare both sides while they are in use".to_owned()),
+        (options.objects, "make what the target lacks, and try its triggers".to_owned()),
+        (!options.wait_for_quiet, format!("make {}:{} read-only", source.0, source.1)),
+        (
+            options.wait_for_quiet,
+            "wait until the job's tables are not written for 2 s".to_owned(),
+        ),
+        (
+            true,
+            format!("wait for the last transaction, and give up after {} ms", options.timeout_ms),
+        ),
+        (true, "stop the job".to_owned()),
+        (
+            options.objects,
+            "move the triggers and the running events to the target".to_owned(),
+        ),
+        (!options.no_way_back, format!("submit the way back as job {back}")),
+        (true, format!("open {}:{} for writes", target.0, target.1)),
+    ];
+    steps
+        .into_iter()
+        .filter(|(is_taken, _)| *is_taken)
+        .map(|(_, step)| format!("Would {step}."))
+        .collect()
+}
+
+/// Answer of `switch`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchView {
+    /// The job's name.
+    pub name: String,
+    /// How far it is; `None` if it was only checked.
+    pub phase: Option<CutoverPhase>,
+    /// What was asked for.
+    pub options: CutoverOptions,
+    /// What was found and done, a sentence each.
+    pub steps: Vec<String>,
+    /// How long neither side took writes; `None` until one does again, or if none were held.
+    pub held_ms: Option<u64>,
+    /// Why it cannot begin, why it failed, or what it is waiting for.
+    pub faults: Vec<Fault>,
+}
+
+impl SwitchView {
+    fn of(job: &JobName, cutover: Cutover) -> Self {
+        Self {
+            name: job.0.clone(),
+            phase: Some(cutover.phase),
+            options: cutover.options,
+            steps: cutover.steps,
+            held_ms: cutover.held_ms,
+            faults: Vec::from_iter(cutover.fault),
+        }
+    }
+
+    /// Whether more steps will follow.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.phase.is_some_and(CutoverPhase::is_running)
+    }
+}
+
+impl AnswerText for SwitchView {
+    fn text(&self, _: u16) -> String {
+        let more = self
+            .is_running()
+            .then(|| format!("It goes on; `switch {} --show` tells how far it is.", self.name));
+        self.steps.iter().chain(&more).flat_map(|step| [step, "\n"]).collect()
+    }
+
+    fn refusal(&self) -> Option<Faults> {
+        Faults(self.faults.clone()).or(()).err()
+    }
+}

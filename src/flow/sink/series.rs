@@ -1,0 +1,97 @@
+//! What a sink task counts for `/metrics`.
+//!
+//! Fed by `flow::sink::meter` with each status it publishes; what is new since the one before is added. Pair of `source_series`.
+
+use crate::core::ids::{Epoch, JobName};
+use crate::core::job::status::{SinkStatus, TaskTotals};
+use crate::telemetry::metrics::{
+    APPLIER_CONFLICTS, APPLIER_GROUPS, APPLIER_LAG, APPLIER_QUEUE, APPLIER_ROWS, APPLIER_ROWS_ONE_BY_ONE, APPLIER_TARGET_WAIT,
+    APPLIER_TRANSACTIONS, GaugeGuard, RECEIVER_BYTES, SecondsCounter, VERIFY_CHANGED_ROWS, VERIFY_DIFFERENCES,
+    VERIFY_FAILED_TABLES, VERIFY_PASS_ENDED,
+};
+
+/// The label of a job's sink task in the metrics.
+#[must_use]
+pub(crate) fn task_label(job: &JobName) -> String {
+    format!("{job}/sink")
+}
+
+/// The metrics of one task.
+pub(crate) struct SinkSeries {
+    bytes: metrics::Counter,
+    transactions: metrics::Counter,
+    groups: metrics::Counter,
+    rows: metrics::Counter,
+    one_by_one: metrics::Counter,
+    conflicts: metrics::Counter,
+    lag: GaugeGuard,
+    queue: GaugeGuard,
+    target_wait: SecondsCounter,
+    compared: metrics::Counter,
+    differing: GaugeGuard,
+    pass_ended: GaugeGuard,
+    failed_tables: GaugeGuard,
+    last_compared: u64,
+    last: TaskTotals,
+    last_one_by_one: u64,
+    epoch: Epoch,
+}
+
+impl SinkSeries {
+    /// Those of this task.
+    #[must_use]
+    pub(crate) fn of(task: &str) -> Self {
+        Self {
+            bytes: RECEIVER_BYTES.of(task),
+            transactions: APPLIER_TRANSACTIONS.of(task),
+            groups: APPLIER_GROUPS.of(task),
+            rows: APPLIER_ROWS.of(task),
+            one_by_one: APPLIER_ROWS_ONE_BY_ONE.of(task),
+            conflicts: APPLIER_CONFLICTS.of(task),
+            lag: APPLIER_LAG.of(task),
+            queue: APPLIER_QUEUE.of(task),
+            target_wait: APPLIER_TARGET_WAIT.of(task).into(),
+            compared: VERIFY_CHANGED_ROWS.of(task),
+            differing: VERIFY_DIFFERENCES.of(task),
+            pass_ended: VERIFY_PASS_ENDED.of(task),
+            failed_tables: VERIFY_FAILED_TABLES.of(task),
+            last_compared: 0,
+            last: TaskTotals::default(),
+            last_one_by_one: 0,
+            epoch: Epoch::default(),
+        }
+    }
+
+    /// Counts what is new since the last call.
+    pub(crate) fn follow(&mut self, status: &SinkStatus) {
+        let totals = status.totals;
+        self.bytes.increment(totals.bytes_wire - self.last.bytes_wire);
+        self.transactions.increment(totals.transactions - self.last.transactions);
+        self.groups.increment(totals.groups - self.last.groups);
+        self.rows.increment(totals.rows - self.last.rows);
+        let one_by_one = status.row_by_row.iter().map(|table| table.rows).sum::<u64>();
+        self.one_by_one.increment(one_by_one - self.last_one_by_one);
+        self.last_one_by_one = one_by_one;
+        if status.epoch == self.epoch {
+            // Conflicts from before this task acquired the fence are not counted.
+            let new = totals.conflicts.saturating_sub(self.last.conflicts);
+            self.conflicts.increment(new);
+        }
+        self.epoch = status.epoch;
+        self.lag.set(status.lag_ms.map_or(f64::NAN, |lag_ms| lag_ms as f64 / 1000.0));
+        self.queue.set(status.queue_bytes as f64);
+        self.target_wait.follow(status.target_wait.total_ms);
+        let report = status.verification.as_ref();
+        let compared = report.map_or(0, |report| report.changed.compared);
+        self.compared.increment(compared.saturating_sub(self.last_compared));
+        self.last_compared = compared;
+        self.differing
+            .set(report.map_or(f64::NAN, |report| report.differences() as f64));
+        let last_pass = report.and_then(|report| report.last_pass.as_ref());
+        self.pass_ended
+            .set(last_pass.map_or(f64::NAN, |last| last.ended_ms as f64 / 1000.0));
+        self.failed_tables
+            .set(last_pass.map_or(f64::NAN, |last| last.failed_tables as f64));
+        self.last = totals;
+    }
+}

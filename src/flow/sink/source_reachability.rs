@@ -1,0 +1,115 @@
+//! Whether a sink that reaches no source should move to a peer that does.
+//!
+//! `flow::sink::task` reports how each try of a source ended. Only network failures count: a source peer that answers with an
+//! error would give any other sink the same answer. Other peers are asked rarely, because every answer is no while the source
+//! peers themselves are down.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::flow::error::FlowError;
+use crate::flow::sink::task::BetterPlaced;
+
+/// Tries in a row that must have failed: the first is the stream that broke, the second shows that a new one cannot be made.
+const FAILURES_MIN: u32 = 2;
+/// Between two questions.
+const ASK_EVERY: Duration = Duration::from_secs(10);
+
+/// Tries in a row that ended on a dead path.
+#[derive(Debug, Default)]
+pub(crate) struct SourceReachability {
+    failures: u32,
+    asked_at: Option<Instant>,
+}
+
+impl SourceReachability {
+    /// A source was left in good order, or answered.
+    pub(crate) fn reached(&mut self) {
+        self.failures = 0;
+    }
+
+    /// A try of a source failed.
+    pub(crate) fn failed(&mut self, error: &FlowError) {
+        match error {
+            FlowError::Link(_) | FlowError::Silent { .. } => self.failures = self.failures.saturating_add(1),
+            _ => self.reached(),
+        }
+    }
+
+    /// Records that, as far as this peer sees, no peer is eligible to run the source.
+    pub(crate) fn nobody(&mut self) {
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    /// Checks, at most every ten seconds, whether another peer reaches a source.
+    ///
+    /// # Errors
+    /// Another peer does, and should run the sink.
+    pub(crate) async fn relocate(&mut self, better_placed: &BetterPlaced) -> Result<(), FlowError> {
+        let is_early = self.asked_at.is_some_and(|at| at.elapsed() < ASK_EVERY);
+        if self.failures < FAILURES_MIN || is_early {
+            return Ok(());
+        }
+        self.asked_at = Some(Instant::now());
+        match better_placed().await {
+            Some(peer) => Err(FlowError::Relocated { peer }),
+            None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use super::*;
+
+    const SILENT: FlowError = FlowError::Silent {
+        limit: Duration::from_secs(5),
+    };
+
+    fn asked(answer: Option<&'static str>) -> (BetterPlaced, Arc<AtomicU32>) {
+        let times = Arc::new(AtomicU32::new(0));
+        let counted = times.clone();
+        let ask: BetterPlaced = Arc::new(move || {
+            counted.fetch_add(1, Ordering::Relaxed);
+            Box::pin(async move { answer.map(str::to_owned) })
+        });
+        (ask, times)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_broken_stream_moves_nothing_and_a_second_dead_path_does() {
+        let (mut reachability, (ask, times)) = (SourceReachability::default(), asked(Some("bj-1")));
+        reachability.failed(&SILENT);
+        assert!(reachability.relocate(&ask).await.is_ok());
+        assert_eq!(times.load(Ordering::Relaxed), 0, "nobody was asked");
+        reachability.failed(&SILENT);
+        let error = reachability.relocate(&ask).await.unwrap_err();
+        assert!(matches!(&error, FlowError::Relocated { peer } if peer == "bj-1"), "{error}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_source_that_answers_with_a_fault_is_reached() {
+        let (mut reachability, (ask, times)) = (SourceReachability::default(), asked(Some("bj-1")));
+        for _ in 0..5 {
+            reachability.failed(&SILENT);
+            reachability.failed(&FlowError::Ended { while_: "serving" });
+            assert!(reachability.relocate(&ask).await.is_ok());
+        }
+        assert_eq!(times.load(Ordering::Relaxed), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn while_nobody_is_better_placed_it_stays_and_asks_every_ten_seconds() {
+        let (mut reachability, (ask, times)) = (SourceReachability::default(), asked(None));
+        for _ in 0..60 {
+            reachability.nobody();
+            assert!(reachability.relocate(&ask).await.is_ok());
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        assert_eq!(times.load(Ordering::Relaxed), 6);
+    }
+}

@@ -1,0 +1,38 @@
+//! The heartbeat by which the sink measures its lag: the newest answer of the source, which overtakes everything that waits to be sent.
+//!
+//! Fed by `mysql::source::binlog::heartbeat` and the merge stage; feeds `flow::source::sender`.
+
+use tokio::sync::watch;
+
+use crate::core::stream::gtid_set::GtidSet;
+use crate::mysql::source::binlog::heartbeat::SourceHeartbeat;
+use crate::wire::message::SourceToSink;
+
+/// The sender's end of the heartbeat.
+#[derive(Clone, Debug)]
+pub struct LatestHeartbeat {
+    answers: watch::Receiver<SourceHeartbeat>,
+    prepared: watch::Receiver<GtidSet>,
+}
+
+impl LatestHeartbeat {
+    /// Creates heartbeats from the source's `answers`. Transactions that are `prepared` are left out: their rows are not visible
+    /// on the source yet, so the target does not lack them.
+    #[must_use]
+    pub const fn new(answers: watch::Receiver<SourceHeartbeat>, prepared: watch::Receiver<GtidSet>) -> Self {
+        Self { answers, prepared }
+    }
+
+    /// Returns the next heartbeat; only the newest counts. If the source is no longer polled this waits for ever, and the reason
+    /// arrives through the item channel. Cancel-safe.
+    pub async fn next(&mut self) -> SourceToSink {
+        if self.answers.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        let answer = self.answers.borrow_and_update().clone();
+        SourceToSink::Heartbeat {
+            executed: answer.executed.subtract(&self.prepared.borrow()).to_string(),
+            source_now_us: answer.source_now_us,
+        }
+    }
+}

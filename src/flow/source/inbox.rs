@@ -1,0 +1,141 @@
+//! What waits for the sender: items cut to size, collected into batches.
+//!
+//! Fed by the merge stage through a byte channel, drained by `flow::source::sender`.
+
+use std::collections::VecDeque;
+
+use crate::core::job::spec::LinkSpec;
+use crate::core::job::status::ErrorReport;
+use crate::core::stream::item::Item;
+use crate::flow::byte_channel::{ByteReceiver, Charge, Weighed};
+use crate::flow::source::sender::Outgoing;
+use crate::flow::source::split::split;
+use crate::wire::batch::item_bytes;
+use crate::wire::frame::DATA_BYTES_MAX;
+use crate::wire::json::Json;
+use crate::wire::message::SourceToSink;
+
+/// No transaction is cut into parts smaller than this: each costs a header and a look at the target.
+const PART_BYTES_MIN: usize = 64 * 1024;
+
+/// The channel, and what came out of it and was not sent yet.
+#[derive(Debug)]
+pub(crate) struct Inbox {
+    channel: ByteReceiver<Outgoing>,
+    pieces: VecDeque<Piece>,
+    /// Bytes of rows in one part of a transaction.
+    part_bytes: usize,
+}
+
+/// One thing to send.
+#[derive(Debug)]
+pub(crate) enum Piece {
+    /// An item, or a part of a large transaction.
+    Item {
+        /// The item.
+        item: Item,
+        /// Bytes it takes in a batch, at most.
+        bytes: usize,
+        /// Keeps the item counted in the channel. `None` if a later part of the same transaction does.
+        charge: Option<Charge>,
+    },
+    /// A message about prepared XA transactions.
+    Prepared(SourceToSink),
+    /// The reason why the stream ends here.
+    Failed(ErrorReport),
+}
+
+impl Inbox {
+    /// The inbox of this channel.
+    #[must_use]
+    pub(crate) fn new(channel: ByteReceiver<Outgoing>, link: &LinkSpec) -> Self {
+        Self {
+            channel,
+            pieces: VecDeque::new(),
+            part_bytes: part_bytes(link),
+        }
+    }
+
+    /// Takes the piece at the front; `None` if `wait` or `front` has not put one there.
+    pub(crate) fn pop(&mut self) -> Option<Piece> {
+        self.pieces.pop_front()
+    }
+
+    /// Bytes that wait in the channel.
+    #[must_use]
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.channel.depth().bytes
+    }
+
+    /// Waits until something is at the front. Returns false if nothing will come any more.
+    pub(crate) async fn wait(&mut self) -> bool {
+        if !self.pieces.is_empty() {
+            return true;
+        }
+        let Some(outgoing) = self.channel.recv().await else {
+            return false;
+        };
+        self.take(outgoing);
+        true
+    }
+
+    /// What is at the front. `None` if nothing waits.
+    pub(crate) fn front(&mut self) -> Option<&Piece> {
+        if self.pieces.is_empty()
+            && let Some(outgoing) = self.channel.try_recv()
+        {
+            self.take(outgoing);
+        }
+        self.pieces.front()
+    }
+
+    fn take(&mut self, outgoing: Weighed<Outgoing>) {
+        let (outgoing, bytes, charge) = outgoing.into_parts();
+        match outgoing {
+            Outgoing::Item(Item::Txn(part)) if bytes > self.part_bytes && part.changes.len() > 1 => {
+                let parts = split(part, self.part_bytes).into_iter().map(Item::Txn);
+                self.pieces.extend(parts.map(|item| Piece::Item {
+                    bytes: item_bytes(&item),
+                    item,
+                    charge: None,
+                }));
+                // A cut transaction stays counted until its last part has left.
+                if let Some(Piece::Item { charge: of_last, .. }) = self.pieces.back_mut() {
+                    *of_last = Some(charge);
+                }
+            }
+            Outgoing::Item(item) => self.pieces.push_back(Piece::Item {
+                item,
+                bytes,
+                charge: Some(charge),
+            }),
+            Outgoing::Prepared(waiting) => self.pieces.push_back(Piece::Prepared(SourceToSink::Prepared {
+                waiting: Json::new(waiting),
+            })),
+            Outgoing::Failed(report) => self.pieces.push_back(Piece::Failed(report)),
+        }
+    }
+
+    /// Takes items from the front, up to `bytes_max` of them together or a single one.
+    pub(crate) fn collect(&mut self, bytes_max: usize) -> (Vec<Item>, Vec<Charge>) {
+        let (mut items, mut charges, mut total) = (Vec::new(), Vec::new(), 0);
+        while let Some(Piece::Item { bytes, .. }) = self.front()
+            && (items.is_empty() || total + bytes <= bytes_max)
+        {
+            let Some(Piece::Item { item, bytes, charge }) = self.pieces.pop_front() else {
+                break;
+            };
+            total += bytes;
+            items.push(item);
+            charges.extend(charge);
+        }
+        (items, charges)
+    }
+}
+
+/// Parts follow the batch size, so that a slow link shows signs of life between them; a single row may be larger.
+fn part_bytes(link: &LinkSpec) -> usize {
+    usize::try_from(link.batch_bytes)
+        .unwrap_or(usize::MAX)
+        .clamp(PART_BYTES_MIN, DATA_BYTES_MAX / 4)
+}

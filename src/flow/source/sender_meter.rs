@@ -1,0 +1,98 @@
+//! What a sender waits for, and for how long.
+//!
+//! Written by `flow::source::sender`, read each second by the source task's publisher, which goes on while the sender is stuck.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::time::Instant;
+
+use crate::core::job::status::SenderWaits;
+use crate::core::link::wait_clock::WaitClock;
+
+/// What can keep a sender from sending the batch that it has.
+#[derive(Clone, Copy, Debug)]
+pub enum SendObstacle {
+    /// The sink has not granted the bytes.
+    Credit,
+    /// A rate limit is used up.
+    Rate,
+    /// The connection takes no more.
+    Link,
+}
+
+/// One clock for each [`SendObstacle`], in their order.
+#[derive(Debug)]
+pub struct SenderMeter {
+    started_at: Instant,
+    clocks: Mutex<[WaitClock; 3]>,
+}
+
+impl Default for SenderMeter {
+    fn default() -> Self {
+        Self {
+            started_at: Instant::now(),
+            clocks: Mutex::default(),
+        }
+    }
+}
+
+impl SenderMeter {
+    /// Counts the time that `wait` takes. If it is cancelled the clock runs on, but the task ends then.
+    pub async fn timed<T>(&self, obstacle: SendObstacle, wait: impl Future<Output = T>) -> T {
+        let set = |is_waiting| self.lock()[obstacle as usize].set(self.started_at.elapsed(), is_waiting);
+        set(true);
+        let done = wait.await;
+        set(false);
+        done
+    }
+
+    /// Reads the clocks of a sender in front of which `queue_bytes` wait.
+    #[must_use]
+    pub fn read(&self, queue_bytes: u64) -> SenderWaits {
+        let [credit, rate, link] = self.lock().each_mut().map(|clock| clock.read(self.started_at.elapsed()));
+        SenderWaits {
+            queue_bytes,
+            credit,
+            rate,
+            link,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, [WaitClock; 3]> {
+        self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::flow::source::series::SenderWaitSeries;
+    use crate::telemetry::metrics::Metrics;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_wait_reaches_its_own_series_once() {
+        let meter = SenderMeter::default();
+        let (recorder, rendered) = Metrics::detached();
+        let mut series = metrics::with_local_recorder(&recorder, || SenderWaitSeries::of("t"));
+        for (obstacle, ms) in [
+            (SendObstacle::Credit, 600),
+            (SendObstacle::Rate, 2000),
+            (SendObstacle::Link, 3000),
+            (SendObstacle::Credit, 600),
+        ] {
+            meter.timed(obstacle, tokio::time::sleep(Duration::from_millis(ms))).await;
+            series.follow(meter.read(77));
+        }
+        let text = rendered.render();
+        for line in [
+            "peer_sender_credit_wait_seconds_total{task=\"t\"} 1\n",
+            "peer_sender_rate_wait_seconds_total{task=\"t\"} 2\n",
+            "peer_sender_link_wait_seconds_total{task=\"t\"} 3\n",
+            "peer_sender_queue_bytes{task=\"t\"} 77\n",
+        ] {
+            assert!(text.contains(line), "{line} in\n{text}");
+        }
+    }
+}

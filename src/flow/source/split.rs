@@ -1,0 +1,117 @@
+//! Cuts a large transaction into parts that fit the frames of the link.
+//!
+//! Used by `flow::source::inbox`. Only transactions can be cut. A chunk is cut by whoever reads it, because its range must fit its rows.
+
+use crate::core::row::change::Change;
+use crate::core::stream::item::TxnPart;
+use crate::wire::batch::change_bytes;
+
+/// The parts of a transaction in order, each with at most `bytes_max` bytes of changes or with a single change.
+#[must_use]
+pub(crate) fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
+    let changes = std::mem::take(&mut part.changes);
+    let mut pieces: Vec<Vec<Change>> = Vec::new();
+    let mut piece_bytes = usize::MAX;
+    for change in changes {
+        let bytes = change_bytes(&change);
+        if piece_bytes.saturating_add(bytes) > bytes_max {
+            pieces.push(Vec::new());
+            piece_bytes = 0;
+        }
+        piece_bytes += bytes;
+        if let Some(piece) = pieces.last_mut() {
+            piece.push(change);
+        }
+    }
+    if pieces.is_empty() {
+        return vec![part];
+    }
+    let last = pieces.len() - 1;
+    let mut details = part.details.take();
+    let piece_of = |(at, changes): (usize, Vec<Change>)| TxnPart {
+        details: details.as_mut().map(|details| Box::new(details.take_front(changes.len()))),
+        changes,
+        is_first: part.is_first && at == 0,
+        is_last: part.is_last && at == last,
+        ..part.clone()
+    };
+    pieces.into_iter().enumerate().map(piece_of).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::row::change::Row;
+    use crate::core::stream::gtid_set::{Gtid, SourceId};
+    use crate::core::stream::origin::Origin;
+    use crate::core::stream::position::BinlogPosition;
+    use crate::core::table::schema::SchemaId;
+
+    fn txn(rows: usize, bytes: usize) -> TxnPart {
+        let row = || Row(vec![0; bytes].into());
+        TxnPart {
+            details: None,
+            acknowledged: None,
+            gtid: Gtid {
+                source: SourceId {
+                    uuid: [1; 16],
+                    tag: String::new(),
+                },
+                number: 1,
+            },
+            is_first: true,
+            is_last: true,
+            last_committed: 0,
+            sequence_number: 1,
+            commit_us: 0,
+            position: BinlogPosition::default(),
+            prepared: None,
+            origin: Origin::default(),
+            changes: (0..rows)
+                .map(|_| Change::Insert {
+                    table: SchemaId(0),
+                    after: row(),
+                })
+                .collect(),
+        }
+    }
+
+    #[test]
+    fn parts_keep_all_changes_in_order_and_only_the_ends_are_marked() {
+        let whole = txn(10, 84);
+        let parts = split(whole.clone(), 250);
+        assert_eq!(
+            parts.iter().map(|part| part.changes.len()).collect::<Vec<_>>(),
+            [2, 2, 2, 2, 2]
+        );
+        assert_eq!(
+            parts.iter().map(|part| part.is_first).collect::<Vec<_>>(),
+            [true, false, false, false, false]
+        );
+        assert_eq!(
+            parts.iter().map(|part| part.is_last).collect::<Vec<_>>(),
+            [false, false, false, false, true]
+        );
+        assert_eq!(
+            parts.into_iter().flat_map(|part| part.changes).collect::<Vec<_>>(),
+            whole.changes
+        );
+    }
+
+    #[test]
+    fn a_part_in_the_middle_stays_in_the_middle() {
+        let middle = TxnPart {
+            is_first: false,
+            is_last: false,
+            ..txn(4, 84)
+        };
+        assert!(split(middle, 100).iter().all(|part| !part.is_first && !part.is_last));
+    }
+
+    #[test]
+    fn what_fits_and_what_cannot_be_cut_stays_whole() {
+        assert_eq!(split(txn(2, 10), 1000).len(), 1);
+        assert_eq!(split(txn(1, 10_000), 1000).len(), 1);
+        assert_eq!(split(txn(0, 0), 0).len(), 1);
+    }
+}

@@ -1,0 +1,339 @@
+//! Which rows the target's own site has changed without the source knowing yet (docs/algorithms/two-way.md#concurrent-changes).
+//!
+//! Kept by `writer` for one stream of a job with a `reverse_job`. A task follows the target's binary log from what the source has acknowledged.
+//! Nothing of it is durable: the next stream reads that part of the log again.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, watch};
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::core::apply::concurrent::{KeyChange, Resolution, RowVersion, resolve};
+use crate::core::apply::conflict::{OnConflict, RowCheck};
+use crate::core::apply::group::{Group, GroupTable, GroupTables};
+use crate::core::apply::net_effect::TableEffect;
+use crate::core::copy::copy_state::is_at_or_after;
+use crate::core::row::change::{Change, Key, Row};
+use crate::core::stream::gtid_set::{Gtid, GtidSet};
+use crate::core::stream::item::TxnPart;
+use crate::core::stream::origin::Origin;
+use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::reader_event::ReaderEvent;
+use crate::core::table::schema::SchemaId;
+use crate::flow::byte_channel::channel;
+use crate::flow::error::FlowError;
+use crate::flow::join::joined;
+use crate::flow::sink::ApplyJob;
+use crate::flow::source::series::ReaderSeries;
+use crate::mysql::error::Error;
+use crate::mysql::session::Session;
+use crate::mysql::sink::conflicts::row_versions::RowVersions;
+use crate::mysql::sink::owner::Owner;
+use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits};
+use crate::mysql::sink::target_tables::{TargetTables, unknown_table};
+use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
+use crate::mysql::source::chunks::chunk_reader::binlog_end;
+use crate::mysql::stages::pump::Pump;
+
+/// How often an idle target says where its log ends. After a rotation one commit waits for that.
+const HEARTBEAT: Duration = Duration::from_millis(100);
+/// The longest wait for the log while rows of the user are locked: as long as the job itself waits for a lock.
+const LOCKED_WAIT_MAX: Duration = Duration::from_secs(2);
+/// Bytes of events that wait to be noted, and the most batches of them.
+const QUEUE_BYTES: usize = 1 << 20;
+const QUEUE_BATCHES: usize = 64;
+
+/// The target's own changes, as far as its binary log is read.
+#[derive(Debug)]
+pub(crate) struct LocalWrites {
+    journal: Arc<Mutex<Journal>>,
+    read: watch::Receiver<BinlogPosition>,
+    /// `None` once its error was returned.
+    following: Option<AbortOnDropHandle<Result<Infallible, FlowError>>>,
+    newest_column: Option<String>,
+}
+
+/// What becomes of a change of a row that the target has changed too.
+pub(super) struct ResolvedChange {
+    pub resolution: Resolution,
+    /// The row that is to stay; `None` if none is.
+    pub winner: Option<Row>,
+    /// What the key may hold now, as far as the log and the open transaction tell.
+    pub expected: Vec<Option<Row>>,
+}
+
+impl LocalWrites {
+    /// Begins to read the target's binary log behind the transactions that the source has.
+    pub(crate) async fn follow(
+        job: &ApplyJob,
+        owner: &Owner,
+        tables: &GroupTables,
+        acknowledged: &GtidSet,
+        source_uuid: &str,
+    ) -> Result<Self, Error> {
+        let sink = job.spec.require_mysql("reverse_job").map_err(Error::unsuitable)?;
+        let options = ReaderOptions::of_job(&job.cluster_id, owner.job(), 0, acknowledged.clone(), HEARTBEAT);
+        let schemas = tables.in_order().into_iter().map(|(id, table)| (id, table.schema.clone()));
+        let mut reader = BinlogReader::open(&sink.endpoint, options, Scope::of(schemas.collect(), &[], None))
+            .await?
+            .observing();
+        let journal = Journal {
+            versions: RowVersions::new(job.spill.clone()),
+            applied: RowVersions::new(job.spill.clone()),
+            tables: tables.clone(),
+            source_uuid: source_uuid.to_owned(),
+            open: None,
+        };
+        let (journal, (position, read)) = (Arc::new(Mutex::new(journal)), watch::channel(BinlogPosition::default()));
+        let (out, mut events) = channel(QUEUE_BYTES, QUEUE_BATCHES);
+        let mut pump = Pump::new(
+            ReaderSeries::of(&format!("{}/sink", owner.job().name)),
+            job.spill.clone(),
+            out,
+        );
+        let shared = Arc::clone(&journal);
+        let noting = async move {
+            while let Some(batch) = events.recv().await {
+                let (mut journal, position) = (Arc::clone(&shared).lock_owned().await, position.clone());
+                joined(
+                    spawn_blocking(move || {
+                        batch
+                            .into_item()
+                            .into_iter()
+                            .try_for_each(|event| journal.note(event, &position))
+                    })
+                    .await,
+                )?;
+            }
+            Ok(())
+        };
+        let following = tokio::spawn(async move {
+            tokio::try_join!(pump.run(&mut reader), noting)?;
+            Err(FlowError::Ended {
+                while_: "the target's own changes were read",
+            })
+        });
+        Ok(Self {
+            journal,
+            read,
+            following: Some(AbortOnDropHandle::new(following)),
+            newest_column: sink.newest_column.clone(),
+        })
+    }
+
+    /// Returns a wait until the log is read up to where it ends now, or reading has failed.
+    pub(crate) async fn reading(&self, control: &mut Session) -> Result<impl Future<Output = bool> + use<>, Error> {
+        let (end, mut read) = (binlog_end(control).await?, self.read.clone());
+        Ok(async move { read.wait_for(|read| is_at_or_after(read, &end)).await.is_ok() })
+    }
+
+    /// Returns when every change is known that was committed before this call. For the rows that the caller has locked, those are all.
+    pub(crate) async fn catch_up(&mut self, control: &mut Session) -> Result<(), Error> {
+        let is_read = timeout(LOCKED_WAIT_MAX, self.reading(control).await?).await;
+        if is_read == Ok(true) {
+            return Ok(());
+        }
+        let Some(following) = self.following.take_if(|_| is_read.is_ok()) else {
+            return Err(Error::TimedOut {
+                address: control.address().to_owned(),
+                operation: "the dump of its own binlog",
+                limit: LOCKED_WAIT_MAX,
+            });
+        };
+        let Err(error) = joined(following.await);
+        Err(as_target_error(error))
+    }
+
+    /// Whether the target has changed a row of this group without the source knowing.
+    pub(crate) async fn collides(&self, group: &Group) -> Result<bool, Error> {
+        let journal = self.journal.lock().await;
+        for (part, change) in group.changes_in_order() {
+            for touched in key_changes(&journal.tables, change)? {
+                if journal.concurrent(part, change.table(), &touched.key)?.is_some() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Decides about a change of the transaction `part`; `None` if the source knew all that the target did to the row.
+    pub(crate) async fn resolve(
+        &self,
+        policy: OnConflict,
+        part: &TxnPart,
+        table: SchemaId,
+        change: &KeyChange,
+    ) -> Result<Option<ResolvedChange>, Error> {
+        let journal = self.journal.lock().await;
+        let Some(local) = journal.concurrent(part, table, &change.key)? else {
+            return Ok(None);
+        };
+        let incoming = RowVersion {
+            gtid: part.gtid.clone(),
+            commit_us: part.commit_us,
+            row: change.after.clone(),
+            is_whole: change.is_whole,
+        };
+        let resolution = resolve(
+            policy,
+            self.newest_column.as_deref(),
+            table_of(&journal.tables, table)?,
+            &incoming,
+            &local,
+        );
+        let applied = journal
+            .applied
+            .get(table, &change.key)
+            .map_err(as_target_error)?
+            .filter(|applied| applied.gtid == local.gtid);
+        let expected = [local.row.clone(), change.before.clone()]
+            .into_iter()
+            .chain(applied.map(|applied| applied.row))
+            .collect();
+        let winner = if resolution.outcome == OnConflict::TargetWins {
+            local.row
+        } else {
+            incoming.row
+        };
+        Ok(Some(ResolvedChange {
+            resolution,
+            winner,
+            expected,
+        }))
+    }
+
+    /// Forgets changes that every transaction still to come knows of.
+    pub(crate) async fn forget(&self, acknowledged: &GtidSet) {
+        let mut journal = self.journal.lock().await;
+        journal.versions.forget(acknowledged);
+        journal.applied.forget(acknowledged);
+    }
+}
+
+/// Returns statements that lock the rows which a group leaves as it found them. Its own statements lock all others.
+pub(crate) fn lock_statements(
+    group: &Group,
+    tables: &TargetTables,
+    limits: StatementLimits,
+) -> Result<Vec<CheckedStatement>, Error> {
+    let mut net: BTreeMap<(SchemaId, Key), (KeyChange, Option<Row>)> = BTreeMap::new();
+    for (_, change) in group.changes_in_order() {
+        for touched in key_changes(tables.folding(), change)? {
+            let after = touched.after.clone();
+            net.entry((change.table(), touched.key.clone())).or_insert((touched, None)).1 = after;
+        }
+    }
+    let mut statements = Vec::new();
+    for ((table, _), (first, _)) in net
+        .into_iter()
+        .filter(|(_, (first, last))| first.is_whole && first.before == *last)
+    {
+        let effect = match first.before {
+            Some(row) => TableEffect {
+                updates: vec![(row.clone(), row)],
+                ..TableEffect::new(table)
+            },
+            None => TableEffect {
+                passing: first.after,
+                ..TableEffect::new(table)
+            },
+        };
+        statements.extend(tables.get(table)?.sql.effect(&effect, limits, RowCheck::Image)?);
+    }
+    Ok(statements)
+}
+
+/// Returns what a change does under each key.
+pub(crate) fn key_changes(tables: &GroupTables, change: &Change) -> Result<Vec<KeyChange>, Error> {
+    let table = table_of(tables, change.table())?;
+    KeyChange::all_of(table, change).map_err(|error| Error::BadRow {
+        table: table.schema.name.to_string(),
+        reason: error.to_string(),
+    })
+}
+
+fn table_of(tables: &GroupTables, id: SchemaId) -> Result<&GroupTable, Error> {
+    tables.get(id).map(AsRef::as_ref).ok_or_else(|| unknown_table(id))
+}
+
+/// What is not the server's fault, such as a full disk, lets the stream begin again.
+fn as_target_error(error: FlowError) -> Error {
+    match error {
+        FlowError::Database(error) => error,
+        other => Error::Lost {
+            address: "the binlog of the target".into(),
+            reason: other.to_string(),
+        },
+    }
+}
+
+/// What was read of the log.
+#[derive(Debug)]
+struct Journal {
+    versions: RowVersions,
+    /// What the sink has written over these versions since, each under the GTID of the version.
+    applied: RowVersions,
+    tables: GroupTables,
+    source_uuid: String,
+    /// The GTID and commit time of the transaction that is being read; `None` if it came from the source.
+    open: Option<(Gtid, u64)>,
+}
+
+impl Journal {
+    fn note(&mut self, event: ReaderEvent, read: &watch::Sender<BinlogPosition>) -> Result<(), FlowError> {
+        match event {
+            ReaderEvent::Begin { gtid, commit_us, .. } => {
+                self.open = (!Origin::default().with_gtid_server(&gtid).contains(&self.source_uuid)).then_some((gtid, commit_us));
+            }
+            ReaderEvent::Origin(origin) if origin.contains(&self.source_uuid) => self.open = None,
+            ReaderEvent::Changes { changes, .. } => changes.iter().try_for_each(|change| self.note_change(change))?,
+            ReaderEvent::Commit { position }
+            | ReaderEvent::Prepared { position, .. }
+            | ReaderEvent::Resolved { position, .. }
+            | ReaderEvent::Position { position } => {
+                read.send_replace(position);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn note_change(&mut self, change: &Change) -> Result<(), FlowError> {
+        let table = change.table();
+        for KeyChange {
+            key,
+            after: row,
+            is_whole,
+            ..
+        } in key_changes(&self.tables, change)?
+        {
+            if let Some((gtid, commit_us)) = self.open.clone() {
+                self.versions.put(
+                    table,
+                    &key,
+                    &RowVersion {
+                        gtid,
+                        commit_us,
+                        row,
+                        is_whole,
+                    },
+                )?;
+            } else if let Some(local) = self.versions.get(table, &key)? {
+                self.applied.put(table, &key, &RowVersion { row, ..local })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the target's last version of a row, unless the source had it when it committed `part`.
+    fn concurrent(&self, part: &TxnPart, table: SchemaId, key: &Key) -> Result<Option<RowVersion>, Error> {
+        let last = self.versions.get(table, key).map_err(as_target_error)?;
+        Ok(last.filter(|last| part.acknowledged.as_ref().is_some_and(|known| !known.contains(&last.gtid))))
+    }
+}

@@ -1,0 +1,460 @@
+//! One change of a row that may not fit: tries it, looks at what is in its way, puts the source's row in its place.
+//!
+//! Used by `replay` inside an open transaction, row by row in the order of the source. What is in the way is read with locks, so that
+//! it is still so when the decision commits. Decides nothing but what the policy says, commits nothing.
+
+use std::time::Duration;
+
+use mysql_async::Value;
+use mysql_async::prelude::Queryable;
+
+use crate::core::apply::concurrent::{KeyChange, Resolution};
+use crate::core::apply::conflict::{ConflictKind, ConflictPolicy, OnConflict, RowCheck, RowDisplay, SourceChange};
+use crate::core::apply::group::GroupTables;
+use crate::core::apply::net_effect::NetEffect;
+use crate::core::row::change::{Change, Row};
+use crate::core::table::schema::{SchemaId, TableName};
+use crate::mysql::error::{Error, MismatchedRow};
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::conflicts::local_writes::ResolvedChange;
+use crate::mysql::sink::conflicts::row_display::{display, unreadable};
+use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
+use crate::mysql::sink::rows::statement::{CheckedStatement, TableSql};
+use crate::mysql::source::chunks::canonical::{self, RowEncoder};
+
+/// Rows in the way that are shown: a row can clash on every unique key.
+const FOUND_MAX: usize = 3;
+/// Longest search for them: without a usable index the table is read.
+const INSPECTION_TIME_MAX: Duration = Duration::from_secs(60);
+/// A unique value is there already.
+const DUPLICATE: u16 = 1062;
+
+/// A change that did not fit.
+#[derive(Debug)]
+pub(crate) struct RowConflict {
+    pub kind: ConflictKind,
+    pub table: TableName,
+    pub key: String,
+    /// The key with the names of its columns, for a condition: `id = 17`.
+    pub condition: String,
+    pub incoming: SourceChange,
+    pub found: Vec<RowDisplay>,
+    pub resolution: Resolution,
+}
+
+impl RowConflict {
+    /// The conflict as the error that pauses the job; `others` more are in its transaction.
+    pub(crate) fn error(&self, gtid: &str, others: u64) -> Error {
+        let row = MismatchedRow {
+            table: self.table.to_string(),
+            kind: self.kind,
+            operation: self.incoming.operation.clone(),
+            key: self.key.clone(),
+            condition: self.condition.clone(),
+        };
+        Error::RowMismatch {
+            row: Box::new(row),
+            gtid: gtid.to_owned(),
+            others,
+        }
+    }
+}
+
+/// Writes the changes of one table one by one, and looks at what is in their way.
+pub(crate) struct RowWriter<'a> {
+    pub apply: &'a mut ApplySession,
+    /// For questions about the table.
+    pub control: &'a mut Session,
+    pub sql: &'a TableSql,
+    pub tables: &'a GroupTables,
+    pub policy: ConflictPolicy,
+}
+
+/// What is in the way of a change.
+struct Obstacles {
+    /// The row of the change's key, and whether all of it is as it was on the source.
+    own: Option<(RowDisplay, bool)>,
+    /// Other rows with a unique value of the new row.
+    clashes: Vec<RowDisplay>,
+    /// The condition that finds those; `None` if no unique value is known.
+    clash_condition: Option<String>,
+}
+
+impl RowWriter<'_> {
+    /// Applies one change. Returns the conflict if it did not fit: that was decided as the policy says. With a pause it goes on as if the source
+    /// won, so that what follows meets the rows of the source.
+    pub(crate) async fn apply_one(&mut self, change: &Change) -> Result<Option<RowConflict>, Error> {
+        let mut effect = NetEffect::default();
+        effect.push(self.tables, change.clone()).map_err(|error| Error::BadRow {
+            table: self.sql.name().to_string(),
+            reason: error.to_string(),
+        })?;
+        let mut statements = vec![self.savepoint("SAVEPOINT one")];
+        for effect in &effect.finish() {
+            let limits = self.apply.limits().row_by_row();
+            statements.extend(self.sql.effect(effect, limits, self.policy.check)?);
+        }
+        if statements.len() == 1 {
+            return Ok(None);
+        }
+        let code = match self.apply.execute(&statements).await.map_err(GroupFailure::into_error) {
+            Ok(()) => return Ok(None),
+            Err(Some(error)) if error.server_code() != Some(DUPLICATE) => return Err(error.about_table(self.sql.name())),
+            Err(duplicate) => duplicate,
+        };
+        self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
+        let (before, after) = change.images();
+        let exactly = self.exactly(change)?;
+        let obstacles = self.find_obstacles(before, after, &exactly).await?;
+        let Some(kind) = self.kind(before.is_some(), &obstacles, code.is_some()) else {
+            // The row is as expected. The count was 0 only because the server sees no difference between the old row and the new
+            // one.
+            self.put_change(change, &obstacles).await?;
+            return Ok(None);
+        };
+        let conflict = self.conflict(kind, change, &obstacles)?;
+        if self.policy.on_conflict != OnConflict::TargetWins {
+            self.put_change(change, &obstacles).await?;
+        }
+        Ok(Some(conflict))
+    }
+
+    /// Locks a key until the transaction ends, whether or not a row has it. A gap lock would keep the inserts of others waiting, so a missing
+    /// row is made and deleted again.
+    pub(crate) async fn lock(&mut self, change: &KeyChange) -> Result<(), Error> {
+        let (name, condition) = (self.sql.quoted_name(), self.sql.key_condition(change.row())?);
+        let select = format!("SELECT 1 FROM {name} WHERE {condition} FOR UPDATE");
+        if self.apply.session().first::<u8>(select).await?.is_some() || !change.is_whole {
+            return Ok(());
+        }
+        // A failed insert has locked the row that it collided with. If that row has another key, `put_resolved` notices any
+        // concurrent change.
+        if self.try_insert(change.row()).await? {
+            self.apply
+                .session()
+                .execute(format!("DELETE FROM {name} WHERE {condition}"))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Gives a key that both sites changed at once the row that won. If another row has one of its unique values, the job is to pause.
+    pub(crate) async fn put_resolved(
+        &mut self,
+        table: SchemaId,
+        change: &KeyChange,
+        resolved: ResolvedChange,
+    ) -> Result<RowConflict, Error> {
+        let condition = self.sql.key_condition(change.row())?;
+        let mut obstacles = Obstacles {
+            own: self.select(&condition, "TRUE").await?.pop(),
+            clashes: Vec::new(),
+            clash_condition: None,
+        };
+        let (mut kind, mut resolution) = (ConflictKind::Concurrent, resolved.resolution);
+        let is_there = obstacles.own.is_some();
+        if resolution.outcome != OnConflict::Pause && !self.holds_one_of(&condition, is_there, &resolved.expected).await? {
+            // A cascade, a TRUNCATE, or a key that is equal only by its collation: the other site does not know what would be overwritten.
+            (kind, resolution.outcome) = (
+                if is_there {
+                    ConflictKind::Different
+                } else {
+                    ConflictKind::Missing
+                },
+                OnConflict::Pause,
+            );
+            resolution.reason = "both sites changed the row, and something else has changed it since".into();
+        }
+        if change.is_whole
+            && !self
+                .holds_one_of(&condition, is_there, std::slice::from_ref(&resolved.winner))
+                .await?
+        {
+            self.apply
+                .session()
+                .execute(format!("DELETE FROM {} WHERE {condition}", self.sql.quoted_name()))
+                .await?;
+            if let Some(winner) = &resolved.winner
+                && !self.try_insert(winner).await?
+            {
+                obstacles = self.find_obstacles(None, Some(winner), "TRUE").await?;
+                (kind, resolution.outcome) = (ConflictKind::Duplicate, OnConflict::Pause);
+            }
+        }
+        Ok(RowConflict {
+            resolution,
+            ..self.conflict(kind, &change.to_change(table), &obstacles)?
+        })
+    }
+
+    /// Whether the key of `condition` holds exactly one of these rows. `is_there`: it holds a row at all.
+    async fn holds_one_of(&mut self, condition: &str, is_there: bool, rows: &[Option<Row>]) -> Result<bool, Error> {
+        let images: Vec<String> = rows
+            .iter()
+            .flatten()
+            .map(|row| self.sql.exactly(row))
+            .collect::<Result<_, _>>()?;
+        if !is_there || images.is_empty() {
+            return Ok(!is_there && rows.contains(&None));
+        }
+        let sql = format!(
+            "SELECT 1 FROM {} WHERE {condition} AND ({})",
+            self.sql.quoted_name(),
+            images.join(" OR ")
+        );
+        Ok(self.apply.session().first::<u8>(sql).await?.is_some())
+    }
+
+    /// Returns false if a row is there that has one of its unique values.
+    async fn try_insert(&mut self, row: &Row) -> Result<bool, Error> {
+        let insert = self.sql.insert([row].into_iter(), self.apply.limits().row_by_row())?;
+        match self.apply.execute(&insert).await.map_err(GroupFailure::into_error) {
+            Err(Some(error)) if error.server_code() != Some(DUPLICATE) => Err(error.about_table(self.sql.name())),
+            outcome => Ok(outcome.is_ok()),
+        }
+    }
+
+    /// The condition that an old row meets which is as it was on the source, as far as that is known.
+    fn exactly(&self, change: &Change) -> Result<String, Error> {
+        match change {
+            Change::Insert { .. } => Ok("TRUE".into()),
+            Change::Update { before, .. } | Change::Delete { before, .. } => self.sql.exactly(before),
+            Change::Partial { before, .. } => self.sql.this_image(before, RowCheck::Image),
+            Change::Cascade(change) => self.exactly(change),
+        }
+    }
+
+    fn savepoint(&self, sql: &str) -> CheckedStatement {
+        CheckedStatement {
+            sql: sql.into(),
+            expected: 0,
+            table: std::sync::Arc::clone(self.sql.table()),
+            operation: "savepoint",
+            key: None,
+        }
+    }
+
+    fn has_key(&self) -> bool {
+        self.sql.table().schema.key.is_some()
+    }
+
+    /// Returns how the change does not fit; `None` if nothing is wrong with it.
+    fn kind(&self, has_before: bool, obstacles: &Obstacles, is_duplicate: bool) -> Option<ConflictKind> {
+        let is_compared = self.policy.check == RowCheck::Image;
+        match &obstacles.own {
+            None if has_before && (self.has_key() || !is_duplicate) => Some(ConflictKind::Missing),
+            Some((_, false)) if is_compared => Some(ConflictKind::Different),
+            _ if is_duplicate || !obstacles.clashes.is_empty() => Some(ConflictKind::Duplicate),
+            // Its values are those of the new row already: the count was wrong.
+            Some((_, is_same)) => (!is_same).then_some(ConflictKind::Different),
+            None => Some(ConflictKind::Duplicate),
+        }
+    }
+
+    async fn find_obstacles(&mut self, before: Option<&Row>, after: Option<&Row>, exactly: &str) -> Result<Obstacles, Error> {
+        let own = match before {
+            Some(before) if self.has_key() => {
+                let key = self.sql.key_condition(before)?;
+                self.select(&key, exactly).await?.into_iter().next()
+            }
+            _ => None,
+        };
+        let mut clash_condition = match after {
+            Some(after) => self.clash_condition(after).await?,
+            None => None,
+        };
+        if let (Some(condition), Some(before)) = (&mut clash_condition, before)
+            && self.has_key()
+        {
+            *condition = format!("({condition}) AND NOT {}", self.sql.key_condition(before)?);
+        }
+        let clashes = match &clash_condition {
+            Some(condition) => self.select(condition, "TRUE").await?,
+            None => Vec::new(),
+        };
+        Ok(Obstacles {
+            own,
+            clashes: clashes.into_iter().map(|(image, _)| image).collect(),
+            clash_condition,
+        })
+    }
+
+    fn conflict(&self, kind: ConflictKind, change: &Change, obstacles: &Obstacles) -> Result<RowConflict, Error> {
+        let (before, after) = change.images();
+        let table = self.sql.table();
+        let operation = match (before, after) {
+            (None, _) => "insert",
+            (Some(_), None) => "delete",
+            (Some(_), Some(_)) => "update",
+        };
+        let row = before.or(after);
+        let own = obstacles
+            .own
+            .iter()
+            .filter(|_| matches!(kind, ConflictKind::Different | ConflictKind::Concurrent));
+        let own = own.map(|(image, _)| image);
+        // The source cannot win with a row that is missing and came with some of its columns only.
+        let is_stuck = self.policy.on_conflict == OnConflict::SourceWins
+            && obstacles.own.is_none()
+            && matches!(change.plain(), Change::Partial { after: Some(_), .. });
+        Ok(RowConflict {
+            kind,
+            table: table.schema.name.clone(),
+            key: row.map(|row| self.sql.key_text(row)).transpose()?.unwrap_or_default(),
+            condition: row.map(|row| self.sql.key_equation(row)).transpose()?.unwrap_or_default(),
+            incoming: SourceChange {
+                operation: operation.into(),
+                before: before.map(|row| display(table, row)),
+                after: after.map(|row| display(table, row)),
+            },
+            found: own.chain(&obstacles.clashes).cloned().collect(),
+            resolution: Resolution {
+                outcome: if is_stuck {
+                    OnConflict::Pause
+                } else {
+                    self.policy.on_conflict
+                },
+                reason: String::new(),
+            },
+        })
+    }
+
+    /// Puts the source's row in the place of whatever is in its way.
+    async fn put_change(&mut self, change: &Change, obstacles: &Obstacles) -> Result<(), Error> {
+        let (before, after) = change.images();
+        let is_whole = !matches!(change.plain(), Change::Partial { after: Some(_), .. });
+        // An existing row is changed in place, so that the engine cascades as it did on the source; a delete and an insert would
+        // not.
+        let is_cascading = matches!(change, Change::Cascade(_)) && obstacles.own.is_some();
+        if is_whole && !is_cascading {
+            return self.put(before, after, obstacles).await;
+        }
+        if obstacles.own.is_none() {
+            // A row cannot be made anew of some of its columns, and the job pauses.
+            return Ok(());
+        }
+        if let Some(condition) = &obstacles.clash_condition {
+            let sql = format!("DELETE FROM {} WHERE {condition}", self.sql.quoted_name());
+            self.apply.session().execute(sql).await?;
+        }
+        let mut statements = Vec::new();
+        self.sql.in_order(change, RowCheck::Key, &mut statements)?;
+        for statement in statements {
+            self.apply.session().execute(statement.sql).await?;
+        }
+        Ok(())
+    }
+
+    async fn put(&mut self, before: Option<&Row>, after: Option<&Row>, obstacles: &Obstacles) -> Result<(), Error> {
+        let name = self.sql.quoted_name().to_owned();
+        if let Some(before) = before {
+            let sql = if self.has_key() {
+                format!("DELETE FROM {name} WHERE {}", self.sql.key_condition(before)?)
+            } else {
+                self.sql.delete_exactly(before)?.sql
+            };
+            self.apply.session().execute(sql).await?;
+        }
+        let Some(after) = after else { return Ok(()) };
+        if let Some(condition) = &obstacles.clash_condition {
+            let sql = format!("DELETE FROM {name} WHERE {condition}");
+            self.apply.session().execute(sql).await?;
+        }
+        let mut inserts = self.sql.insert([after].into_iter(), self.apply.limits().row_by_row())?;
+        match self.apply.execute(&inserts).await {
+            Ok(()) => Ok(()),
+            // A unique key of expressions, which no condition here finds.
+            Err(GroupFailure::Statement { error: Some(error), .. }) if error.server_code() == Some(DUPLICATE) => {
+                let insert = inserts.pop().ok_or(error)?;
+                let sql = insert.sql.replacen("INSERT", "REPLACE", 1);
+                self.apply.session().execute(sql).await.map(drop)
+            }
+            Err(GroupFailure::Statement { error: None, .. }) => Err(self.control.unexpected(
+                format!("a row of {name} that is skipped"),
+                "the source's row put in its place",
+            )),
+            Err(
+                GroupFailure::Statement { error: Some(error), .. } | GroupFailure::Commit(error) | GroupFailure::Other(error),
+            ) => Err(error.about_table(self.sql.name())),
+        }
+    }
+
+    /// Rows that meet a condition, locked, and whether `exactly` holds for each.
+    async fn select(&mut self, condition: &str, exactly: &str) -> Result<Vec<(RowDisplay, bool)>, Error> {
+        let table = std::sync::Arc::clone(self.sql.table());
+        let sql = format!(
+            "SELECT {}, ({exactly}) FROM {} WHERE {condition} LIMIT {FOUND_MAX} FOR UPDATE",
+            canonical::select_list(&table.schema),
+            self.sql.quoted_name()
+        );
+        let session = self.apply.session();
+        // Strings as they are stored, which is what an image is made of.
+        session.execute("SET SESSION character_set_results = NULL").await?;
+        let found = session
+            .within(INSPECTION_TIME_MAX, "the search for the row in the way", async |conn| {
+                conn.exec::<mysql_async::Row, _, _>(sql, ()).await
+            })
+            .await?;
+        session.execute("SET SESSION character_set_results = utf8mb4").await?;
+        let mut encoder = RowEncoder::new(&table.schema);
+        let image = |row: mysql_async::Row| {
+            let mut values = row.unwrap();
+            let is_exact = matches!(values.pop(), Some(Value::Int(1) | Value::UInt(1)));
+            match encoder.encode(&values) {
+                Ok(row) => (display(&table, &row), is_exact),
+                Err(error) => (unreadable(&error.to_string()), is_exact),
+            }
+        };
+        Ok(found.into_iter().map(image).collect())
+    }
+
+    /// Finds rows that have one of the new row's unique values; a key of expressions is not looked at.
+    async fn clash_condition(&mut self, after: &Row) -> Result<Option<String>, Error> {
+        let schema = &self.sql.table().schema;
+        let sql = format!(
+            "SELECT index_name, column_name, sub_part FROM information_schema.statistics WHERE table_schema = {} AND table_name = {} \
+             AND non_unique = 0 ORDER BY index_name, seq_in_index",
+            quote::text(&schema.name.schema),
+            quote::text(&schema.name.table)
+        );
+        let parts: Vec<(String, Option<String>, Option<u64>)> = self.control.rows(sql).await?;
+        let mut keys: Vec<(String, Option<Vec<String>>)> = Vec::new();
+        for (index, column, prefix) in parts {
+            let condition = match column {
+                Some(column) => self.equals(after, &column, prefix)?,
+                None => None,
+            };
+            match keys.last_mut().filter(|(known, _)| *known == index) {
+                Some((_, conditions)) => {
+                    *conditions = conditions.take().zip(condition).map(|(mut all, one)| {
+                        all.push(one);
+                        all
+                    });
+                }
+                None => keys.push((index, condition.map(|one| vec![one]))),
+            }
+        }
+        let keys = keys.into_iter().filter_map(|(_, conditions)| conditions);
+        let keys: Vec<String> = keys.map(|conditions| format!("({})", conditions.join(" AND "))).collect();
+        Ok((!keys.is_empty()).then(|| format!("({})", keys.join(" OR "))))
+    }
+
+    /// Returns the condition for one part of a unique key, as the server compares it; `None` if the value is NULL, which clashes with nothing, or the
+    /// column is none of the source's.
+    fn equals(&self, row: &Row, column: &str, prefix: Option<u64>) -> Result<Option<String>, Error> {
+        let columns = &self.sql.table().schema.columns;
+        let same_name = |at: &usize| columns[*at].name.to_lowercase() == column.to_lowercase();
+        let Some(at) = (0..columns.len()).find(same_name) else {
+            return Ok(None);
+        };
+        let Some(value) = self.sql.value(row, at)? else {
+            return Ok(None);
+        };
+        let name = self.sql.quoted_column(at);
+        Ok(Some(match prefix {
+            None => format!("{name} = {value}"),
+            Some(length) => format!("LEFT({name}, {length}) = LEFT({value}, {length})"),
+        }))
+    }
+}

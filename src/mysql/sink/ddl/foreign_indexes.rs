@@ -1,0 +1,93 @@
+//! Implicit indexes of foreign keys: the source drops one by itself when another index can serve, but the target keeps it.
+//!
+//! `ddl_run` uses this around a statement that alters a table (`core::table::foreign_index` explains the difference). The source
+//! reports the indexes that its table has now, which may be after later statements. So an index that was dropped too early is
+//! created again when a statement names it, and one whose name a new index needs is renamed.
+
+use tracing::info;
+
+use crate::core::table::foreign_index::{dispensable, made_for_keys, remade, renamed};
+use crate::core::table::schema::TableName;
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::tables::ddl_session;
+
+/// An index of that name is there.
+const DUPLICATE_NAME: u16 = 1061;
+/// An index that is to be dropped, or another that is to be changed, is not there.
+const NO_INDEX: [u16; 2] = [1091, 1176];
+/// The beginning of the name of an index that made way.
+const ASIDE: &str = "peer_aside_";
+/// Characters of a name.
+const NAME_MAX: usize = 64;
+
+/// Mends what refused a statement, if that was an index for a foreign key. Returns whether the statement can be run again.
+pub(crate) async fn make_way(session: &mut Session, table: &TableName, error: &Error) -> Result<bool, Error> {
+    let Error::Server { code, message, .. } = error else {
+        return Ok(false);
+    };
+    // `Can't DROP 'name'; check …`, `Key 'name' doesn't exist …`.
+    let Some((name, _)) = message.split_once(" '").and_then(|(_, rest)| rest.split_once('\'')) else {
+        return Ok(false);
+    };
+    if *code != DUPLICATE_NAME && !NO_INDEX.contains(code) {
+        return Ok(false);
+    }
+    ddl_session::prepare(session).await?;
+    let definition = definition(session, table).await?;
+    let change = if *code == DUPLICATE_NAME {
+        let found = made_for_keys(&definition)
+            .into_iter()
+            .find(|index| index.name.eq_ignore_ascii_case(name));
+        found.map(|index| {
+            let aside: String = format!("{ASIDE}{}", index.name).chars().take(NAME_MAX).collect();
+            format!(
+                "RENAME KEY {} TO {}",
+                quote::identifier(&index.name),
+                quote::identifier(&aside)
+            )
+        })
+    } else {
+        remade(&definition, name).map(|index| format!("ADD {index}"))
+    };
+    let Some(change) = change else { return Ok(false) };
+    info!(%table, %change, "an index for a foreign key follows the source");
+    alter(session, table, &change).await?;
+    Ok(true)
+}
+
+/// Drops the indexes that the source has dropped with a statement. `there` are those that the source's table has by now; `None` if it did not say.
+pub(crate) async fn follow(session: &mut Session, table: &TableName, there: Option<&[String]>) -> Result<(), Error> {
+    let is_there = |name: &str| there.is_none_or(|there| there.iter().any(|other| other.eq_ignore_ascii_case(name)));
+    // One that has a name of its own was made by a user, and a statement that drops it will come.
+    let is_gone = |definition: &str, name: &str| !is_there(name) && remade(definition, name).is_some();
+    // Indexes are dropped one at a time: of two that can replace each other, only one may go.
+    loop {
+        let definition = definition(session, table).await?;
+        if let Some((old, new)) = there.and_then(|there| renamed(&definition, there)) {
+            info!(%table, index = %old, %new, "an index for a foreign key has another name on the source, and so it gets on the target");
+            let change = format!("RENAME KEY {} TO {}", quote::identifier(&old), quote::identifier(&new));
+            alter(session, table, &change).await?;
+            continue;
+        }
+        let mut gone = dispensable(&definition).into_iter();
+        let Some(index) = gone.find(|index| index.name.starts_with(ASIDE) || is_gone(&definition, &index.name)) else {
+            return Ok(());
+        };
+        info!(%table, index = %index.name, "the source gave up an index for a foreign key, and so does the target");
+        alter(session, table, &format!("DROP KEY {}", quote::identifier(&index.name))).await?;
+    }
+}
+
+async fn alter(session: &mut Session, table: &TableName, change: &str) -> Result<(), Error> {
+    let sql = format!("ALTER TABLE {} {change}", quote::table(table));
+    ddl_session::statement(session, sql.as_bytes()).await
+}
+
+async fn definition(session: &mut Session, table: &TableName) -> Result<String, Error> {
+    let found = session
+        .first::<(String, String)>(format!("SHOW CREATE TABLE {}", quote::table(table)))
+        .await?;
+    Ok(found.map(|(_, definition)| definition).unwrap_or_default())
+}

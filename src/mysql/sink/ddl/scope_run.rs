@@ -1,0 +1,285 @@
+//! Carries a change of the job's tables out on the target (docs/algorithms/copy.md#scope).
+//!
+//! `target` drives this once everything before the change is committed. First the missing tables are created, which is harmless
+//! if the owner dies there. Then one fenced transaction commits the new scope, the definitions and what is to be copied. Rows are
+//! removed only after that. Progress marks a table as to be emptied or recreated until that is done, so the next owner can finish
+//! the work.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use crate::core::copy::late_index::late;
+use crate::core::ids::Seq;
+use crate::core::stream::progress::{CopyRow, OldRows};
+use crate::core::stream::schema_change::Replacement;
+use crate::core::stream::scope_change::ScopeChange;
+use crate::core::table::fit;
+use crate::core::table::schema::{TableName, TableSchema};
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::sink::committed_progress::NextProgress;
+use crate::mysql::sink::ddl::pending_indexes::drop_plain_indexes;
+use crate::mysql::sink::rows::apply_session::STRICT;
+use crate::mysql::sink::tables::cascade_check;
+use crate::mysql::sink::tables::create;
+use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::sink::tables::shared;
+use crate::mysql::sink::tables::triggers;
+use crate::mysql::sink::writer::TransactionWriter;
+use crate::mysql::source::schema::inspect;
+
+/// Longest wait for somebody's lock before a table is emptied row by row instead, seconds: whoever wants to read the table waits as long.
+const TRUNCATE_WAIT_S: u32 = 1;
+/// Between two tries to truncate a table that is being emptied row by row.
+const TRUNCATE_EVERY: Duration = Duration::from_secs(10);
+/// Rows that are deleted in one transaction when a table is emptied row by row (guess: a second or two).
+const EMPTIED_ROWS: u64 = 20_000;
+/// Between two signs of life while many short questions are asked. Other peers wait 3 s for a heartbeat, and the server ends a session of rows after
+/// 20 s of silence.
+const ALIVE_EVERY: Duration = Duration::from_secs(1);
+/// What other statements wait for such a lock, as `apply_session` sets it.
+const LOCK_WAIT_S: u32 = 10;
+
+/// Keeps the owner's sessions and its heartbeat up during work that consists of many short steps.
+#[derive(Debug)]
+struct KeptAlive {
+    at: Instant,
+}
+
+impl KeptAlive {
+    fn new() -> Self {
+        Self { at: Instant::now() }
+    }
+
+    /// Called between two steps, while no row is written.
+    async fn ping_if_due(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
+        if self.at.elapsed() >= ALIVE_EVERY {
+            writer.session().session().ping().await?;
+            writer.owner().control().ping().await?;
+            writer.owner().send_heartbeat().await?;
+            self.at = Instant::now();
+        }
+        Ok(())
+    }
+}
+
+/// Adds advice on how to resume at once, because one added table now stops the whole job.
+fn with_way_back(error: Error) -> Error {
+    let Error::Unsuitable {
+        object,
+        found,
+        expected,
+        fix,
+    } = error
+    else {
+        return error;
+    };
+    Error::Unsuitable {
+        object,
+        found,
+        expected,
+        fix: format!(
+            "`peer revert JOB VERSION`, then `peer restart JOB` go on with the tables of before; to have this one: {fix}"
+        ),
+    }
+}
+
+/// Makes what is missing, then commits the change. The stream ends behind it.
+pub(crate) async fn run(change: &ScopeChange, writer: &mut TransactionWriter) -> Result<Seq, Error> {
+    let before = writer.committed().get().clone();
+    let mut after: Vec<TableSchema> = before.tables.clone();
+    after.retain(|table| !change.concerns(&table.name));
+    let mut there: Vec<TableSchema> = after.iter().map(|table| table.on_target().into_owned()).collect();
+    after.extend(change.copied.iter().map(|by| by.table.clone()));
+    let names: Vec<TableName> = change.copied.iter().map(|by| by.table.on_target().name.clone()).collect();
+    for name in &names {
+        writer.tables().protected().allow(name).map_err(Error::unsuitable)?;
+    }
+    triggers::require_right(writer.owner(), &names).await?;
+    cascade_check::check(writer.owner().control(), &after)
+        .await
+        .map_err(with_way_back)?;
+    let mut copy = Vec::new();
+    ddl_session::take_all_definitions(writer.session().session()).await?;
+    let mut alive = KeptAlive::new();
+    for by in &change.copied {
+        alive.ping_if_due(writer).await?;
+        let known = before.tables.iter().find(|table| table.name == by.table.name);
+        let row = match known.filter(|known| known.on_target().name == by.table.on_target().name) {
+            Some(known) => copied_again(by, known, &after, writer).await,
+            None => begun(by, &after, &mut there, writer).await,
+        };
+        copy.push(row?);
+    }
+    writer.session().session().execute(STRICT).await?;
+    let made = copy.iter().filter(|row: &&CopyRow| row.old_rows.is_none());
+    let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
+    let mut progress = change.progress_after(before, copy);
+    progress.seq = progress.seq.next();
+    let seq = writer.commit(&[], NextProgress::replace(progress), 0).await?;
+    writer.name_tables().await?;
+    drop_plain_indexes(&made, writer).await?;
+    info!(
+        copied = change.copied.len(),
+        leaving = change.leaving.len(),
+        "tables of the job changed"
+    );
+    Ok(seq)
+}
+
+fn row_of(by: &Replacement) -> CopyRow {
+    CopyRow {
+        since: by.since.clone(),
+        ..CopyRow::begun(by.table.name.clone(), by.rows_estimate)
+    }
+}
+
+/// The copy row of a table whose rows go where none of the job's were.
+async fn begun(
+    by: &Replacement,
+    tables: &[TableSchema],
+    there: &mut Vec<TableSchema>,
+    writer: &mut TransactionWriter,
+) -> Result<CopyRow, Error> {
+    let made = writer.make_table(tables, &by.table, true, there).await?;
+    Ok(CopyRow {
+        old_rows: made.old_rows,
+        lacks_indexes: made.is_new && !late(&by.table.on_target(), by.rows_estimate).is_empty(),
+        ..row_of(by)
+    })
+}
+
+/// The copy row of a table that has rows of the job. They stay until others take their place, chunk by chunk, wherever that is possible.
+async fn copied_again(
+    by: &Replacement,
+    known: &TableSchema,
+    tables: &[TableSchema],
+    writer: &mut TransactionWriter,
+) -> Result<CopyRow, Error> {
+    let (meta, job) = (writer.owner().meta().clone(), writer.owner().job().clone());
+    if writer.owner().has_loop_guard() {
+        return Err(shared::no_copy_over_own_site(known));
+    }
+    // The table counts as shared if the old or the new spec says that others write to it.
+    let asked = if shared::is_merged(known) { known } else { &by.table };
+    if let Some(other) = shared::other_owner(writer.owner().control(), &meta, &job, tables, asked).await? {
+        return Err(shared::no_reset(asked, &other));
+    }
+    let table = by.table.on_target().into_owned();
+    let session = writer.owner().control();
+    let is_fit = create::table_exists(session, &table.name).await? && create::differences(session, &table).await?.is_empty();
+    // A table that somebody made wider than the source's keeps its form. One that is as the job made it gets the columns that the job has now.
+    let before = known.on_target();
+    let has_other_columns = before.columns != table.columns;
+    let found = inspect::known_columns(session, std::slice::from_ref(&table.name)).await?;
+    let is_as_made = found
+        .get(&table.name)
+        .is_some_and(|found| !fit::is_wider(&before.columns, found));
+    let unique = inspect::unique_index_names(session, std::slice::from_ref(&table.name)).await?;
+    let key = table.key.as_ref().map(|key| &key.index);
+    let old_rows = match () {
+        () if !is_fit || has_other_columns && is_as_made => OldRows::Dropped,
+        // A new row could have a value that an old one still holds; and rows without a key are in no range.
+        () if key.is_none() || unique.of(&table.name).any(|index| Some(index) != key) => OldRows::Emptied,
+        () => OldRows::Replaced,
+    };
+    // Missing indexes are built when all rows are there, unless the table is recreated first.
+    let copy = &writer.committed().get().copy;
+    let lacks_indexes = copy.iter().any(|row| row.table == known.name && row.lacks_indexes);
+    Ok(CopyRow {
+        old_rows,
+        lacks_indexes: lacks_indexes && old_rows != OldRows::Dropped,
+        ..row_of(by)
+    })
+}
+
+/// Empties or recreates the tables that need it before their copy. After `stop`, progress still says what is left to do.
+pub(crate) async fn clear_tables(writer: &mut TransactionWriter, stop: &CancellationToken) -> Result<(), Error> {
+    let is_due = |(_, row): &(usize, &CopyRow)| row.old_rows.is_due();
+    let copy = writer.committed().get().copy.iter().enumerate();
+    let due: Vec<(usize, CopyRow)> = copy.filter(is_due).map(|(at, row)| (at, row.clone())).collect();
+    let (mut cleared, mut alive) = (Vec::new(), KeptAlive::new());
+    for (at, row) in &due {
+        alive.ping_if_due(writer).await?;
+        let table = writer.committed().on_target(&row.table)?;
+        writer.tables().protected().allow(&table.name).map_err(Error::unsuitable)?;
+        let lacks_indexes = match row.old_rows {
+            _ if stop.is_cancelled() => break,
+            OldRows::Dropped => {
+                remake(&table, writer).await?;
+                !late(&table, row.rows_estimate).is_empty()
+            }
+            _ if empty(&table.name, writer, stop).await? => row.lacks_indexes,
+            _ => break,
+        };
+        let mut next = writer.committed().next();
+        next.copied = Some((
+            *at,
+            CopyRow {
+                old_rows: OldRows::None,
+                lacks_indexes,
+                ..row.clone()
+            },
+        ));
+        writer.commit_emptied(next).await?;
+        info!(table = %row.table, how = ?row.old_rows, "the target's table is ready for its copy");
+        cleared.push(row);
+    }
+    if !cleared.is_empty() {
+        writer.name_tables().await?;
+        let remade = cleared.into_iter().filter(|row| row.old_rows == OldRows::Dropped);
+        let remade: Vec<TableName> = remade.map(|row| row.table.clone()).collect();
+        drop_plain_indexes(&remade, writer).await?;
+    }
+    Ok(())
+}
+
+async fn remake(table: &TableSchema, writer: &mut TransactionWriter) -> Result<(), Error> {
+    let meta = writer.owner().meta().clone();
+    let tables = &writer.committed().get().tables;
+    let there: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
+    let session = writer.session().session();
+    ddl_session::take_all_definitions(session).await?;
+    create::drop_table(session, &meta, &table.name).await?;
+    create::make(session, table, &there).await?;
+    session.execute(STRICT).await.map(drop)
+}
+
+/// Empties a table. While somebody reads it, its rows are deleted in steps, each committed with progress but for the last one, which the caller
+/// commits. Returns false if `stop` came first.
+async fn empty(name: &TableName, writer: &mut TransactionWriter, stop: &CancellationToken) -> Result<bool, Error> {
+    let table = quote::table(name);
+    let delete = format!("DELETE FROM {table} LIMIT {EMPTIED_ROWS}");
+    let (mut alive, mut truncate_at) = (KeptAlive::new(), Instant::now());
+    while !stop.is_cancelled() {
+        alive.ping_if_due(writer).await?;
+        if Instant::now() >= truncate_at {
+            match truncate(&table, writer).await {
+                Err(error) if error.is_lock_conflict() => truncate_at = Instant::now() + TRUNCATE_EVERY,
+                outcome => return outcome.map(|()| true),
+            }
+        }
+        let next = writer.committed().next();
+        writer.mark_front(&next).await?;
+        if writer.session().session().execute(&delete).await? < EMPTIED_ROWS {
+            return Ok(true);
+        }
+        writer.commit(&[], next, 0).await?;
+    }
+    Ok(false)
+}
+
+async fn truncate(quoted_table: &str, writer: &mut TransactionWriter) -> Result<(), Error> {
+    let session = writer.session().session();
+    session
+        .execute(format!("SET SESSION lock_wait_timeout = {TRUNCATE_WAIT_S}"))
+        .await?;
+    let truncated = session.execute(format!("TRUNCATE TABLE {quoted_table}")).await;
+    session
+        .execute(format!("SET SESSION lock_wait_timeout = {LOCK_WAIT_S}"))
+        .await?;
+    truncated.map(drop)
+}

@@ -1,0 +1,193 @@
+//! The table `conflict` of the meta schema: what did not fit, what was decided, what was skipped.
+//!
+//! `writer` writes records in the transaction that carries the decision, `committed_progress` what becomes of them when they
+//! are committed; `read` is for anybody who reaches the target. Holds the newest records of a job; the numbers tell how many there were.
+
+use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictList, RowDisplay, SourceChange};
+use crate::core::ids::{JobId, Seq};
+use crate::core::job::skip::Skip;
+use crate::core::stream::gtid_set::Gtid;
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
+
+/// Decision of a record of a transaction that waits for an operator.
+pub(super) const PAUSED: &str = "paused";
+
+/// What the owner of a job must know of its records.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RecordedConflicts {
+    /// Number of the last record.
+    pub last: u64,
+    /// Transactions that paused the job and are still to come, with their number of records; the empty text is the copy.
+    pub paused: Vec<(String, u64)>,
+}
+
+/// Reads what the owner of a job must know of its records.
+pub(crate) async fn recorded(session: &mut Session, meta: &Meta, job: &JobId) -> Result<RecordedConflicts, Error> {
+    let table = meta.table("conflict");
+    let last = session
+        .first::<u64>(format!(
+            "SELECT CAST(COALESCE(MAX(number), 0) AS UNSIGNED) FROM {table} WHERE {}",
+            of_job(job)
+        ))
+        .await?;
+    let sql = format!(
+        "SELECT gtid, COUNT(*) FROM {table} WHERE {} AND decision = '{PAUSED}' GROUP BY gtid",
+        of_job(job)
+    );
+    Ok(RecordedConflicts {
+        last: last.unwrap_or(0),
+        paused: session.rows(sql).await?,
+    })
+}
+
+/// Writes a record; `seq` is the group it belongs to.
+pub(crate) fn record_statement(meta: &Meta, job: &JobId, seq: Seq, conflict: &Conflict) -> String {
+    let json = |value: serde_json::Result<String>| quote::text(&value.expect("images hold only JSON values"));
+    format!(
+        "INSERT INTO {} (job, inc, seq, number, schema_name, table_name, kind, incoming, found, at, gtid, binlog_file, binlog_pos, \
+         row_key, decision, author, reason) VALUES ({}, {seq}, {}, {}, {}, '{}', {}, {}, NOW(6), {}, {}, {}, {}, '{}', {}, {})",
+        meta.table("conflict"),
+        job_values(job),
+        conflict.number,
+        quote::text(&conflict.schema),
+        quote::text(&conflict.table),
+        conflict.kind,
+        json(serde_json::to_string(&conflict.incoming)),
+        json(serde_json::to_string(&conflict.found)),
+        quote::text(&conflict.gtid),
+        quote::text(&conflict.binlog_file),
+        conflict.binlog_pos,
+        quote::text(&conflict.key),
+        conflict.decision,
+        quote::text(&conflict.author),
+        quote::text(&conflict.reason),
+    )
+}
+
+/// Forgets the conflicts at which the job paused in this transaction: it is tried again, and they are recorded anew.
+pub(crate) fn forget_paused_statement(meta: &Meta, job: &JobId, gtid: &str) -> String {
+    format!(
+        "DELETE FROM {} WHERE {} AND gtid = {} AND decision = '{PAUSED}'",
+        meta.table("conflict"),
+        of_job(job),
+        quote::text(gtid)
+    )
+}
+
+/// Forgets the records before the newest ones.
+pub(crate) fn prune_statement(meta: &Meta, job: &JobId, last: u64, kept: u64) -> String {
+    format!(
+        "DELETE FROM {} WHERE {} AND number <= {}",
+        meta.table("conflict"),
+        of_job(job),
+        last.saturating_sub(kept)
+    )
+}
+
+/// Notes that the transaction at which the job paused fitted when it was tried again.
+pub(crate) fn mended_statement(meta: &Meta, job: &JobId, gtid: &str) -> String {
+    format!(
+        "UPDATE {} SET decision = 'mended' WHERE {} AND gtid = {} AND decision = '{PAUSED}'",
+        meta.table("conflict"),
+        of_job(job),
+        quote::text(gtid)
+    )
+}
+
+/// Notes that the transaction at which the job paused was skipped.
+pub(crate) fn skipped_statement(meta: &Meta, job: &JobId, gtid: &str, skip: &Skip) -> String {
+    format!(
+        "UPDATE {} SET decision = 'skipped', at = NOW(6), author = {}, reason = {} WHERE {} AND gtid = {} AND decision = '{PAUSED}'",
+        meta.table("conflict"),
+        quote::text(&skip.author),
+        quote::text(&skip.reason),
+        of_job(job),
+        quote::text(gtid)
+    )
+}
+
+/// Returns the record of a transaction that was skipped without a conflict before.
+pub(crate) fn skip_record(number: u64, gtid: &Gtid, skip: &Skip) -> Conflict {
+    Conflict {
+        number,
+        kind: "skip".into(),
+        gtid: gtid.to_string(),
+        decision: "skipped".into(),
+        author: skip.author.clone(),
+        reason: skip.reason.clone(),
+        ..Conflict::default()
+    }
+}
+
+/// The last records of a job, newest first.
+pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<ConflictList, Error> {
+    let table = meta.table("conflict");
+    if !meta.has_column(session, "conflict", "decision").await? {
+        return Ok(ConflictList::default());
+    }
+    type Head = (u64, String, String, String, String, String);
+    type Tail = (String, String, u64, String, String, String);
+    let sql = |columns: &str| {
+        format!(
+            "SELECT {columns} FROM {table} WHERE {} ORDER BY seq DESC, number DESC LIMIT {CONFLICTS_KEPT}",
+            of_job(job)
+        )
+    };
+    session.execute("SET SESSION time_zone = '+00:00'").await?;
+    session
+        .execute("START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY")
+        .await?;
+    let heads: Vec<Head> = session
+        .rows(sql(
+            "number, DATE_FORMAT(at, '%Y-%m-%dT%H:%i:%s.%fZ'), schema_name, table_name, kind, row_key",
+        ))
+        .await?;
+    let tails: Vec<Tail> = session
+        .rows(sql("gtid, binlog_file, binlog_pos, decision, author, reason"))
+        .await?;
+    let images: Vec<(String, String)> = session.rows(sql("incoming, found")).await?;
+    session.execute("COMMIT").await?;
+    let mut list = ConflictList::default();
+    for ((head, tail), (incoming, found)) in heads.into_iter().zip(tails).zip(images) {
+        let incoming: SourceChange = parse(session, &incoming)?;
+        let found: Vec<RowDisplay> = parse(session, &found)?;
+        list.conflicts.push(Conflict {
+            number: head.0,
+            at: head.1,
+            schema: head.2,
+            table: head.3,
+            kind: head.4,
+            key: head.5,
+            gtid: tail.0,
+            binlog_file: tail.1,
+            binlog_pos: tail.2,
+            incoming,
+            found,
+            decision: tail.3,
+            author: tail.4,
+            reason: tail.5,
+        });
+    }
+    list.total = list.conflicts.first().map_or(0, |newest| newest.number);
+    list.pruned = list.total.saturating_sub(list.conflicts.len() as u64);
+    Ok(list)
+}
+
+fn parse<T: serde::de::DeserializeOwned>(session: &Session, text: &str) -> Result<T, Error> {
+    serde_json::from_str(text).map_err(|error| session.unexpected(error.to_string(), "an image as JSON in conflict"))
+}
+
+/// What the first version of the table did not have.
+pub(crate) const COLUMNS: [&str; 8] = [
+    "at TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)",
+    "gtid VARCHAR(255) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT ''",
+    "binlog_file VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL DEFAULT ''",
+    "binlog_pos BIGINT UNSIGNED NOT NULL DEFAULT 0",
+    "row_key VARCHAR(1000) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL DEFAULT ''",
+    "decision VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT ''",
+    "author VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL DEFAULT ''",
+    "reason VARCHAR(1000) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL DEFAULT ''",
+];

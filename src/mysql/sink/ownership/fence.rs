@@ -1,0 +1,270 @@
+//! Who may write: acquires, reads and releases the fence row, and ends the sessions of older owners (docs/algorithms/fenced-commit.md).
+//!
+//! Called by `owner`, and by `ownership` for who does not own the job. The database issues the epoch; a commit without the newest one is
+//! refused (`progress_commit`). Which sessions an owner has, and how they are ended, is known by `registered_session`.
+
+use std::time::Duration;
+
+use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, SourceEpoch};
+use crate::core::ownership::crash_backoff::DEATH_AFTER_MAX;
+use crate::core::ownership::fence::{AcquireRequest, FenceRow};
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
+use crate::mysql::sink::ownership::registered_session::{ClearWait, clear_older};
+
+/// False in a build with `--cfg peer_no_fence`, in which an older owner is neither ended nor refused. `scripts/faults no-fence` makes one to prove
+/// that its checks see what the fence prevents.
+pub(super) const IS_FENCED: bool = !cfg!(peer_no_fence);
+/// Times the bump is tried; each waits 2 s for the lock and kills who may hold it.
+const BUMP_TRIES: u32 = 5;
+/// Settings of the session that works on the meta tables outside of groups. It holds no lock between two statements, so it may
+/// idle for as long as the largest group takes.
+const CONTROL_SETTINGS: &str = "SET SESSION autocommit = 1, transaction_isolation = 'READ-COMMITTED', innodb_lock_wait_timeout = 2, \
+    lock_wait_timeout = 10, sql_mode = 'STRICT_ALL_TABLES', time_zone = '+00:00', wait_timeout = 3600, foreign_key_checks = 0";
+
+/// How many owners in a row ended right after they took the job: column of `fence`, which tables of earlier versions lack.
+pub(super) const DEATHS_COLUMN: &str = "deaths INT UNSIGNED NOT NULL DEFAULT 0";
+
+/// Sets up a session for the meta tables.
+pub(crate) async fn prepare_control(session: &mut Session) -> Result<(), Error> {
+    session.execute(CONTROL_SETTINGS).await.map(drop)
+}
+
+/// Makes this owner the newest one and ends the sessions of all older ones. A row that was fenced out (`shut`), or that another peer
+/// has just taken, is given only to a peer that has heard of that.
+pub(crate) async fn acquire(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Epoch, Error> {
+    ensure_row(session, meta, request).await?;
+    let Some(epoch) = bump(session, meta, request).await? else {
+        return Err(not_taken(session, meta, request).await?);
+    };
+    if let Err(error) = clear_older(session, meta, &request.job, epoch, ClearWait::UntilGone).await {
+        // The fence is released, or the next owner would conclude that the job crashed this one.
+        drop(release(session, meta, &request.job, epoch, None).await);
+        return Err(error);
+    }
+    Ok(epoch)
+}
+
+/// Makes sure that the row exists and belongs to this instance of the job.
+async fn ensure_row(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<(), Error> {
+    let found = match read(session, meta, &request.job).await? {
+        Some(found) => found,
+        None => {
+            let sql = format!(
+                "INSERT IGNORE INTO {} (job, inc, cluster_id, life, epoch, owner, owner_name, boot, src_epoch, src_owner) \
+                 VALUES ({}, {}, {}, 0, '', '', 0, 0, '')",
+                meta.table("fence"),
+                job_values(&request.job),
+                quote::text(&request.cluster_id.0),
+                quote::text(&request.instance.0)
+            );
+            session.execute(sql).await?;
+            let found = read(session, meta, &request.job).await?;
+            found.ok_or_else(|| session.unexpected("no fence row", "the row just made"))?
+        }
+    };
+    refuse_foreign(&found, &request.job, &request.cluster_id, &request.instance)
+}
+
+/// Makes sure that the row was made by this instance of the job in this cluster.
+pub(super) fn refuse_foreign(
+    found: &FenceRow,
+    job: &JobId,
+    cluster_id: &ClusterId,
+    instance: &JobInstanceId,
+) -> Result<(), Error> {
+    if found.cluster_id == *cluster_id && found.instance == *instance {
+        return Ok(());
+    }
+    Err(Error::ForeignProgress {
+        text: found.foreign_progress(&job.name, cluster_id),
+    })
+}
+
+/// Returns why the fence row, which existed a moment ago, did not accept this owner.
+async fn not_taken(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Error, Error> {
+    Ok(match read(session, meta, &request.job).await? {
+        Some(row) if row.is_shut() && row.epoch > request.epoch_seen => Error::FencedOut {
+            epoch: row.epoch,
+            by: row.owner_name,
+        },
+        Some(row) if row.instance == request.instance && row.epoch > request.epoch_seen => Error::FenceLost {
+            held: request.epoch_seen,
+            found: Some(row.epoch),
+        },
+        _ => session.unexpected("no fence row of this instance", "the row read a moment ago"),
+    })
+}
+
+/// Returns how many owners before this one ended right after they took the job, one after the other.
+pub(crate) async fn deaths(session: &mut Session, meta: &Meta, job: &JobId) -> Result<u32, Error> {
+    let sql = format!("SELECT deaths FROM {} WHERE {}", meta.table("fence"), of_job(job));
+    Ok(session.first(sql).await?.unwrap_or_default())
+}
+
+/// Returns the SQL for the new value of `deaths`, computed from the row that the previous owner left. That owner counts as a
+/// death if it held the job only briefly and neither released it, committed nor sent a heartbeat. The count stays as it is when
+/// this same process reconnects.
+fn deaths_after_this_owner(meta: &Meta, request: &AcquireRequest) -> String {
+    format!(
+        "CASE WHEN owner = '' OR EXISTS (SELECT 1 FROM {} p WHERE p.job = fence.job AND p.inc = fence.inc AND p.seq > 0 AND p.at > fence.since) \
+         OR EXISTS (SELECT 1 FROM {} b WHERE b.job = fence.job AND b.inc = fence.inc AND b.at > fence.since) THEN 0 WHEN owner = {} AND boot = {} \
+         THEN deaths WHEN since < NOW(6) - INTERVAL {} SECOND THEN 0 ELSE deaths + 1 END",
+        meta.table("progress"),
+        meta.table("beat"),
+        quote::text(&request.owner.0),
+        request.generation,
+        DEATH_AFTER_MAX.as_secs(),
+    )
+}
+
+async fn bump(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Option<Epoch>, Error> {
+    let (seen, owner) = (request.epoch_seen, quote::text(&request.owner.0));
+    let is_shut = "owner = '' AND owner_name <> ''";
+    let is_protected = format!(
+        "owner NOT IN ('', {owner}) AND ABS(TIMESTAMPDIFF(MICROSECOND, since, NOW(6))) < {}",
+        request.protection.as_micros()
+    );
+    // MySQL sets the columns from left to right: `deaths` still sees the owner before.
+    let sql = format!(
+        "UPDATE {} SET deaths = {}, epoch = LAST_INSERT_ID(GREATEST(epoch, {seen}) + 1), owner = {owner}, owner_name = {}, boot = {}, since = NOW(6) \
+         WHERE {} AND cluster_id = {} AND life = {} AND (epoch <= {seen} OR NOT ({is_shut} OR {is_protected}))",
+        meta.table("fence"),
+        deaths_after_this_owner(meta, request),
+        quote::text(&request.owner_name),
+        request.generation,
+        of_job(&request.job),
+        quote::text(&request.cluster_id.0),
+        quote::text(&request.instance.0),
+    );
+    bump_with(session, meta, &request.job, &sql).await
+}
+
+/// Runs a bump; when somebody holds the row, ends the registered sessions that may hold it and tries again. Returns the new epoch; `None` if no
+/// row fits.
+async fn bump_with(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -> Result<Option<Epoch>, Error> {
+    let mut tries = 0;
+    loop {
+        tries += 1;
+        session.execute("BEGIN").await?;
+        let outcome = bump_both(session, meta, job, sql).await;
+        if matches!(outcome, Ok(Some(_))) {
+            session.execute("COMMIT").await?;
+            return outcome;
+        }
+        session.execute("ROLLBACK").await?;
+        match outcome {
+            Err(error) if error.is_lock_conflict() && tries < BUMP_TRIES => {
+                clear_older(session, meta, job, Epoch(u64::MAX), ClearWait::KillOnly).await?;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Issues an epoch and puts it into progress too, where each commit looks for it: a commit that is going on is waited for.
+async fn bump_both(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -> Result<Option<Epoch>, Error> {
+    if session.execute(sql).await? != 1 {
+        return Ok(None);
+    }
+    let issued = session.first::<u64>("SELECT LAST_INSERT_ID()").await?;
+    let epoch = Epoch(issued.ok_or_else(|| session.unexpected("no row", "the epoch just issued"))?);
+    let sql = format!("UPDATE {} SET epoch = {epoch} WHERE {}", meta.table("progress"), of_job(job));
+    session.execute(sql).await?;
+    Ok(Some(epoch))
+}
+
+/// Returns what a refused commit means: there is a newer owner, or progress is at another number.
+pub(crate) async fn lost(control: &mut Session, meta: &Meta, job: &JobId, held: Epoch) -> Result<Error, Error> {
+    let found = read(control, meta, job).await?.map(|row| row.epoch);
+    if found == Some(held) {
+        return Ok(Error::WrongPredecessor { held });
+    }
+    Ok(Error::FenceLost { held, found })
+}
+
+/// Reads the fence row; `None` if there is none.
+pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<FenceRow>, Error> {
+    type Columns = (String, String, u64, String, String, u64, u64, String, String, Option<i64>);
+    let sql = format!(
+        "SELECT f.cluster_id, f.life, f.epoch, f.owner, f.owner_name, f.boot, f.src_epoch, f.src_owner, \
+         DATE_FORMAT(f.since, '%Y-%m-%d %H:%i:%s'), TIMESTAMPDIFF(MICROSECOND, GREATEST(f.since, COALESCE((SELECT b.at FROM {} b WHERE \
+         b.job = f.job AND b.inc = f.inc), f.since), COALESCE((SELECT p.at FROM {} p WHERE p.job = f.job AND p.inc = f.inc), f.since)), \
+         NOW(6)) FROM {} f WHERE f.job = {} AND f.inc = {}",
+        meta.table("beat"),
+        meta.table("progress"),
+        meta.table("fence"),
+        quote::text(&job.name.0),
+        job.incarnation
+    );
+    let row: Option<Columns> = session.first(sql).await?;
+    let named = |text: String| (!text.is_empty()).then_some(NodeId(text));
+    Ok(row.map(
+        |(cluster_id, instance, epoch, owner, owner_name, generation, src_epoch, source, since, quiet)| FenceRow {
+            cluster_id: ClusterId(cluster_id),
+            instance: JobInstanceId(instance),
+            epoch: Epoch(epoch),
+            owner: named(owner),
+            owner_name,
+            generation: Generation(generation),
+            src_epoch: SourceEpoch(src_epoch),
+            source: named(source),
+            since,
+            quiet: quiet.and_then(|us| u64::try_from(us).ok()).map(Duration::from_micros),
+        },
+    ))
+}
+
+/// Releases the job but keeps the epoch. The next owner need not wait, except for the session `ending`, which stays registered.
+/// Returns false if this owner had lost the job already.
+pub(crate) async fn release(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    epoch: Epoch,
+    ending: Option<u32>,
+) -> Result<bool, Error> {
+    let sql = format!(
+        "UPDATE {} SET owner = '', owner_name = '' WHERE {} AND epoch = {epoch}",
+        meta.table("fence"),
+        of_job(job)
+    );
+    let is_ours = session.execute(sql).await? == 1;
+    let sql = format!(
+        "DELETE FROM {} WHERE {} AND epoch = {epoch} AND conn_id <> {}",
+        meta.table("session"),
+        of_job(job),
+        ending.unwrap_or_default()
+    );
+    session.execute(sql).await?;
+    Ok(is_ours)
+}
+
+/// Ends the owner if there is one, of whatever instance of the job: raises the epoch and ends older sessions. Returns false if there is no row.
+pub(crate) async fn end_owner(session: &mut Session, meta: &Meta, job: &JobId) -> Result<bool, Error> {
+    if read(session, meta, job).await?.is_none() {
+        return Ok(false);
+    }
+    replace_owner(session, meta, job, "owner = '', owner_name = ''", &of_job(job)).await?;
+    Ok(true)
+}
+
+/// Bumps the epoch of these rows with these values, and ends the sessions of the owner.
+pub(super) async fn replace_owner(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    values: &str,
+    rows: &str,
+) -> Result<Epoch, Error> {
+    let sql = format!(
+        "UPDATE {} SET epoch = LAST_INSERT_ID(epoch + 1), {values}, since = NOW(6) WHERE {rows}",
+        meta.table("fence")
+    );
+    let bumped = bump_with(session, meta, job, &sql).await?;
+    let epoch = bumped.ok_or_else(|| session.unexpected("another fence row", "the row read a moment ago"))?;
+    clear_older(session, meta, job, epoch, ClearWait::UntilGone).await?;
+    Ok(epoch)
+}

@@ -1,0 +1,9 @@
+//! The meta schema of a target: the fence, the progress, the registered sessions and the conflict log (docs/algorithms/fenced-commit.md).
+
+pub mod conflict_store;
+pub(crate) mod fence;
+pub mod meta;
+pub(crate) mod progress_commit;
+pub(crate) mod progress_store;
+pub(crate) mod registered_session;
+pub mod store;

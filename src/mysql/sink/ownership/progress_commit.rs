@@ -1,0 +1,94 @@
+//! The statement that commits a group: fence check, predecessor check, progress and COMMIT in one packet (docs/algorithms/fenced-commit.md).
+//!
+//! Used by `apply_session`. It fails closed: with another epoch in the fence, without fence or progress row, or with progress at
+//! another number, the statement fails and the COMMIT behind it is not executed, whatever the sql_mode.
+
+use std::time::Duration;
+
+use crate::core::ids::{Epoch, JobId, Seq};
+use crate::core::stream::origin::Origin;
+use crate::core::stream::position::BinlogPosition;
+use crate::mysql::quote;
+use crate::mysql::sink::ownership::fence::IS_FENCED;
+use crate::mysql::sink::ownership::meta::{Meta, job_values};
+
+/// Longest wait for the answer to a commit; after it the outcome is unknown (docs/algorithms/fenced-commit.md).
+pub(crate) const COMMIT_LIMIT: Duration = Duration::from_secs(30);
+/// The out-of-range error that `NO_NUMBER` raises: progress has another epoch or number, or its row is missing.
+pub(crate) const REFUSED: u16 = 1690;
+/// The invalid-JSON error that a guard raises when a statement affected the wrong number of rows.
+pub(crate) const WRONG_COUNT: u16 = 3141;
+
+/// An expression that overflows in any `sql_mode`, but only when it is evaluated. A subquery of two rows would fail too, but
+/// costs the server 0.1 ms to prepare even when it is not evaluated.
+const NO_NUMBER: &str = "~0 + 1";
+const NO_DOCUMENT: &str = "JSON_LENGTH('rows')";
+
+/// What progress becomes.
+#[derive(Clone, Debug)]
+pub(crate) struct ProgressCommit {
+    /// Number of this group.
+    pub seq: Seq,
+    /// All GTIDs that are in the target with it, canonical text.
+    pub executed: String,
+    /// Server the set came from.
+    pub source_uuid: String,
+    /// Where the rows were before they came to the target.
+    pub origin: Origin,
+    /// Where that was in the binlog.
+    pub position: BinlogPosition,
+    /// Commit time of the last transaction on the source.
+    pub commit_us: u64,
+}
+
+/// The progress statement; `COMMIT` follows it in the same packet.
+///
+/// It does not read the fence, because a subquery costs the server 0.1 to 0.2 ms. Instead each new owner writes its epoch into
+/// the progress row too. If that row is missing, the INSERT collides with the sentinel row (`meta`) and fails the same check.
+#[must_use]
+pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &ProgressCommit) -> String {
+    let (seq, before) = (commit.seq, commit.seq.0 - 1);
+    let seq_after = if IS_FENCED {
+        format!("IF(seq = {before} AND epoch = {epoch}, {seq}, {NO_NUMBER} + seq)")
+    } else {
+        seq.to_string()
+    };
+    format!(
+        "INSERT INTO {} (job, inc, is_made, seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, commit_us, at) VALUES \
+         ({}, 1, {seq}, {epoch}, {}, {}, {}, {}, '{}', {}, NOW(6)) ON DUPLICATE KEY UPDATE seq = {seq_after}, epoch = VALUES(epoch), \
+         gtid_set = VALUES(gtid_set), source_uuid = VALUES(source_uuid), binlog_file = VALUES(binlog_file), \
+         binlog_pos = VALUES(binlog_pos), origin = VALUES(origin), commit_us = VALUES(commit_us), at = VALUES(at)",
+        meta.table("progress"),
+        job_values(job),
+        quote::text(&commit.executed),
+        quote::text(&commit.source_uuid),
+        quote::text(&commit.position.file),
+        commit.position.offset,
+        commit.origin,
+        commit.commit_us,
+    )
+}
+
+/// The same statement, which also fails when the one before it did not affect `expected` rows.
+#[must_use]
+pub(crate) fn expecting(progress_statement: &str, expected: u64) -> String {
+    format!("{progress_statement}, inc = IF(ROW_COUNT() = {expected}, VALUES(inc), {NO_DOCUMENT})")
+}
+
+/// Returns statements that put the origin of a transaction into the binary log before its rows (docs/algorithms/two-way.md#rows). They insert a
+/// progress row and delete it again. Its key is far above every incarnation and differs by connection, so nobody waits for it.
+#[must_use]
+pub(crate) fn front_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
+    const NUMBER: &str = "(1 << 63 | CONNECTION_ID())";
+    let (table, name) = (meta.table("progress"), quote::text(&job.name.0));
+    format!(
+        "INSERT INTO {table} (job, inc, seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, commit_us) \
+         VALUES ({name}, {NUMBER}, 0, 0, '', '', '', 0, '{origin}', 0); DELETE FROM {table} WHERE job = {name} AND inc = {NUMBER}"
+    )
+}
+
+/// The statement that fails when the one before it did not affect `expected` rows.
+#[must_use]
+pub(crate) fn guard_statement(expected: u64) -> String {
+    format!("DO IF(ROW_COUNT() = {expected}, 1, {NO_DOCUMENT})")
+}

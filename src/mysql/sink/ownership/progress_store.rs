@@ -1,0 +1,365 @@
+//! Reads what the meta tables say of a job's progress, and writes the parts of it that travel inside a group.
+//!
+//! `committed_progress` reads once, after the fence was acquired; from then on memory and table move together. Writes are statements
+//! for a group's transaction, never executed here: they must commit with the rows.
+
+use data_encoding::HEXLOWER;
+
+use crate::core::ids::{Epoch, JobId, Seq};
+use crate::core::row::change::Key;
+use crate::core::scope::job_scope::JobScope;
+use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::table::schema::{TableName, TableSchema};
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
+use crate::mysql::source::binlog::heartbeat::parse_set;
+
+/// Definitions of one job's tables: some 50,000 of them at 10 KiB each (guess).
+const DEFINITIONS_BYTES_MAX: usize = 512 << 20;
+
+/// Progress after the fence was acquired, with a locking read; makes the row with number 0 when there is none.
+pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Progress, Error> {
+    type Columns = (u64, String, String, String, u64);
+    // Two owners may make the first one at once: the newer epoch stays, and the other's commits are refused.
+    let sql = format!(
+        "INSERT INTO {} (job, inc, seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, commit_us) \
+         VALUES ({}, 0, {epoch}, '', '', '', 0, '', 0) ON DUPLICATE KEY UPDATE epoch = GREATEST(epoch, VALUES(epoch))",
+        meta.table("progress"),
+        job_values(job)
+    );
+    session.execute(sql).await?;
+    let sql = format!(
+        "SELECT seq, gtid_set, source_uuid, binlog_file, binlog_pos FROM {} WHERE {} FOR UPDATE",
+        meta.table("progress"),
+        of_job(job)
+    );
+    let row: Option<Columns> = session.first(sql).await?;
+    let (seq, executed, source_uuid, file, offset) =
+        row.ok_or_else(|| session.unexpected("no progress", "the row made a moment ago"))?;
+    let executed = GtidSet::parse(&executed).map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
+    let acknowledged = session
+        .first::<String>(format!(
+            "SELECT gtid_set FROM {} WHERE {}",
+            meta.table("acknowledged"),
+            of_job(job)
+        ))
+        .await?;
+    Ok(Progress {
+        acknowledged: acknowledged.map(|text| parse_set(session, &text)).transpose()?,
+        seq: Seq(seq),
+        executed: executed.into(),
+        source_uuid,
+        position: BinlogPosition { file, offset },
+        copy: read_copy(session, meta, job).await?,
+        tables: read_tables(session, meta, job).await?,
+        scope: read_scope(session, meta, job).await?.map(Box::new),
+        next_scope: None,
+        skips: GtidSet::default(),
+        target_uuid: String::new(),
+        takes_origins: false,
+        unfinished: GtidSet::default(),
+    })
+}
+
+/// Returns the statement that keeps `Progress::acknowledged`.
+pub(crate) fn acknowledged_statement(meta: &Meta, job: &JobId, acknowledged: Option<&GtidSet>) -> String {
+    let table = meta.table("acknowledged");
+    match acknowledged {
+        Some(set) => format!(
+            "REPLACE INTO {table} VALUES ({}, {})",
+            job_values(job),
+            quote::text(&set.to_string())
+        ),
+        None => format!("DELETE FROM {table} WHERE {}", of_job(job)),
+    }
+}
+
+/// What the tables and the copy were made with. `None` if nothing was made, or an earlier version did it.
+async fn read_scope(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<JobScope>, Error> {
+    let sql = format!("SELECT definition FROM {} WHERE {}", meta.table("scope"), of_job(job));
+    let Some(text) = session.first::<String>(sql).await? else {
+        return Ok(None);
+    };
+    let read = serde_json::from_str(&text).map(Some);
+    read.map_err(|error| session.unexpected(error.to_string(), "the scope of a job as JSON"))
+}
+
+pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
+    let sql = format!(
+        "SELECT schema_name, table_name, cursor_key, `rows`, rows_estimate, state, low FROM {} WHERE {} ORDER BY ordinal",
+        meta.table("copy"),
+        of_job(job)
+    );
+    type Columns = (String, String, String, u64, Option<u64>, String, String);
+    let rows: Vec<Columns> = session.rows(sql).await?;
+    rows.into_iter()
+        .map(|(schema, table, cursor, rows, rows_estimate, state, since)| {
+            let (known, cursor) = parse_cursor(&cursor).map_err(|found| session.unexpected(found, "a key in copy.cursor_key"))?;
+            Ok(CopyRow {
+                table: TableName { schema, table },
+                cursor,
+                rows,
+                rows_estimate,
+                is_done: is_copied(&state),
+                lacks_indexes: matches!(state.as_str(), "bare" | "indexing"),
+                since: GtidSet::parse(&since).map_err(|error| session.unexpected(error.to_string(), "a GTID set in copy.low"))?,
+                old_rows: known.unwrap_or_else(|| old_rows(&state)),
+            })
+        })
+        .collect()
+}
+
+/// All rows of a table in this state are on the target.
+fn is_copied(state: &str) -> bool {
+    matches!(state, "indexing" | "done")
+}
+
+/// Returns whether all rows of a table are on the target, and locks that until the session's transaction ends. A table that the job never copied has no row.
+pub(crate) async fn lock_copied(session: &mut Session, meta: &Meta, job: &JobId, table: &TableName) -> Result<bool, Error> {
+    let sql = format!(
+        "SELECT state FROM {} WHERE {} AND schema_name = {} AND table_name = {} FOR SHARE",
+        meta.table("copy"),
+        of_job(job),
+        quote::text(&table.schema),
+        quote::text(&table.table)
+    );
+    let state: Option<String> = session.first(sql).await?;
+    Ok(state.is_none_or(|state| is_copied(&state)))
+}
+
+pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<TableSchema>, Error> {
+    let sql = format!(
+        "SELECT definition FROM {} WHERE {} ORDER BY ordinal",
+        meta.table("shape"),
+        of_job(job)
+    );
+    let definitions: Vec<String> = session.rows_up_to(DEFINITIONS_BYTES_MAX, sql).await?;
+    definitions
+        .iter()
+        .map(|text| {
+            serde_json::from_str(text).map_err(|error| session.unexpected(error.to_string(), "a table's definition as JSON"))
+        })
+        .collect()
+}
+
+/// The state of a table that is being copied, or will be.
+fn open_state(old_rows: OldRows) -> &'static str {
+    match old_rows {
+        OldRows::None => "open",
+        OldRows::Replaced => "replacing",
+        OldRows::Emptied => "emptying",
+        OldRows::Dropped => "dropping",
+        OldRows::Merged | OldRows::Published => "merging",
+    }
+}
+
+fn old_rows(state: &str) -> OldRows {
+    let all = [OldRows::Replaced, OldRows::Emptied, OldRows::Dropped, OldRows::Merged];
+    let found = all.into_iter().find(|old_rows| open_state(*old_rows) == state);
+    found.unwrap_or_default()
+}
+
+/// Keeps what the tables and the copy are made with.
+#[must_use]
+pub(crate) fn scope_statement(meta: &Meta, job: &JobId, scope: &JobScope) -> String {
+    let definition = serde_json::to_string(scope).expect("a scope has only text keys");
+    format!(
+        "INSERT INTO {} (job, inc, definition) VALUES ({}, {}) ON DUPLICATE KEY UPDATE definition = VALUES(definition)",
+        meta.table("scope"),
+        job_values(job),
+        quote::text(&definition)
+    )
+}
+
+/// Puts a copy row in its place (`low` holds what it is copied since); affects 1 row when new, 2 when changed.
+#[must_use]
+pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &CopyRow) -> String {
+    let estimate = row.rows_estimate.map_or_else(|| "NULL".to_owned(), |rows| rows.to_string());
+    let state = match (row.is_done, row.lacks_indexes) {
+        (false, false) => open_state(row.old_rows),
+        (false, true) => "bare",
+        (true, true) => "indexing",
+        (true, false) => "done",
+    };
+    format!(
+        "INSERT INTO {} (job, inc, schema_name, table_name, range_no, low, high, cursor_key, `rows`, rows_estimate, state, ordinal) \
+         VALUES ({}, {}, {}, 0, {}, '', {}, {}, {estimate}, '{state}', {ordinal}) ON DUPLICATE KEY UPDATE cursor_key = VALUES(cursor_key), \
+         `rows` = VALUES(`rows`), state = VALUES(state)",
+        meta.table("copy"),
+        job_values(job),
+        quote::text(&row.table.schema),
+        quote::text(&row.table.table),
+        quote::text(&row.since.to_string()),
+        quote::text(&format_cursor(row.old_rows, row.cursor.as_ref())),
+        row.rows
+    )
+}
+
+/// Puts the definition of a table in its place.
+#[must_use]
+pub(crate) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, table: &TableSchema) -> String {
+    let definition = serde_json::to_string(table).expect("a definition has only text keys");
+    format!(
+        "INSERT INTO {} (job, inc, schema_name, table_name, version, definition, ordinal) VALUES ({}, {}, {}, {version}, {}, {ordinal}) \
+         ON DUPLICATE KEY UPDATE definition = VALUES(definition), ordinal = VALUES(ordinal)",
+        meta.table("shape"),
+        job_values(job),
+        quote::text(&table.name.schema),
+        quote::text(&table.name.table),
+        quote::text(&definition)
+    )
+}
+
+/// Puts the definitions and copy rows of `after` in the place of those of `before`. Only tables whose definition or place changed are written.
+#[must_use]
+pub(crate) fn replace_statements(meta: &Meta, job: &JobId, before: &Progress, after: &Progress) -> Vec<String> {
+    let mut statements = Vec::new();
+    let tables = changed(&before.tables, &after.tables);
+    statements.extend(delete_statement(
+        meta,
+        job,
+        "shape",
+        tables.gone.iter().map(|table| &table.name),
+    ));
+    let copy = changed(&before.copy, &after.copy);
+    statements.extend(delete_statement(meta, job, "copy", copy.gone.iter().map(|row| &row.table)));
+    statements.extend(
+        tables
+            .new
+            .into_iter()
+            .map(|(at, table)| table_statement(meta, job, at, after.seq, table)),
+    );
+    statements.extend(copy.new.into_iter().map(|(at, row)| copy_statement(meta, job, at, row)));
+    let scope = after.scope.as_ref().filter(|_| before.scope != after.scope);
+    statements.extend(scope.map(|scope| scope_statement(meta, job, scope)));
+    statements
+}
+
+/// What two lists do not have in the same place.
+struct Changed<'a, T> {
+    gone: Vec<&'a T>,
+    new: Vec<(usize, &'a T)>,
+}
+
+fn changed<'a, T: PartialEq>(before: &'a [T], after: &'a [T]) -> Changed<'a, T> {
+    let is_gone = |(at, one): &(usize, &T)| after.get(*at) != Some(one);
+    let is_new = |(at, one): &(usize, &T)| before.get(*at) != Some(one);
+    Changed {
+        gone: before.iter().enumerate().filter(is_gone).map(|(_, one)| one).collect(),
+        new: after.iter().enumerate().filter(is_new).collect(),
+    }
+}
+
+fn delete_statement<'a>(meta: &Meta, job: &JobId, of: &str, tables: impl Iterator<Item = &'a TableName>) -> Option<String> {
+    let names: Vec<String> = tables
+        .map(|table| format!("({}, {})", quote::text(&table.schema), quote::text(&table.table)))
+        .collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "DELETE FROM {} WHERE {} AND (schema_name, table_name) IN ({})",
+            meta.table(of),
+            of_job(job),
+            names.join(", ")
+        )
+    })
+}
+
+/// Stamps the heartbeat of an owner that has nothing to commit.
+#[must_use]
+pub(crate) fn heartbeat_statement(meta: &Meta, job: &JobId, epoch: Epoch) -> String {
+    format!(
+        "INSERT INTO {} (job, inc, epoch, at) VALUES ({}, {epoch}, NOW(6)) ON DUPLICATE KEY UPDATE \
+         at = IF(VALUES(epoch) >= epoch, VALUES(at), at), epoch = GREATEST(epoch, VALUES(epoch))",
+        meta.table("beat"),
+        job_values(job)
+    )
+}
+
+/// Formats a copy cursor, with the treatment of old rows before the key: `replacing:k68`. An older version cannot parse that and
+/// leaves the job to other peers. This is intended: it would keep rows that the source no longer has.
+fn format_cursor(old_rows: OldRows, key: Option<&Key>) -> String {
+    match old_rows {
+        OldRows::None => format_key(key),
+        old_rows => format!("{}:{}", open_state(old_rows), format_key(key)),
+    }
+}
+
+/// The key, and what becomes of old rows; `None` if the state alone tells that.
+fn parse_cursor(text: &str) -> Result<(Option<OldRows>, Option<Key>), String> {
+    let Some((state, key)) = text.split_once(':') else {
+        return Ok((None, parse_key(text)?));
+    };
+    match old_rows(state) {
+        OldRows::None => Err(format!("`{text}`")),
+        known => Ok((Some(known), parse_key(key)?)),
+    }
+}
+
+/// `68690a,ff`: hex per value, so that any bytes fit an ASCII column; empty: no key.
+fn format_key(key: Option<&Key>) -> String {
+    let Some(Key(values)) = key else {
+        return String::new();
+    };
+    let values = values.iter().map(|value| HEXLOWER.encode(value));
+    format!("k{}", values.collect::<Vec<_>>().join(","))
+}
+
+fn parse_key(text: &str) -> Result<Option<Key>, String> {
+    let Some(values) = text.strip_prefix('k') else {
+        return if text.is_empty() { Ok(None) } else { Err(format!("`{text}`")) };
+    };
+    let values = values
+        .split(',')
+        .map(|hex| HEXLOWER.decode(hex.as_bytes()).map_err(|_| format!("`{text}`")));
+    values.collect::<Result<Vec<_>, _>>().map(|values| Some(Key(values)))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn no_key_and_a_key_of_one_empty_value_are_two_things() {
+        assert_eq!(parse_key(&format_key(None)), Ok(None));
+        let empty = Key(vec![vec![]]);
+        assert_eq!(parse_key(&format_key(Some(&empty))), Ok(Some(empty)));
+    }
+
+    #[test]
+    fn what_becomes_of_old_rows_comes_back_from_its_state() {
+        for known in [
+            OldRows::None,
+            OldRows::Replaced,
+            OldRows::Emptied,
+            OldRows::Dropped,
+            OldRows::Merged,
+        ] {
+            assert_eq!(old_rows(open_state(known)), known);
+            let key = Some(Key(vec![b"h".to_vec()]));
+            let text = format_cursor(known, key.as_ref());
+            assert_eq!(parse_cursor(&text), Ok(((!known.is_none()).then_some(known), key)));
+            // What earlier versions read.
+            assert_eq!(parse_key(&text).is_ok(), known.is_none(), "{text}");
+        }
+        assert_eq!(old_rows("bare"), OldRows::None);
+    }
+
+    #[test]
+    fn a_cursor_that_is_not_a_key_is_refused() {
+        assert!(parse_key("12").is_err() && parse_key("kxy").is_err() && parse_cursor("other:k00").is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn a_key_comes_back_from_its_text(values in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..9), 1..4)) {
+            let key = Key(values);
+            prop_assert_eq!(parse_key(&format_key(Some(&key))), Ok(Some(key)));
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! The sessions that write for a job: registered before their first use, ended by the next owner (docs/algorithms/fenced-commit.md).
+//!
+//! `fence` uses this for takeovers, and so does whoever opens a session. Each session holds a user lock that distinguishes it
+//! from a later one with the same connection id. The lock is freed only when the session is gone and rolled back. (MySQL does not
+//! expose a session's connect time, which could otherwise identify it.)
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::core::ids::{Epoch, JobId};
+use crate::core::stable_hash::hex256;
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::ownership::fence::{IS_FENCED, lost};
+use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
+
+/// How long the sessions of older owners may take to go after they were killed: a large transaction rolls back at about
+/// the speed it was written (guess), and the caller tries again.
+const CLEAR_LIMIT: Duration = Duration::from_secs(30);
+/// Between two looks at a session that is being killed.
+const CLEAR_PAUSE: Duration = Duration::from_millis(20);
+
+/// Takes the user lock that identifies an apply session, and registers it; both before its first use.
+pub(crate) async fn register(
+    control: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    epoch: Epoch,
+    apply: &mut Session,
+) -> Result<(), Error> {
+    let lock = lock_name(job, epoch, apply.connection_id());
+    let taken: Option<Option<i64>> = apply.first(format!("SELECT GET_LOCK({}, 0)", quote::text(&lock))).await?;
+    if taken.flatten() != Some(1) {
+        return Err(apply.unexpected(
+            "a user lock held by somebody else",
+            "a lock whose name only this session makes",
+        ));
+    }
+    let sql = format!(
+        "INSERT INTO {} (job, inc, epoch, conn_id, lock_name) VALUES ({}, (SELECT f.epoch FROM {} f WHERE {} AND f.epoch = {epoch} \
+         FOR SHARE), {}, {})",
+        meta.table("session"),
+        job_values(job),
+        meta.table("fence"),
+        of_job(job),
+        apply.connection_id(),
+        quote::text(&lock)
+    );
+    match control.execute(sql).await {
+        Ok(_) => Ok(()),
+        Err(error) if error.server_code() == Some(1048) => Err(lost(control, meta, job, epoch).await?),
+        Err(error) => Err(error),
+    }
+}
+
+/// Forgets a session that was registered and is gone.
+pub(crate) async fn unregister(control: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, conn_id: u32) -> Result<(), Error> {
+    let sql = format!(
+        "DELETE FROM {} WHERE {} AND epoch = {epoch} AND conn_id = {conn_id}",
+        meta.table("session"),
+        of_job(job)
+    );
+    control.execute(sql).await.map(drop)
+}
+
+/// At most 60 of the 64 characters the server allows: 4 + 24 + 1 + 20 + 1 + 10.
+fn lock_name(job: &JobId, epoch: Epoch, conn_id: u32) -> String {
+    let hash = hex256(job.to_string().as_bytes());
+    format!("peer{}.{epoch}.{conn_id}", &hash[..24])
+}
+
+/// How far `clear_older` goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ClearWait {
+    /// Kill and go on.
+    KillOnly,
+    /// Kill, and wait until they have rolled back.
+    UntilGone,
+}
+
+/// Kills the registered sessions of epochs before `epoch`, unless their connection id belongs to another session by now.
+pub(super) async fn clear_older(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    epoch: Epoch,
+    wait: ClearWait,
+) -> Result<(), Error> {
+    let deadline = Instant::now() + CLEAR_LIMIT;
+    loop {
+        let mut alive = older_sessions(session, meta, job, epoch).await?;
+        alive.retain(|_| IS_FENCED);
+        for conn_id in &alive {
+            kill(session, *conn_id).await?;
+        }
+        if wait == ClearWait::KillOnly {
+            return Ok(());
+        }
+        if alive.is_empty() {
+            break;
+        }
+        if Instant::now() >= deadline {
+            return Err(Error::TimedOut {
+                address: session.address().into(),
+                operation: "end the sessions of the earlier owner",
+                limit: CLEAR_LIMIT,
+            });
+        }
+        sleep(CLEAR_PAUSE).await;
+    }
+    let sql = format!(
+        "DELETE FROM {} WHERE {} AND epoch < {epoch}",
+        meta.table("session"),
+        of_job(job)
+    );
+    session.execute(sql).await.map(drop)
+}
+
+async fn older_sessions(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Vec<u64>, Error> {
+    let sql = format!(
+        "SELECT conn_id FROM {} WHERE {} AND epoch < {epoch} AND IS_USED_LOCK(lock_name) = conn_id",
+        meta.table("session"),
+        of_job(job)
+    );
+    session.rows(sql).await
+}
+
+pub(crate) async fn kill(session: &mut Session, conn_id: u64) -> Result<(), Error> {
+    match session.execute(format!("KILL CONNECTION {conn_id}")).await {
+        Ok(_) => Ok(()),
+        // 1094: it is gone already.
+        Err(Error::Server { code: 1094, .. }) => Ok(()),
+        Err(Error::Server { code: 1095, message, .. }) => Err(Error::Unsuitable {
+            object: format!("session {conn_id} of the target"),
+            found: format!("it belongs to the job's earlier owner, who used another account: {message}"),
+            expected: "the right to end it".into(),
+            fix: format!("run `KILL {conn_id}` on the target, or grant the account CONNECTION_ADMIN"),
+        }),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::ids::{Incarnation, JobName};
+
+    #[test]
+    fn a_lock_name_is_never_longer_than_the_server_allows() {
+        let job = JobId {
+            name: JobName("j".repeat(64)),
+            incarnation: Incarnation(u64::MAX),
+        };
+        let name = lock_name(&job, Epoch(u64::MAX), u32::MAX);
+        assert!(name.len() <= 64, "{} characters: {name}", name.len());
+    }
+}

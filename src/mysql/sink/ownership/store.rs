@@ -1,0 +1,325 @@
+//! A job's fence and progress in a target, for those who do not own it: looked at, fenced out, adopted, forgotten.
+//!
+//! Called by placement (who owns the job, is the owner alive), by the sink flow before it takes a job over, and for `stop --fence`,
+//! `submit --adopt`, `purge --target` and `conflicts`. Each call opens a session and closes it. `fence` keeps the law of epochs; whoever changes
+//! something here ends the owner first.
+
+use crate::core::apply::conflict::TargetInspection;
+use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId};
+use crate::core::job::spec::MysqlSink;
+use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
+use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::progress::CopyRow;
+use crate::core::table::schema::{TableName, TableSchema};
+use crate::flow::sink::OwnershipStore;
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::ownership::conflict_store;
+use crate::mysql::sink::ownership::fence::{self, refuse_foreign, replace_owner};
+use crate::mysql::sink::ownership::meta::{CONTINUOUS, JOB_TABLES, Meta, of_job};
+use crate::mysql::sink::ownership::progress_store;
+
+/// The server has no such table, or no such schema.
+const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
+
+/// The server has no table or no column for it: no version that keeps such reports was here.
+const NO_SUCH_REPORT: [u16; 3] = [1146, 1049, 1054];
+
+/// Whose report of a comparison.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReportKind {
+    /// Of the last one that an operator asked for.
+    Asked,
+    /// Of the one that runs all the time.
+    Continuous,
+}
+
+impl ReportKind {
+    fn column(self) -> &'static str {
+        match self {
+            Self::Asked => "report",
+            Self::Continuous => CONTINUOUS,
+        }
+    }
+}
+
+/// The fences and the progress of jobs in one target.
+#[derive(Clone, Debug)]
+pub struct Ownership {
+    sink: MysqlSink,
+    meta: Meta,
+}
+
+impl Ownership {
+    /// Those in the target of this sink.
+    #[must_use]
+    pub fn of(sink: &MysqlSink) -> Self {
+        Self {
+            sink: sink.clone(),
+            meta: Meta::new(&sink.meta_schema),
+        }
+    }
+
+    /// A session, if peer's own tables are there; `None` if no job was ever written to this target.
+    async fn open(&self) -> Result<Option<Session>, Error> {
+        let mut session = Session::connect(&self.sink.endpoint).await?;
+        if self.meta.exists(&mut session).await? {
+            return Ok(Some(session));
+        }
+        session.close().await;
+        Ok(None)
+    }
+
+    /// The tables of a job as they were committed last, and how far the copy of each is.
+    ///
+    /// # Errors
+    /// The target cannot be read.
+    pub async fn tables(&self, job: &JobId) -> Result<(Vec<TableSchema>, Vec<CopyRow>), Error> {
+        let Some(mut session) = self.open().await? else {
+            return Ok(Default::default());
+        };
+        let tables = progress_store::read_tables(&mut session, &self.meta, job).await?;
+        let copy = progress_store::read_copy(&mut session, &self.meta, job).await?;
+        session.close().await;
+        Ok((tables, copy))
+    }
+
+    /// How far the copy of a table is. `None` if the job does not copy it.
+    ///
+    /// # Errors
+    /// The target cannot be read.
+    pub async fn copy_of(&self, job: &JobId, table: &TableName) -> Result<Option<CopyRow>, Error> {
+        let mut session = Session::connect(&self.sink.endpoint).await?;
+        let copy = progress_store::read_copy(&mut session, &self.meta, job).await?;
+        session.close().await;
+        Ok(copy.into_iter().find(|row| row.table == *table))
+    }
+
+    /// How many rows these tables of the target have, as the server estimates them.
+    ///
+    /// # Errors
+    /// The target cannot be read.
+    pub async fn estimated_rows(&self, tables: &[TableName]) -> Result<u64, Error> {
+        if tables.is_empty() {
+            return Ok(0);
+        }
+        let names = tables
+            .iter()
+            .map(|name| format!("({}, {})", quote::text(&name.schema), quote::text(&name.table)));
+        let sql = format!(
+            "SELECT CAST(IFNULL(SUM(table_rows), 0) AS UNSIGNED) FROM information_schema.tables WHERE (table_schema, table_name) IN ({})",
+            names.collect::<Vec<_>>().join(", ")
+        );
+        let mut session = Session::connect(&self.sink.endpoint).await?;
+        let rows = session.first(sql).await?;
+        session.close().await;
+        Ok(rows.unwrap_or_default())
+    }
+
+    /// The report of a comparison, as it was kept. `None` if there is none.
+    ///
+    /// # Errors
+    /// The target cannot be read.
+    pub async fn report(&self, job: &JobId, kind: ReportKind) -> Result<Option<String>, Error> {
+        let Some(mut session) = self.open().await? else {
+            return Ok(None);
+        };
+        let sql = format!(
+            "SELECT {} FROM {} WHERE {}",
+            kind.column(),
+            self.meta.table("verification"),
+            of_job(job)
+        );
+        let report = match session.first::<Option<String>>(sql).await {
+            Err(error) if error.server_code().is_some_and(|code| NO_SUCH_REPORT.contains(&code)) => None,
+            report => report?,
+        };
+        session.close().await;
+        Ok(report.flatten().filter(|report| !report.is_empty()))
+    }
+
+    /// Keeps the report of a comparison, so that another peer can go on with it.
+    ///
+    /// # Errors
+    /// The target does not take it.
+    pub async fn keep_report(&self, job: &JobId, kind: ReportKind, report: &str) -> Result<(), Error> {
+        let mut session = Session::connect(&self.sink.endpoint).await?;
+        fence::prepare_control(&mut session).await?;
+        self.meta.ensure(&mut session).await?;
+        let (column, text) = (kind.column(), quote::text(report));
+        // The other report may not be there yet.
+        let values = match kind {
+            ReportKind::Asked => format!("{text}, NULL"),
+            ReportKind::Continuous => format!("'', {text}"),
+        };
+        let sql = format!(
+            // Of a job that was purged meanwhile nothing is kept.
+            "INSERT INTO {} (job, inc, report, continuous) SELECT job, inc, {values} FROM {} WHERE {} ON DUPLICATE KEY UPDATE {column} = \
+             VALUES({column})",
+            self.meta.table("verification"),
+            self.meta.table("fence"),
+            of_job(job)
+        );
+        session.execute(sql).await?;
+        session.close().await;
+        Ok(())
+    }
+
+    async fn shut(&self, session: &mut Session, request: &AcquireRequest) -> Result<Option<(FenceRow, Epoch)>, Error> {
+        let Some(found) = fence::read(session, &self.meta, &request.job).await? else {
+            return Ok(None);
+        };
+        refuse_foreign(&found, &request.job, &request.cluster_id, &request.instance)?;
+        let values = format!(
+            "owner = '', owner_name = {}",
+            quote::text(&format!("stop --fence on {}", request.owner_name))
+        );
+        let epoch = replace_owner(session, &self.meta, &request.job, &values, &rows_of(&found, &request.job)).await?;
+        Ok(Some((found, epoch)))
+    }
+
+    async fn take_over(&self, session: &mut Session, request: &AcquireRequest) -> Result<Option<(FenceRow, Epoch)>, Error> {
+        let Some(found) = fence::read(session, &self.meta, &request.job).await? else {
+            return Ok(None);
+        };
+        if found.cluster_id == request.cluster_id && found.instance == request.instance {
+            return Ok(None);
+        }
+        let values = format!(
+            "owner = '', owner_name = '', cluster_id = {}, life = {}",
+            quote::text(&request.cluster_id.0),
+            quote::text(&request.instance.0)
+        );
+        let epoch = replace_owner(session, &self.meta, &request.job, &values, &rows_of(&found, &request.job)).await?;
+        Ok(Some((found, epoch)))
+    }
+}
+
+impl OwnershipStore for Ownership {
+    type Error = Error;
+
+    async fn inspect(&self, job: &JobId) -> Result<Option<FenceRow>, Error> {
+        let mut session = Session::connect(&self.sink.endpoint).await?;
+        // The query does not check first that the table exists: one that is briefly hidden from the account would seem to be
+        // gone, and the owner would seem to have lost the fence.
+        let row = match fence::read(&mut session, &self.meta, job).await {
+            Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => None,
+            read => read?,
+        };
+        session.close().await;
+        Ok(row)
+    }
+
+    async fn inspect_progress(&self, job: &JobId) -> Result<TargetInspection, Error> {
+        let Some(mut session) = self.open().await? else {
+            return Ok(TargetInspection::default());
+        };
+        let sql = format!("SELECT gtid_set FROM {} WHERE {}", self.meta.table("progress"), of_job(job));
+        let text: Option<String> = session.first(sql).await?;
+        let executed = GtidSet::parse(&text.unwrap_or_default())
+            .map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
+        let list = conflict_store::read(&mut session, &self.meta, job).await?;
+        session.close().await;
+        Ok(TargetInspection { executed, list })
+    }
+
+    async fn earlier(&self, request: &AcquireRequest) -> Result<Vec<(JobId, JobInstanceId)>, Error> {
+        let Some(mut session) = self.open().await? else {
+            return Ok(Vec::new());
+        };
+        let sql = format!(
+            "SELECT inc, life FROM {} WHERE job = {} AND inc < {} AND cluster_id = {} ORDER BY inc",
+            self.meta.table("fence"),
+            quote::text(&request.job.name.0),
+            request.job.incarnation,
+            quote::text(&request.cluster_id.0)
+        );
+        let rows: Vec<(u64, String)> = session.rows(sql).await?;
+        session.close().await;
+        let id = |incarnation| JobId {
+            name: request.job.name.clone(),
+            incarnation: Incarnation(incarnation),
+        };
+        Ok(rows
+            .into_iter()
+            .map(|(incarnation, instance)| (id(incarnation), JobInstanceId(instance)))
+            .collect())
+    }
+
+    async fn fence_out(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, Error> {
+        let Some(mut session) = self.open().await? else {
+            return Ok(None);
+        };
+        fence::prepare_control(&mut session).await?;
+        let ended = self.shut(&mut session, request).await?;
+        Ok(close_with(session, ended).await)
+    }
+
+    async fn adopt(&self, request: &AcquireRequest) -> Result<Option<EndedOwner>, Error> {
+        let Some(mut session) = self.open().await? else {
+            return Ok(None);
+        };
+        fence::prepare_control(&mut session).await?;
+        let ended = self.take_over(&mut session, request).await?;
+        Ok(close_with(session, ended).await)
+    }
+
+    async fn purge(&self, job: &JobId) -> Result<bool, Error> {
+        let Some(mut session) = self.open().await? else {
+            return Ok(false);
+        };
+        fence::prepare_control(&mut session).await?;
+        self.meta.ensure(&mut session).await?;
+        let is_there = fence::end_owner(&mut session, &self.meta, job).await?;
+        if is_there {
+            let deletes = JOB_TABLES.map(|table| format!("DELETE FROM {} WHERE {}", self.meta.table(table), of_job(job)));
+            session.execute(format!("BEGIN; {}; COMMIT", deletes.join("; "))).await?;
+        }
+        session.close().await;
+        Ok(is_there)
+    }
+}
+
+/// Ends the owner of this instance of a job. No peer learns the new epoch, so none can take the fence again.
+///
+/// # Errors
+/// The server refuses, or the connection is lost.
+pub async fn retire(session: &mut Session, meta_schema: &str, job: &JobId, instance: &JobInstanceId) -> Result<(), Error> {
+    let meta = Meta::new(meta_schema);
+    fence::prepare_control(session).await?;
+    if let Some(found) = fence::read(session, &meta, job)
+        .await?
+        .filter(|found| found.instance == *instance)
+    {
+        replace_owner(
+            session,
+            &meta,
+            job,
+            "owner = '', owner_name = 'peer switch'",
+            &rows_of(&found, job),
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+/// Returns a condition that matches the job's rows only as they were read, because somebody may have adopted them since.
+fn rows_of(found: &FenceRow, job: &JobId) -> String {
+    format!(
+        "{} AND cluster_id = {} AND life = {}",
+        of_job(job),
+        quote::text(&found.cluster_id.0),
+        quote::text(&found.instance.0)
+    )
+}
+
+async fn close_with(session: Session, ended: Option<(FenceRow, Epoch)>) -> Option<EndedOwner> {
+    let target_uuid = session.server_uuid().to_owned();
+    session.close().await;
+    ended.map(|(before, epoch)| EndedOwner {
+        before,
+        epoch,
+        target_uuid,
+    })
+}

@@ -1,0 +1,256 @@
+//! A JSON document as SQL that makes the same document, types within it included.
+//!
+//! Used by `literal`. The server reads null, booleans, integers, strings and short doubles back from text; what it would read as another
+//! type or value is made by an expression that has it, inside JSON_ARRAY and JSON_OBJECT.
+
+use std::fmt::Write as _;
+
+use crate::core::json::text::letters;
+use crate::core::json::tree::JsonTree;
+use crate::core::row::value::ValueError;
+use crate::mysql::quote::push_hex;
+use crate::mysql::sink::rows::literal::push_text;
+use crate::mysql::source::chunks::canonical::json_types;
+
+/// Digits of a number that any server reads from JSON text as they are: its whole digits are a double without loss then.
+const EXACT_DIGITS_MAX: usize = 15;
+/// The largest power of ten that is a double without loss.
+const EXACT_POWER_MAX: i32 = 22;
+
+/// The column types that occur in JSON (`enum_field_types`).
+mod column_type {
+    pub(crate) const TIMESTAMP: u8 = 7;
+    pub(crate) const DATE: u8 = 10;
+    pub(crate) const TIME: u8 = 11;
+    pub(crate) const DATETIME: u8 = 12;
+    pub(crate) const VARCHAR: u8 = 15;
+    pub(crate) const BIT: u8 = 16;
+    pub(crate) const DECIMAL: u8 = 246;
+    pub(crate) const TINY_BLOB: u8 = 249;
+    pub(crate) const MEDIUM_BLOB: u8 = 250;
+    pub(crate) const LONG_BLOB: u8 = 251;
+    pub(crate) const BLOB: u8 = 252;
+    pub(crate) const STRING: u8 = 254;
+}
+
+/// Appends an expression whose value is this document (JSONB).
+pub(crate) fn push(sql: &mut String, raw: &[u8]) -> Result<(), ValueError> {
+    let tree = JsonTree::decode(raw)?;
+    match &tree {
+        JsonTree::Array(_) | JsonTree::Object(_) => push_value(sql, &tree),
+        _ if is_plain(&tree) => push_value(sql, &tree),
+        _ => {
+            sql.push_str("JSON_EXTRACT(JSON_ARRAY(");
+            push_value(sql, &tree)?;
+            sql.push_str("), '$[0]')");
+            Ok(())
+        }
+    }
+}
+
+/// Appends a condition that matches exactly this document. It compares text and types, because 1 and 1.0 are equal as JSON, and 1
+/// and UNSIGNED 1 are equal as text. Types cost more, so they are compared only if the text matches.
+pub(super) fn push_exact_match(sql: &mut String, quoted_name: &str, raw: &[u8]) -> Result<(), ValueError> {
+    let _ = write!(sql, "(CAST(CAST({quoted_name} AS CHAR) AS BINARY) <=> CAST(CAST(");
+    push(sql, raw)?;
+    let letters = letters(&JsonTree::decode(raw)?);
+    let types = json_types(quoted_name);
+    let _ = write!(sql, " AS CHAR) AS BINARY) AND COALESCE(({types}), '') = '{letters}')");
+    Ok(())
+}
+
+/// The server reads the text as the same types and values. Numbers up to 32 bits become INTEGER, larger ones UNSIGNED INTEGER.
+fn is_plain(tree: &JsonTree) -> bool {
+    match tree {
+        JsonTree::Null | JsonTree::Bool(_) | JsonTree::Text(_) => true,
+        JsonTree::Double(_) => tree.to_text().is_ok_and(|text| is_read_exactly(&text)),
+        JsonTree::Int(value) => *value <= i64::from(u32::MAX),
+        JsonTree::UInt(value) => *value > u64::from(u32::MAX),
+        JsonTree::Opaque { .. } => false,
+        JsonTree::Array(values) => values.iter().all(is_plain),
+        JsonTree::Object(members) => members.iter().all(|(_, value)| is_plain(value)),
+    }
+}
+
+/// Every server reads this number from JSON text as the double that was printed. Servers before 9.0 take its digits as a double and
+/// multiply or divide that by a power of ten, which is exact only when both are: of numbers with 17 digits every ninth became its neighbour
+/// (tried on 8.0.33, 2026-12-19). Their SQL literals are exact.
+fn is_read_exactly(text: &str) -> bool {
+    let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
+    let fraction = mantissa.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+    let digits = mantissa
+        .trim_start_matches(['-', '0', '.'])
+        .bytes()
+        .filter(u8::is_ascii_digit)
+        .count();
+    let power = exponent.parse::<i32>().ok().zip(i32::try_from(fraction).ok());
+    digits <= EXACT_DIGITS_MAX && power.is_some_and(|(exponent, fraction)| (exponent - fraction).abs() <= EXACT_POWER_MAX)
+}
+
+fn push_value(sql: &mut String, tree: &JsonTree) -> Result<(), ValueError> {
+    match tree {
+        tree if is_plain(tree) => {
+            sql.push_str("CAST(");
+            push_text(sql, Some("utf8mb4"), tree.to_text()?.as_bytes());
+            sql.push_str(" AS JSON)");
+        }
+        JsonTree::Array(values) => {
+            sql.push_str("JSON_ARRAY(");
+            for (at, value) in values.iter().enumerate() {
+                sql.push_str(if at > 0 { ", " } else { "" });
+                push_value(sql, value)?;
+            }
+            sql.push(')');
+        }
+        JsonTree::Object(members) => {
+            sql.push_str("JSON_OBJECT(");
+            for (at, (key, value)) in members.iter().enumerate() {
+                sql.push_str(if at > 0 { ", " } else { "" });
+                push_text(sql, Some("utf8mb4"), key.as_bytes());
+                sql.push_str(", ");
+                push_value(sql, value)?;
+            }
+            sql.push(')');
+        }
+        JsonTree::Opaque { kind, bytes } => push_opaque(sql, tree, *kind, bytes)?,
+        JsonTree::UInt(value) => {
+            let _ = write!(sql, "CAST({value} AS UNSIGNED)");
+        }
+        JsonTree::Int(value) => {
+            let _ = write!(sql, "CAST({value} AS SIGNED)");
+        }
+        JsonTree::Double(value) => {
+            let _ = write!(sql, "{value:e}");
+        }
+        JsonTree::Null | JsonTree::Bool(_) | JsonTree::Text(_) => {
+            unreachable!("these are plain")
+        }
+    }
+    Ok(())
+}
+
+fn push_opaque(sql: &mut String, tree: &JsonTree, kind: u8, bytes: &[u8]) -> Result<(), ValueError> {
+    let text = tree.to_text()?;
+    let text = text.trim_matches('"');
+    // Writing to a String cannot fail.
+    let _ = match kind {
+        column_type::DECIMAL => {
+            let (precision, scale) = (bytes[0], bytes[1]);
+            write!(sql, "CAST('{text}' AS DECIMAL({precision},{scale}))")
+        }
+        column_type::DATE => write!(sql, "DATE'{text}'"),
+        column_type::TIME => write!(sql, "{}", time(text)),
+        column_type::DATETIME => write!(sql, "TIMESTAMP'{text}'"),
+        column_type::TIMESTAMP => write!(sql, "{}", from_column("TIMESTAMP(6)", &format!("JSON_ARRAY('{text}')"))),
+        column_type::VARCHAR => {
+            push_hex(sql, bytes);
+            Ok(())
+        }
+        column_type::BIT if (1..=8).contains(&bytes.len()) => {
+            let number = bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+            let column = format!("BIT({})", bytes.len() * 8);
+            write!(sql, "{}", from_column(&column, &format!("JSON_ARRAY({number})")))
+        }
+        column_type::TINY_BLOB => write!(sql, "{}", from_bytes("TINYBLOB", bytes)),
+        column_type::BLOB => write!(sql, "{}", from_bytes("BLOB", bytes)),
+        column_type::MEDIUM_BLOB => write!(sql, "{}", from_bytes("MEDIUMBLOB", bytes)),
+        column_type::LONG_BLOB => write!(sql, "{}", from_bytes("LONGBLOB", bytes)),
+        column_type::STRING => write!(sql, "{}", from_bytes(&format!("BINARY({})", bytes.len()), bytes)),
+        _ => {
+            return Err(ValueError::Content {
+                expected: "json with column types that SQL can make",
+            });
+        }
+    };
+    Ok(())
+}
+
+/// Returns the TIME literal that becomes this value inside JSON. MySQL 8.0 splits the hours into days of 32 hours there, and then
+/// counts 24 for each day (tried on 8.0.33), so the literal compensates for that. If no literal can, invalid JSON makes the
+/// statement fail.
+fn time(text: &str) -> String {
+    let (sign, rest) = text.strip_prefix('-').map_or(("", text), |rest| ("-", rest));
+    let parts = rest
+        .split_once(':')
+        .and_then(|(hours, rest)| Some((hours.parse::<u32>().ok()?, rest)));
+    let Some((hours, rest)) = parts.filter(|(hours, _)| *hours >= 32) else {
+        return format!("TIME'{text}'");
+    };
+    let given = match hours / 24 * 32 + hours % 24 {
+        given @ ..=838 => format!("TIME'{sign}{given}:{rest}'"),
+        _ => "CAST(CAST('a TIME that this server cannot store in JSON' AS JSON) AS TIME(6))".to_owned(),
+    };
+    format!("IF(CAST(CAST(TIME'32:00:00' AS JSON) AS CHAR) = '\"32:00:00.000000\"', TIME'{text}', {given})")
+}
+
+fn from_bytes(column: &str, bytes: &[u8]) -> String {
+    let mut array = String::from("JSON_ARRAY(");
+    push_hex(&mut array, bytes);
+    array.push(')');
+    from_column(column, &array)
+}
+
+/// The one value of an array, as that of a column of this type.
+fn from_column(column: &str, array: &str) -> String {
+    format!("JSON_EXTRACT((SELECT JSON_ARRAY(v) FROM JSON_TABLE({array}, '$[*]' COLUMNS (v {column} PATH '$')) one), '$[0]')")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sql(tree: &JsonTree) -> String {
+        let mut sql = String::new();
+        push(&mut sql, &tree.encode()).unwrap();
+        sql
+    }
+
+    #[test]
+    fn plain_documents_are_text() {
+        let tree = JsonTree::Array(vec![JsonTree::Int(-5), JsonTree::Double(1.0), JsonTree::UInt(u64::MAX)]);
+        assert_eq!(sql(&tree), "CAST('[-5, 1.0, 18446744073709551615]' AS JSON)");
+    }
+
+    #[test]
+    fn a_type_that_text_loses_is_made_where_it_stands() {
+        let date = JsonTree::Opaque {
+            kind: column_type::DATE,
+            bytes: ((2024_i64 * 13 + 2) << 5 | 29).wrapping_shl(41).to_le_bytes().to_vec(),
+        };
+        let tree = JsonTree::Object(vec![
+            ("a".into(), JsonTree::UInt(5)),
+            ("b".into(), JsonTree::Text("x".into())),
+        ]);
+        assert_eq!(
+            sql(&tree),
+            "JSON_OBJECT('a', CAST(5 AS UNSIGNED), 'b', CAST('\"x\"' AS JSON))"
+        );
+        assert_eq!(sql(&date), "JSON_EXTRACT(JSON_ARRAY(DATE'2024-02-29'), '$[0]')");
+    }
+
+    #[test]
+    fn a_double_that_some_servers_misread_in_json_text_is_written_as_sql() {
+        let array = |double| sql(&JsonTree::Array(vec![JsonTree::Double(double)]));
+        assert_eq!(array(0.424_519_189_142_513_96), "JSON_ARRAY(4.2451918914251396e-1)");
+        assert_eq!(array(7.547_717_122_080_9e15), "CAST('[7.5477171220809e15]' AS JSON)");
+        assert_eq!(array(1e23), "JSON_ARRAY(1e23)");
+        assert_eq!(array(-0.0), "CAST('[-0.0]' AS JSON)");
+        assert_eq!(sql(&JsonTree::Double(1e-23)), "JSON_EXTRACT(JSON_ARRAY(1e-23), '$[0]')");
+    }
+
+    #[test]
+    fn a_long_time_is_written_for_both_ways_in_which_servers_store_it() {
+        assert_eq!(time("-31:59:59.000000"), "TIME'-31:59:59.000000'");
+        assert!(time("-50:01:02.000003").ends_with("TIME'-50:01:02.000003', TIME'-66:01:02.000003')"));
+        assert!(time("631:00:00.000000").contains("cannot store"));
+    }
+
+    #[test]
+    fn a_type_nothing_makes_is_an_error_and_not_another_type() {
+        let tree = JsonTree::Opaque {
+            kind: 242,
+            bytes: vec![0; 4],
+        };
+        assert!(push(&mut String::new(), &tree.encode()).is_err());
+    }
+}

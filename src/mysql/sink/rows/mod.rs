@@ -1,0 +1,13 @@
+//! Writes row changes and copied rows: as SQL statements, row events or LOAD DATA.
+
+pub mod apply_session;
+mod chunk_rows;
+mod json_literal;
+pub(crate) mod literal;
+mod load_data;
+pub(crate) mod old_range;
+mod packet;
+pub mod row_events;
+mod spill;
+pub mod statement;
+mod statement_template;

@@ -1,0 +1,326 @@
+//! Makes the target's tables from the source's definitions, or finds that those which are there will do.
+//!
+//! Called by `writer` before the first group, and by `try_out`, which makes the same tables empty before there is a job. A table that
+//! exists is compared by its columns and its key: whoever made it may have left out what this server does not take.
+
+use tracing::warn;
+
+use crate::core::check::finding::Severity;
+use crate::core::job::spec::ExistingTable;
+use crate::core::row::row_counter::{next_number, with_next_number};
+use crate::core::stream::progress::OldRows;
+use crate::core::table::definition;
+use crate::core::table::definition::without_counter;
+use crate::core::table::fit;
+use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
+use crate::mysql::error::Error;
+use crate::mysql::preflight;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::ownership::meta::Meta;
+use crate::mysql::sink::tables::counters;
+use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::sink::tables::foreign_charsets;
+use crate::mysql::source::schema::inspect;
+
+/// The account has no right to the schema as a whole.
+const SCHEMA_DENIED: u16 = 1044;
+
+/// What a table must be like before the job starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    /// It will be copied: it must be empty.
+    Empty,
+    /// The job begins at the present: any rows.
+    Any,
+}
+
+/// Makes sure that the table is there, with the columns of the source's and the content that is needed. Returns whether it was made. `there` as
+/// for `make`.
+pub(crate) async fn ensure(
+    session: &mut Session,
+    table: &TableSchema,
+    there: &[TableSchema],
+    content: Content,
+) -> Result<bool, Error> {
+    let name = &table.name;
+    if !table_exists(session, name).await? {
+        ensure_schema(session, &name.schema, table.schema_collation.as_deref())
+            .await
+            .map_err(|error| error.about_table(name))?;
+        make(session, table, there).await?;
+        return Ok(true);
+    }
+    compare(session, table).await?;
+    require_foreign_keys(session, table).await?;
+    if content == Content::Empty {
+        refuse_rows(session, name).await?;
+    }
+    if let Some(next) = next_number(&table.create_sql) {
+        counters::raise(session, name, next).await?;
+    }
+    Ok(false)
+}
+
+/// What becomes of the rows that a table has before its copy; `None` if it is not there, or empty, or rows are to be refused.
+pub(crate) async fn old_rows(session: &mut Session, table: &TableSchema, existing: ExistingTable) -> Result<OldRows, Error> {
+    let name = &table.name;
+    if existing == ExistingTable::Empty || !table_exists(session, name).await? {
+        return Ok(OldRows::None);
+    }
+    if existing == ExistingTable::Drop {
+        return Ok(OldRows::Dropped);
+    }
+    let found: Option<u32> = session.first(format!("SELECT 1 FROM {} LIMIT 1", quote::table(name))).await?;
+    match existing {
+        _ if found.is_none() => Ok(OldRows::None),
+        ExistingTable::Merge if table.key.is_none() => Err(Error::Unsuitable {
+            object: format!("table {name} of the target"),
+            found: "rows in it, and no key that tells which of them the source has".into(),
+            expected: "a key, or an empty table, for existing_table = \"merge\"".into(),
+            fix: format!(
+                "TRUNCATE TABLE {} on the target, or give the source's table a primary key",
+                quote::table(name)
+            ),
+        }),
+        ExistingTable::Merge => Ok(OldRows::Merged),
+        _ => Ok(OldRows::Emptied),
+    }
+}
+
+/// Makes an empty table of the target. `there` are tables that its foreign keys may lead to or come from.
+pub(crate) async fn make(session: &mut Session, table: &TableSchema, there: &[TableSchema]) -> Result<(), Error> {
+    let sql = statement(table)?;
+    let making = async {
+        use_schema(session, &table.name.schema).await?;
+        match ddl_session::statement(session, sql.as_bytes()).await {
+            Err(refusal) => foreign_charsets::make(session, table, there, refusal).await,
+            Ok(()) => Ok(()),
+        }
+    };
+    making.await.map_err(|error| error.about_table(&table.name))
+}
+
+/// Selects the schema. A server that lacks a built-in function looks for a stored one in the current schema; without a schema its
+/// error only says that none is selected.
+pub(super) async fn use_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
+    session.execute(format!("USE {}", quote::identifier(schema))).await.map(drop)
+}
+
+/// The statement that makes a table of the target, with the counter that the source's has.
+pub(crate) fn statement(table: &TableSchema) -> Result<String, Error> {
+    let zoned = zoned_columns(&table.columns);
+    let sql = create_statement(table, &table.name)?;
+    let sql = definition::with_loose_checks(&sql, &zoned);
+    Ok(match next_number(&table.create_sql) {
+        Some(next) => with_next_number(&sql, next),
+        None => sql,
+    })
+}
+
+/// Columns whose text depends on the time zone of the session.
+pub(crate) fn zoned_columns(columns: &[Column]) -> Vec<&str> {
+    let is_zoned = |column: &&Column| matches!(column.kind, ColumnKind::Timestamp { .. });
+    columns.iter().filter(is_zoned).map(|column| column.name.as_str()).collect()
+}
+
+/// Makes sure that the target has the foreign keys whose cascades the source does not log: its engine then does the same.
+async fn require_foreign_keys(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+    if table.cascades.iter().all(|cascade| !cascade.is_unlogged) {
+        return Ok(());
+    }
+    let name = &table.name;
+    let found = session
+        .first::<(String, String)>(format!("SHOW CREATE TABLE {}", quote::table(name)))
+        .await?;
+    let (_, found) = found.unwrap_or_default();
+    let found = definition::cascading_keys(&found);
+    let Some((constraint, key)) = definition::cascading_keys(&table.create_sql)
+        .into_iter()
+        .find(|(_, key)| !found.iter().any(|(_, other)| other == key))
+    else {
+        return Ok(());
+    };
+    Err(Error::Unsuitable {
+        object: format!("table {name} of the target"),
+        found: format!("no foreign key as `{constraint}` of the source, whose cascades the source does not log"),
+        expected: format!("the same: {key}"),
+        fix: format!(
+            "ALTER TABLE {} ADD CONSTRAINT {} {key} on the target, then `peer restart`",
+            quote::table(name),
+            quote::identifier(constraint)
+        ),
+    })
+}
+
+/// Makes sure that the table is not there, or empty.
+pub(crate) async fn refuse_rows(session: &mut Session, name: &TableName) -> Result<(), Error> {
+    if !table_exists(session, name).await? {
+        return Ok(());
+    }
+    let found: Option<u32> = session.first(format!("SELECT 1 FROM {} LIMIT 1", quote::table(name))).await?;
+    if found.is_none() {
+        return Ok(());
+    }
+    Err(Error::Unsuitable {
+        object: format!("table {name} of the target"),
+        found: "rows in it".into(),
+        expected: "no table, or an empty one: it is about to be copied".into(),
+        fix: format!(
+            "DROP TABLE {} on the target, or TRUNCATE it to keep its own indexes, or say existing_table = \"truncate\", or start = \"now\" when it already equals the source",
+            quote::table(name)
+        ),
+    })
+}
+
+/// Makes sure that source and target are two servers. On one, each table would be its own target: every change would come back.
+pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Result<(), Error> {
+    let finding = preflight::check_pair(source_uuid, target_uuid);
+    if finding.severity != Severity::Fail {
+        return Ok(());
+    }
+    Err(Error::Unsuitable {
+        object: finding.object,
+        found: finding.found,
+        expected: finding.expected,
+        fix: finding.fix,
+    })
+}
+
+/// Drops a table if it is there. The server logs this statement without its comment, so the origin stands in the names of empty marker tables that
+/// are dropped with it (docs/algorithms/two-way.md#ddl).
+pub(crate) async fn drop_table(session: &mut Session, meta: &Meta, name: &TableName) -> Result<(), Error> {
+    let mut names = vec![quote::table(name)];
+    for marker in session.origin().marker_tables(session.connection_id()) {
+        let marker = meta.table(&marker);
+        let sql = format!("CREATE TABLE IF NOT EXISTS {marker} (one INT PRIMARY KEY) ENGINE=InnoDB");
+        session.execute(sql).await?;
+        names.push(marker);
+    }
+    match ddl_session::statement(session, format!("DROP TABLE IF EXISTS {}", names.join(", ")).as_bytes()).await {
+        // The schema is gone, and the table with it.
+        Err(error) if error.server_code() == Some(1049) => Ok(()),
+        other => other,
+    }
+}
+
+pub(super) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+    let sql = format!(
+        "SELECT 1 FROM information_schema.tables WHERE {}",
+        of_table(&name.schema, &name.table)
+    );
+    Ok(session.first::<u32>(sql).await?.is_some())
+}
+
+/// Makes sure that the schema is there. One that is made, or has no tables yet, gets this default collation: tables that are made in it later, when the
+/// target has taken over, are then as they would have been on the source. A schema with tables keeps its own.
+pub(crate) async fn ensure_schema(session: &mut Session, schema: &str, collation: Option<&str>) -> Result<(), Error> {
+    let sql = format!(
+        "SELECT default_collation_name, EXISTS (SELECT 1 FROM information_schema.tables WHERE table_schema = {0}) \
+         FROM information_schema.schemata WHERE schema_name = {0}",
+        quote::text(schema)
+    );
+    match session.first::<(String, bool)>(sql).await? {
+        None => {
+            let wanted = collation.map_or_else(String::new, |collation| format!(" COLLATE {}", quote::identifier(collation)));
+            let sql = format!("CREATE SCHEMA IF NOT EXISTS {}{wanted}", quote::identifier(schema));
+            session.execute(sql).await.map(drop)
+        }
+        Some((found, false)) => match collation {
+            Some(collation) if collation != found => set_collation(session, schema, collation).await,
+            _ => Ok(()),
+        },
+        Some(_) => Ok(()),
+    }
+}
+
+/// Gives a schema that is there this default collation. An account that may write its tables only leaves it as it is: the tables of the job
+/// do not depend on it.
+pub(crate) async fn set_collation(session: &mut Session, schema: &str, collation: &str) -> Result<(), Error> {
+    let sql = format!(
+        "ALTER SCHEMA {} COLLATE {}",
+        quote::identifier(schema),
+        quote::identifier(collation)
+    );
+    match session.execute(sql).await {
+        Err(error) if error.server_code() == Some(SCHEMA_DENIED) => {
+            warn!(schema, %error, "the schema keeps its default collation");
+            Ok(())
+        }
+        outcome => outcome.map(drop),
+    }
+}
+
+/// `SHOW CREATE TABLE` of the source under another name, without the counter of its rows.
+pub(crate) fn create_statement(table: &TableSchema, name: &TableName) -> Result<String, Error> {
+    let head = format!("CREATE TABLE {}", quote::identifier(&table.name.table));
+    let Some(body) = table.create_sql.strip_prefix(&head) else {
+        return Err(Error::Unsuitable {
+            object: format!("table {} of the source", table.name),
+            found: format!(
+                "a definition that begins `{}`",
+                table.create_sql.chars().take(60).collect::<String>()
+            ),
+            expected: format!("`{head} (…`"),
+            fix: "this is a bug: report it with the definition".into(),
+        });
+    };
+    Ok(format!("CREATE TABLE {}{}", quote::table(name), without_counter(body)))
+}
+
+async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error> {
+    let mismatches = differences(session, table).await?;
+    if mismatches.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Unsuitable {
+        object: format!("table {} of the target", table.name),
+        found: mismatches.join(", "),
+        expected: "the columns and the key of the source's table, or wider ones".into(),
+        fix: "drop the table on the target so that it is made anew, or alter it to the source's definition".into(),
+    })
+}
+
+/// Returns how an existing table differs from what the job needs; empty if it can be used.
+pub(crate) async fn differences(session: &mut Session, table: &TableSchema) -> Result<Vec<String>, Error> {
+    let name = &table.name;
+    inspect::show_hidden_keys(session).await?;
+    let found = inspect::columns(session, name).await?;
+    let needed = inspect::needed_columns(session, name).await?;
+    let mut mismatches = fit::column_differences(&table.columns, &found, &needed);
+    if let Some(key) = &table.key {
+        let sql = format!(
+            "SELECT CONCAT(LOWER(column_name), IFNULL(CONCAT('(', sub_part, ')'), '')) FROM information_schema.statistics \
+             WHERE {} AND index_name = {} AND non_unique = 0 \
+             ORDER BY seq_in_index",
+            of_table(&name.schema, &name.table),
+            quote::text(&key.index)
+        );
+        // A key on a column prefix could treat two different rows of the source as one.
+        let (wanted, found) = (table.key_names(), session.rows::<String>(sql).await?);
+        if found != wanted {
+            mismatches.push(format!("no unique key `{}` of {}", key.index, wanted.join(", ")));
+        }
+    }
+    Ok(mismatches)
+}
+
+pub(crate) fn of_table(schema: &str, table: &str) -> String {
+    format!(
+        "table_schema = {} AND table_name = {}",
+        quote::text(schema),
+        quote::text(table)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_server_cannot_be_both_source_and_target() {
+        assert!(check_pair("a", "b").is_ok());
+        let error = check_pair("a", "a").unwrap_err();
+        assert!(error.to_string().contains("one server"), "{error}");
+    }
+}

@@ -1,0 +1,9 @@
+//! Creates and prepares the tables of a job in the target: definitions, indexes, triggers and AUTO_INCREMENT counters.
+
+pub(crate) mod cascade_check;
+pub(crate) mod counters;
+pub(crate) mod create;
+pub(crate) mod ddl_session;
+pub(crate) mod foreign_charsets;
+pub(crate) mod shared;
+pub(crate) mod triggers;

@@ -1,0 +1,645 @@
+//! Writes the target one transaction at a time: rows and progress are committed together, or nothing is.
+//!
+//! Kept by `target`. What `commit_queue` could not commit beside other transactions comes here too. A group that does not fit is applied row by
+//! row (`replay`). After an error with `is_connection_gone`, and when a call was dropped before it ended, the value is useless and the job is
+//! acquired again: progress tells what was committed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::core::apply::group::Group;
+use crate::core::copy::late_index::late;
+use crate::core::ids::{Epoch, Seq};
+use crate::core::job::skip::Skips;
+use crate::core::job::spec::{ExistingTable, MysqlSink};
+use crate::core::ownership::fence::AcquireRequest;
+use crate::core::row::change::{Change, Row};
+use crate::core::scope::job_scope::JobScope;
+use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::item::{Chunk, CopyPlan};
+use crate::core::stream::origin::Origin;
+use crate::core::stream::position::{BinlogPosition, Position};
+use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::flow::sink::ApplyJob;
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::committed_progress::{CommittedProgress, NextProgress};
+use crate::mysql::sink::conflicts::local_writes::{LocalWrites, lock_statements};
+use crate::mysql::sink::owner::Owner;
+use crate::mysql::sink::ownership::conflict_store::RecordedConflicts;
+use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure, STRICT};
+use crate::mysql::sink::rows::old_range::OldRange;
+use crate::mysql::sink::rows::row_events::is_row_event;
+use crate::mysql::sink::rows::statement::CheckedStatement;
+use crate::mysql::sink::tables::cascade_check;
+use crate::mysql::sink::tables::counters;
+use crate::mysql::sink::tables::create::{self, Content};
+use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::sink::tables::shared;
+use crate::mysql::sink::tables::triggers;
+use crate::mysql::sink::target_tables::{GROUP_ROWS_MIN, TargetTables, unknown_table};
+use crate::mysql::sink::writer::replay::{ReplayedRows, RowConflicts, SourceTransaction, is_of_a_row};
+
+pub mod commit_queue;
+pub(crate) mod empty_transactions;
+pub(crate) mod multipart_transaction;
+pub(crate) mod replay;
+
+/// Times a transaction is tried when locks are in its way; each wait is 2 s (guess: if it takes longer, an operator must look).
+const LOCK_TRIES: u32 = 5;
+/// Maximum old rows that one transaction deletes, which takes a second or two. If a chunk replaces more, the excess is deleted in
+/// earlier transactions.
+const CLEARED_ROWS_MAX: u64 = 50_000;
+/// Old rows that one statement deletes. It has two minutes, and a slow disk with many indexes may need some milliseconds for each row.
+const CLEARED_AT_ONCE: u64 = 5_000;
+
+/// A table of the target before its copy.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MadeTable {
+    /// It was made, and will be copied.
+    pub is_new: bool,
+    /// What becomes of rows that are there.
+    pub old_rows: OldRows,
+}
+
+async fn make_unless_there(
+    session: &mut Session,
+    table: &TableSchema,
+    there: &[TableSchema],
+    content: Content,
+    existing: ExistingTable,
+) -> Result<MadeTable, Error> {
+    let old_rows = create::old_rows(session, table, existing).await?;
+    if old_rows == OldRows::Dropped {
+        return Ok(MadeTable { is_new: false, old_rows });
+    }
+    let wanted = if old_rows.is_none() { content } else { Content::Any };
+    let is_made = create::ensure(session, table, there, wanted).await?;
+    Ok(MadeTable {
+        is_new: is_made && content == Content::Empty,
+        old_rows,
+    })
+}
+
+/// What a transaction writes to peer's own tables.
+#[derive(Debug)]
+pub(crate) struct CommitFrame {
+    /// The statements before its rows; `None` if the job has no loop guard.
+    pub front_mark: Option<String>,
+    /// The statements after its rows.
+    pub inside: Vec<String>,
+    /// The last statement before the COMMIT.
+    pub progress: String,
+}
+
+/// The connection that writes one transaction at a time, and what is known of the job behind it.
+#[derive(Debug)]
+pub(crate) struct TransactionWriter {
+    owner: Owner,
+    session: ApplySession,
+    tables: TargetTables,
+    progress: CommittedProgress,
+    /// How many tables of a new job are there by now, for whoever waits for them.
+    tables_made: Arc<AtomicUsize>,
+    /// What becomes of tables with rows that are there before their copy.
+    existing: ExistingTable,
+    /// The job has a `reverse_job`.
+    is_paired: bool,
+    /// `None` unless it is paired and the stream has told what the source has of the target.
+    local_writes: Option<LocalWrites>,
+}
+
+impl TransactionWriter {
+    /// Takes the job over: newest epoch, older sessions ended, progress read.
+    pub(crate) async fn acquire(spec: &MysqlSink, request: &AcquireRequest) -> Result<Self, Error> {
+        let mut owner = Owner::acquire(spec, request).await?;
+        let opening = async {
+            let progress = CommittedProgress::read(&mut owner).await?;
+            owner.set_source(&progress.get().source_uuid);
+            let session = owner.connect().await?;
+            let meta = owner.meta().clone();
+            Ok((progress, session, meta.protected(owner.control()).await?))
+        };
+        // On failure the fence is released, or the next owner would conclude that this one crashed.
+        let (progress, session, protected) = match opening.await {
+            Ok(opened) => opened,
+            Err(error) => {
+                drop(owner.release(None).await);
+                return Err(error);
+            }
+        };
+        let mut writer = Self {
+            owner,
+            session,
+            tables: TargetTables::new(protected, spec.drop_triggers),
+            progress,
+            tables_made: Arc::default(),
+            existing: spec.existing_table,
+            is_paired: spec.reverse_job.is_some(),
+            local_writes: None,
+        };
+        match writer.name_tables().await {
+            Ok(()) => Ok(writer),
+            Err(error) => {
+                drop(writer.owner.release(None).await);
+                Err(error)
+            }
+        }
+    }
+
+    /// The epoch it writes with.
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.owner.epoch()
+    }
+
+    /// How many owners before this one ended right after they took the job, one after the other.
+    pub(crate) fn deaths_before(&self) -> u32 {
+        self.owner.deaths_before()
+    }
+
+    /// The target server.
+    pub(crate) fn server_uuid(&self) -> &str {
+        self.owner.server_uuid()
+    }
+
+    /// Whether the job has a loop guard, and a change of this origin has been on the target.
+    pub(crate) fn is_returning(&self, origin: &Origin) -> bool {
+        self.owner.has_loop_guard() && origin.contains(self.server_uuid())
+    }
+
+    /// Minimal images that came must come again as whole ones.
+    pub(crate) fn needs_whole_images(&self) -> bool {
+        self.tables.needs_whole_images()
+    }
+
+    /// Sets the transactions that an operator skipped.
+    pub(crate) fn set_skips(&mut self, skips: Skips) {
+        self.progress.set_skips(skips);
+    }
+
+    /// The owner of the job.
+    pub(crate) fn owner(&mut self) -> &mut Owner {
+        &mut self.owner
+    }
+
+    /// The connection that writes rows.
+    pub(crate) fn session(&mut self) -> &mut ApplySession {
+        &mut self.session
+    }
+
+    /// Goes on with another connection; returns the one before.
+    pub(crate) fn replace_session(&mut self, session: ApplySession) -> ApplySession {
+        std::mem::replace(&mut self.session, session)
+    }
+
+    /// The tables of the job.
+    pub(crate) fn tables(&mut self) -> &mut TargetTables {
+        &mut self.tables
+    }
+
+    /// Sets the connection up for row events, if a table takes them; between two transactions.
+    pub(crate) async fn prepare_row_events(&mut self) -> Result<(), Error> {
+        if self.tables.has_row_events() && !self.session.takes_row_events().await? {
+            self.tables.give_up_row_events();
+        }
+        Ok(())
+    }
+
+    /// The server refused row events whose rows fit as SQL.
+    pub(crate) fn row_events_were_refused(&mut self) {
+        self.tables.row_events_were_refused(&self.owner);
+    }
+
+    /// What is committed.
+    pub(crate) fn committed(&self) -> &CommittedProgress {
+        &self.progress
+    }
+
+    /// Returns what another connection has to write for this commit.
+    pub(crate) fn commit_frame(&self, next: &NextProgress, commit_us: u64) -> CommitFrame {
+        let (inside, _) = self.progress.statements(&self.owner, self.progress.conflicts().clone(), next);
+        CommitFrame {
+            front_mark: self.progress.front_mark(&self.owner, next),
+            inside,
+            progress: self.owner.progress_statement(&self.progress.row(next, commit_us)),
+        }
+    }
+
+    /// Records a commit that another connection made and that changed no conflict records.
+    pub(crate) fn confirm(&mut self, next: NextProgress) -> Seq {
+        let conflicts = self.progress.conflicts().clone();
+        self.progress.commit(next, conflicts)
+    }
+
+    /// Names the tables of progress anew.
+    pub(crate) async fn name_tables(&mut self) -> Result<(), Error> {
+        self.tables.name_all(&mut self.owner, &self.progress.get().tables).await
+    }
+
+    /// Names a table for the groups that follow. Its definition is only kept in the target by `start`.
+    pub(crate) async fn name_table(&mut self, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
+        self.tables.name(&mut self.owner, id, table).await
+    }
+
+    /// Drops triggers that somebody made on the job's tables, or fails because of them.
+    pub(crate) async fn check_triggers(&mut self) -> Result<(), Error> {
+        self.tables.check_triggers(&mut self.owner).await
+    }
+
+    /// Finds out which tables take row events.
+    pub(crate) async fn find_row_event_tables(&mut self) -> Result<(), Error> {
+        self.tables.find_row_event_tables(&mut self.owner, &mut self.session).await
+    }
+
+    /// The first commit: makes the tables, then keeps where the source begins, the definitions and what is to be copied.
+    pub(crate) async fn start(
+        &mut self,
+        executed: &Position,
+        source_uuid: &str,
+        tables: Vec<TableSchema>,
+        copy: &[CopyPlan],
+        scope: JobScope,
+    ) -> Result<Seq, Error> {
+        create::check_pair(source_uuid, self.owner.server_uuid())?;
+        self.owner.set_source(source_uuid);
+        self.session.session().set_origin(self.owner.origin().clone());
+        let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
+        for name in &names {
+            self.tables.protected().allow(name).map_err(Error::unsuitable)?;
+        }
+        triggers::require_right(&mut self.owner, &names).await?;
+        cascade_check::check(self.owner.control(), &tables).await?;
+        ddl_session::take_all_definitions(self.session.session()).await?;
+        let made = self.make_tables(&tables, copy).await;
+        self.session.session().execute(STRICT).await?;
+        let made = made?;
+        self.check_triggers().await?;
+        let copy_row = |plan: &CopyPlan| {
+            let at = plan.table.0 as usize;
+            let table = tables.get(at).ok_or_else(|| unknown_table(plan.table))?;
+            Ok(CopyRow {
+                lacks_indexes: made[at].is_new && !late(&table.on_target(), plan.rows_estimate).is_empty(),
+                old_rows: made[at].old_rows,
+                ..CopyRow::begun(table.name.clone(), plan.rows_estimate)
+            })
+        };
+        let copy = copy.iter().map(copy_row).collect::<Result<Vec<_>, Error>>()?;
+        let next = NextProgress::replace(Progress {
+            seq: self.progress.get().seq.next(),
+            executed: executed.clone(),
+            source_uuid: source_uuid.into(),
+            position: BinlogPosition::default(),
+            copy,
+            tables,
+            scope: Some(Box::new(scope)),
+            next_scope: None,
+            skips: GtidSet::default(),
+            target_uuid: String::new(),
+            takes_origins: false,
+            unfinished: GtidSet::default(),
+            acknowledged: None,
+        });
+        self.commit(&[], next, 0).await
+    }
+
+    /// Stores the job's scope for progress that an earlier version wrote without one.
+    pub(crate) async fn record_scope(&mut self, scope: JobScope) -> Result<Seq, Error> {
+        let progress = self.progress.get().clone();
+        let next = NextProgress::replace(Progress {
+            seq: progress.seq.next(),
+            scope: Some(Box::new(scope)),
+            ..progress
+        });
+        self.commit(&[], next, 0).await
+    }
+
+    /// Makes the tables that the target lacks.
+    async fn make_tables(&mut self, tables: &[TableSchema], copy: &[CopyPlan]) -> Result<Vec<MadeTable>, Error> {
+        let (mut made, mut there) = (Vec::new(), Vec::new());
+        for (id, source) in (0..).map(SchemaId).zip(tables) {
+            let is_copied = copy.iter().any(|plan| plan.table == id);
+            made.push(self.make_table(tables, source, is_copied, &mut there).await?);
+            self.name_table(id, source).await?;
+            self.tables_made.store(made.len(), Ordering::Relaxed);
+        }
+        Ok(made)
+    }
+
+    /// How many tables of a new job are there by now.
+    pub(crate) fn tables_made(&self) -> Arc<AtomicUsize> {
+        Arc::clone(&self.tables_made)
+    }
+
+    /// Makes a table unless the target has it. `tables` are all of the job; `there` are those of
+    /// the target that its foreign keys may lead to, and it joins them.
+    pub(crate) async fn make_table(
+        &mut self,
+        tables: &[TableSchema],
+        source: &TableSchema,
+        is_copied: bool,
+        there: &mut Vec<TableSchema>,
+    ) -> Result<MadeTable, Error> {
+        let (meta, job) = (self.owner.meta().clone(), self.owner.job().clone());
+        let others = shared::others(self.owner.control(), &meta, &job, tables, source).await?;
+        shared::check(source, &others)?;
+        // Rows that another table brought would never come again.
+        let known = &self.progress.get().tables;
+        let has_other_rows = shared::is_merged(source) || others.iter().any(|other| other.may_have_rows(known));
+        let content = if is_copied && !has_other_rows {
+            Content::Empty
+        } else {
+            Content::Any
+        };
+        let table = source.on_target().into_owned();
+        let existing = if content == Content::Empty {
+            self.existing
+        } else {
+            ExistingTable::Empty
+        };
+        let made = make_unless_there(self.session.session(), &table, there, content, existing).await;
+        there.push(table);
+        // A table that was looked at stays locked until the transaction ends.
+        let unlocked = self.session.rollback().await;
+        let made = made.map_err(|mut error| {
+            if let Error::Unsuitable { fix, .. } = &mut error && self.owner.has_loop_guard() {
+                fix.insert_str(0, "the target's own site may have written these rows, so save them, and SET sql_log_bin = 0 lest this reach the source: ");
+            }
+            error
+        })?;
+        unlocked.map(|()| made)
+    }
+
+    /// Whether the job has a `reverse_job`. Its groups are then committed one after the other.
+    pub(crate) fn is_paired(&self) -> bool {
+        self.is_paired
+    }
+
+    /// Follows the target's own changes behind `acknowledged`, unless it does already.
+    pub(crate) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &GtidSet) -> Result<(), Error> {
+        match (&self.local_writes, self.progress.get()) {
+            (None, progress) => {
+                self.local_writes = Some(
+                    LocalWrites::follow(job, &self.owner, self.tables.folding(), acknowledged, &progress.source_uuid).await?,
+                );
+            }
+            (
+                Some(local),
+                Progress {
+                    acknowledged: Some(committed),
+                    ..
+                },
+            ) => local.forget(committed).await,
+            (Some(_), _) => {}
+        }
+        Ok(())
+    }
+
+    /// Returns a wait until the target's own changes are known up to now; `None` if they are not followed.
+    pub(crate) async fn reading_local_writes(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
+        let Some(local) = &self.local_writes else { return Ok(None) };
+        local.reading(self.owner.control()).await.map(Some)
+    }
+
+    /// Stops following the target's own changes. The next stream may have other tables.
+    pub(crate) fn end_local_writes(&mut self) {
+        self.local_writes = None;
+    }
+
+    /// Fails if the target has changed a row of this group without the source knowing. The group's statements have run in the open transaction.
+    pub(crate) async fn check_local_writes(&mut self, group: &Group) -> Result<(), GroupFailure> {
+        let Some(local) = &mut self.local_writes else { return Ok(()) };
+        let locks = lock_statements(group, &self.tables, self.session.limits()).map_err(GroupFailure::Other)?;
+        self.session.execute(&locks).await?;
+        local.catch_up(self.owner.control()).await.map_err(GroupFailure::Other)?;
+        match local.collides(group).await.map_err(GroupFailure::Other)? {
+            true => Err(GroupFailure::NEEDS_REPLAY),
+            false => Ok(()),
+        }
+    }
+
+    /// As `try_commit`, with a look at the target's own changes before the COMMIT.
+    async fn try_commit_group(
+        &mut self,
+        group: &Group,
+        statements: &[CheckedStatement],
+        next: NextProgress,
+    ) -> Result<Seq, GroupFailure> {
+        let Some(local) = self.local_writes.as_ref().filter(|_| group.changes > 0) else {
+            return self.try_commit(statements, &[], next, group.commit_us).await;
+        };
+        if local.collides(group).await.map_err(GroupFailure::Other)? {
+            return Err(GroupFailure::NEEDS_REPLAY);
+        }
+        let mark = self.progress.front_mark(&self.owner, &next);
+        let outcome = async {
+            self.session.execute_marked(mark.as_deref(), statements).await?;
+            self.check_local_writes(group).await?;
+            self.commit_open(self.progress.conflicts().clone(), next, group.commit_us)
+                .await
+        };
+        let outcome = outcome.await;
+        match self.session.settle(outcome).await {
+            // Single transactions hold fewer locks against the site's applications.
+            Err(failure) if failure.error().is_some_and(Error::is_lock_conflict) => Err(GroupFailure::NEEDS_REPLAY),
+            outcome => outcome,
+        }
+    }
+
+    /// Commits the open transaction with its progress.
+    async fn commit_open(
+        &mut self,
+        recorded: RecordedConflicts,
+        next: NextProgress,
+        commit_us: u64,
+    ) -> Result<Seq, GroupFailure> {
+        let (inside, recorded) = self.progress.statements(&self.owner, recorded, &next);
+        let progress = self.owner.progress_statement(&self.progress.row(&next, commit_us));
+        self.session.commit_open(&inside, &progress).await?;
+        Ok(self.progress.commit(next, recorded))
+    }
+
+    /// Commits a group of whole transactions.
+    pub(crate) async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
+        self.prepare_row_events().await?;
+        let statements = self.tables.statements(group, GROUP_ROWS_MIN, self.session.limits())?;
+        let has_events = statements.iter().any(is_row_event);
+        let next = self.progress.after(group);
+        match self.try_commit_group(group, &statements, next).await {
+            Ok(seq) => Ok(seq),
+            Err(failure) if !is_of_a_row(&failure) || self.tables.ask_for_whole_images(group) => {
+                Err(self.owner.explain(failure, &statements).await)
+            }
+            Err(_) => {
+                let conflicts = self.progress.conflicts().last;
+                let seq = self.replay(group).await?;
+                if has_events && self.progress.conflicts().last == conflicts {
+                    self.row_events_were_refused();
+                }
+                Ok(seq)
+            }
+        }
+    }
+
+    /// Commits a chunk of the copy: its rows, its copy row and progress. The position in the source's stream stays where it is.
+    pub(crate) async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
+        let sql = Arc::clone(&self.tables.get(chunk.table)?.sql);
+        let limits = self.session.limits();
+        let removing = match self.progress.old_rows(chunk) {
+            OldRows::Replaced => {
+                let old = OldRange::of(&sql, chunk)?;
+                let steps = self.shorten(&old).await? / CLEARED_AT_ONCE;
+                let mut removing: Vec<CheckedStatement> = (0..steps).map(|_| old.delete_some(CLEARED_AT_ONCE)).collect();
+                removing.push(old.delete());
+                removing
+            }
+            OldRows::Merged | OldRows::Published => sql.make_way(chunk.rows.iter(), limits)?,
+            OldRows::None | OldRows::Emptied | OldRows::Dropped => Vec::new(),
+        };
+        let statements = [removing.as_slice(), &sql.insert(chunk.rows.iter(), limits)?].concat();
+        let next = self.progress.after_chunk(chunk)?;
+        match self.try_commit(&statements, &[], next, 0).await {
+            Ok(seq) => Ok(seq),
+            Err(failure) if is_of_a_row(&failure) => {
+                if !removing.is_empty() {
+                    let next = self.progress.next();
+                    if let Err(failure) = self.try_commit(&removing, &[], next, 0).await {
+                        return Err(self.owner.explain(failure, &removing).await);
+                    }
+                }
+                let insert = |row: &Row| Change::Insert {
+                    table: chunk.table,
+                    after: row.clone(),
+                };
+                let changes: Vec<Change> = chunk.rows.iter().map(insert).collect();
+                let next = self.progress.after_chunk(chunk)?;
+                self.apply_row_by_row(ReplayedRows::OfCopy(&changes), SourceTransaction::of_the_copy(), next, 0)
+                    .await
+            }
+            Err(failure) => Err(self.owner.explain(failure, &statements).await),
+        }
+    }
+
+    /// Deletes old rows in steps that are committed each by itself, until one transaction can take what is left. Returns how many that are.
+    async fn shorten(&mut self, old: &OldRange) -> Result<u64, Error> {
+        loop {
+            let found = self.session.session().first::<u64>(old.count(CLEARED_ROWS_MAX)).await;
+            self.session.rollback().await?;
+            let found = found?.unwrap_or(0);
+            if found <= CLEARED_ROWS_MAX {
+                return Ok(found);
+            }
+            let statements = [old.delete_some(CLEARED_AT_ONCE)];
+            let next = self.progress.next();
+            if let Err(failure) = self.try_commit(&statements, &[], next, 0).await {
+                return Err(self.owner.explain(failure, &statements).await);
+            }
+        }
+    }
+
+    /// Commits that a table was emptied, with the deletion of its rows if that is open.
+    pub(crate) async fn commit_emptied(&mut self, next: NextProgress) -> Result<Seq, Error> {
+        let committed = self
+            .commit_decided(RowConflicts::default(), SourceTransaction::of_the_copy(), next, 0)
+            .await;
+        match committed {
+            Ok(seq) => Ok(seq),
+            Err(error) => Err(self.undo(GroupFailure::Other(error)).await),
+        }
+    }
+
+    /// Empties a table and its copy row in one transaction: its copy begins anew.
+    pub(crate) async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
+        let (meta, job) = (self.owner.meta().clone(), self.owner.job().clone());
+        let source = self.progress.table(id)?.clone();
+        let other = shared::other_owner(self.owner.control(), &meta, &job, &self.progress.get().tables, &source).await?;
+        if let Some(other) = other {
+            return Err(shared::no_reset(&source, &other));
+        }
+        let (mut next, at) = (self.progress.next(), self.progress.copy_at(id)?);
+        let row = CopyRow {
+            cursor: None,
+            rows: 0,
+            is_done: false,
+            ..self.progress.get().copy[at].clone()
+        };
+        next.copied = Some((at, row));
+        let written = quote::table(self.tables.get(id)?.sql.name());
+        let emptied = match self.mark_front(&next).await {
+            Ok(()) => self.session.empty(&written).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = emptied {
+            return Err(self.undo(GroupFailure::Other(error)).await);
+        }
+        self.commit_emptied(next).await
+    }
+
+    /// Raises the auto-increment counter of a table to `next`, the source's value. Nothing may be in flight.
+    pub(crate) async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
+        let outcome = counters::raise(self.session.session(), &table.on_target().name, next).await;
+        // A table that was looked at stays locked until the transaction ends.
+        self.session.rollback().await?;
+        outcome
+    }
+
+    /// Commits progress with what `inside` writes to peer's own tables, and no rows.
+    pub(crate) async fn commit(&mut self, inside: &[String], next: NextProgress, commit_us: u64) -> Result<Seq, Error> {
+        match self.try_commit(&[], inside, next, commit_us).await {
+            Ok(seq) => Ok(seq),
+            Err(failure) => Err(self.owner.explain(failure, &[]).await),
+        }
+    }
+
+    /// Begins a transaction with the origin of its rows, if the job has a loop guard.
+    pub(crate) async fn mark_front(&mut self, next: &NextProgress) -> Result<(), Error> {
+        match self.progress.front_mark(&self.owner, next) {
+            Some(mark) => self.session.session().execute(mark).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Commits; what locks made impossible is tried again.
+    async fn try_commit(
+        &mut self,
+        statements: &[CheckedStatement],
+        inside: &[String],
+        next: NextProgress,
+        commit_us: u64,
+    ) -> Result<Seq, GroupFailure> {
+        let (beside, conflicts) = self
+            .progress
+            .statements(&self.owner, self.progress.conflicts().clone(), &next);
+        let inside = [inside, beside.as_slice()].concat();
+        let progress = self.owner.progress_statement(&self.progress.row(&next, commit_us));
+        let mut tries = 0;
+        loop {
+            tries += 1;
+            if !statements.is_empty() {
+                self.mark_front(&next).await.map_err(GroupFailure::Other)?;
+            }
+            match self.session.commit(statements, &inside, &progress).await {
+                Ok(()) => return Ok(self.progress.commit(next, conflicts)),
+                Err(failure) if tries < LOCK_TRIES && failure.error().is_some_and(Error::is_lock_conflict) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    /// Rolls a transaction of several calls back and explains why it failed.
+    pub(crate) async fn undo(&mut self, failure: GroupFailure) -> Error {
+        if !failure.error().is_some_and(Error::is_connection_gone)
+            && let Err(error) = self.session.rollback().await
+        {
+            return error;
+        }
+        self.owner.explain(failure, &[]).await
+    }
+
+    /// Ends the connection of rows; the owner is still to be released or closed.
+    pub(crate) async fn close(self) -> Owner {
+        self.session.close().await;
+        self.owner
+    }
+}

@@ -1,0 +1,266 @@
+//! Where the changes of a source come from: the border between the data path and the kinds of sources.
+//!
+//! `mysql::stages::pump` pulls from a reader. MySQL's binlog reader is the only real one; tests of the data path replay a list.
+
+use std::future::Future;
+
+use thiserror::Error;
+
+use crate::core::stream::reader_event::ReaderEvent;
+use crate::flow::error::FlowError;
+use crate::mysql;
+use crate::mysql::source::binlog::reader::BinlogReader;
+
+/// Reads the changes of one source in their order, from a position on.
+pub(crate) trait ChangeReader {
+    /// Waits for the next piece of the stream. Cancel-safe: a dropped call loses nothing. After an error the reader is of no use, and a new one
+    /// begins behind what was applied.
+    fn next(&mut self) -> impl Future<Output = Result<ReaderEvent, SourceError>> + Send;
+}
+
+/// Why a stream ended.
+#[derive(Debug, Error)]
+pub enum SourceError {
+    /// A MySQL server failed, or has something that cannot be replicated.
+    #[error(transparent)]
+    MySql(#[from] mysql::error::Error),
+}
+
+impl From<SourceError> for FlowError {
+    fn from(SourceError::MySql(error): SourceError) -> Self {
+        Self::Database(error)
+    }
+}
+
+impl ChangeReader for BinlogReader {
+    async fn next(&mut self) -> Result<ReaderEvent, SourceError> {
+        Ok(Self::next(self).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    //! The whole data path of a source without a database: a list takes the place of the binlog, and a link on this host that of the network.
+
+    use std::collections::VecDeque;
+    use std::net::{Ipv4Addr, SocketAddr};
+
+    use tokio::sync::watch;
+    use tokio::task::JoinSet;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::config::job::parse_job;
+    use crate::core::ids::NodeId;
+    use crate::core::row::change::{Change, Row, memory_bytes};
+    use crate::core::stream::gtid_set::{Gtid, GtidSet};
+    use crate::core::stream::item::{Item, TxnPart};
+    use crate::core::stream::position::BinlogPosition;
+    use crate::core::table::schema::SchemaId;
+    use crate::flow::byte_channel::channel;
+    use crate::flow::source::heartbeat::LatestHeartbeat;
+    use crate::flow::source::sender::{self, SenderArgs};
+    use crate::flow::source::series::{CopySeries, ReaderSeries};
+    use crate::mysql::stages::chunk_tasks::ChunkTasks;
+    use crate::mysql::stages::merge_stage::{self, MergeArgs};
+    use crate::mysql::stages::merger::Merger;
+    use crate::mysql::stages::minimal_cut::MinimalCut;
+    use crate::mysql::stages::projector::Projector;
+    use crate::mysql::stages::pump::Pump;
+    use crate::store::spill::SpillFolder;
+    use crate::transport::endpoint::{Endpoint, EndpointConfig};
+    use crate::transport::key::ClusterKey;
+    use crate::wire::batch::{BATCH_BYTES_MAX, decode_batch};
+    use crate::wire::frame::{DATA, DATA_PIECE};
+    use crate::wire::message::StreamKind;
+    use crate::wire::pieces::Pieces;
+
+    /// Gives what is in the list, then fails.
+    struct ListReader(VecDeque<ReaderEvent>);
+
+    impl ChangeReader for ListReader {
+        async fn next(&mut self) -> Result<ReaderEvent, SourceError> {
+            let lost = || mysql::error::Error::Lost {
+                address: "list".into(),
+                reason: "it is over".into(),
+            };
+            Ok(self.0.pop_front().ok_or_else(lost)?)
+        }
+    }
+
+    /// The transactions that a sink receives from a source with these events, part by part.
+    async fn received(events: Vec<ReaderEvent>) -> Vec<TxnPart> {
+        let is_end = |event: &&ReaderEvent| matches!(event, ReaderEvent::Commit { .. } | ReaderEvent::Resolved { .. });
+        let mut missing = events.iter().filter(is_end).count();
+        let text = "name = \"list\"\n[source]\nhost = \"a\"\nuser = \"u\"\npassword = \"\"\n[sink]\nhost = \"b\"\nuser = \"u\"\n\
+             password = \"\"\n[[tables]]\nschema = \"s\"\ntable = \"t\"\n";
+        let spec = parse_job(text).unwrap();
+        let source = spec.source.endpoint.clone();
+
+        let key = ClusterKey::generate().unwrap();
+        let bind = |name: &str| {
+            let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+            Endpoint::bind(EndpointConfig::new(any, NodeId(name.into()), key.clone(), "list")).unwrap()
+        };
+        let ((at_source, mut incoming), (at_sink, _none)) = (bind("source"), bind("sink"));
+        let opening = at_sink.open(at_source.local_addr(), StreamKind::Subscribe);
+        let (opened, accepted) = tokio::join!(opening, incoming.recv());
+        let (frames, acks) = accepted.unwrap().stream.split();
+        let (_to_source, mut arriving) = opened.unwrap().split();
+
+        let (events_out, merged) = channel(1 << 20, 100);
+        let (out, items) = channel(1 << 20, 100);
+        let (_heartbeats, heartbeat) = watch::channel(Default::default());
+        let prepared = watch::Sender::new(GtidSet::default());
+        let mut stages = JoinSet::new();
+        let sending = SenderArgs {
+            task: "list".into(),
+            items,
+            heartbeat: LatestHeartbeat::new(heartbeat.clone(), prepared.subscribe()),
+            frames,
+            acks,
+            link: spec.link.clone(),
+            window_bytes: 1 << 30,
+            rates: Vec::new(),
+            totals: watch::Sender::default(),
+            meter: Default::default(),
+            durable: watch::Sender::default(),
+            copy_held: watch::Sender::default(),
+            minimal: watch::Sender::default(),
+            next_scope: watch::Sender::default(),
+        };
+        stages.spawn(sender::run(sending, CancellationToken::new()));
+        let merger = Merger::new(&source, &[], &[], GtidSet::default().into());
+        let merging = merge_stage::run(MergeArgs {
+            lookahead: None,
+            unfinished: Default::default(),
+            tasks: ChunkTasks::new(source.clone(), String::new()),
+            merger,
+            projector: Projector::new(source, &[]).unwrap(),
+            minimal: MinimalCut::new(&[], watch::Sender::default().subscribe()),
+            series: CopySeries::of("list"),
+            events: merged,
+            heartbeats: heartbeat,
+            prepared,
+            out,
+            copy_held: watch::Sender::default().subscribe(),
+            view: watch::Sender::default(),
+            spec,
+            source_uuid: String::new(),
+            copy_from: None,
+            tables: Vec::new(),
+            next_scope: watch::Sender::default().subscribe(),
+        });
+        stages.spawn(async { merging.await.map(|never| match never {}) });
+
+        let folder = tempfile::tempdir().unwrap();
+        let mut pump = Pump::new(
+            ReaderSeries::of("list"),
+            SpillFolder::open(folder.path()).unwrap(),
+            events_out,
+        );
+        let mut reader = ListReader(events.into());
+        let reading = async {
+            let ended = pump.run(&mut reader).await.unwrap_err();
+            assert!(ended.to_string().contains("it is over"), "{ended}");
+        };
+        let mut parts = Vec::new();
+        let receiving = async {
+            let mut pieces = Pieces::new(BATCH_BYTES_MAX);
+            while missing > 0 {
+                let frame = arriving.recv_frame().await.unwrap().unwrap();
+                assert!(matches!(frame.kind, DATA | DATA_PIECE), "a message of kind {}", frame.kind);
+                for item in pieces
+                    .take(frame)
+                    .unwrap()
+                    .map_or(Vec::new(), |body| decode_batch(body).unwrap())
+                {
+                    let Item::Txn(part) = item else { panic!("{item:?}") };
+                    missing -= usize::from(part.is_last);
+                    parts.push(part);
+                }
+            }
+        };
+        tokio::join!(reading, receiving);
+        parts
+    }
+
+    fn gtid(number: u64) -> Gtid {
+        Gtid::parse(&format!("11111111-1111-1111-1111-111111111111:{number}")).unwrap()
+    }
+
+    fn begin(number: u64) -> ReaderEvent {
+        ReaderEvent::Begin {
+            gtid: gtid(number),
+            last_committed: 0,
+            sequence_number: 0,
+            commit_us: number,
+        }
+    }
+
+    fn rows(first: u8, bytes: usize) -> Vec<Change> {
+        let insert = |byte: u8| Change::Insert {
+            table: SchemaId(0),
+            after: Row(vec![byte; bytes].into()),
+        };
+        (first..first + 10).map(insert).collect()
+    }
+
+    fn changes(first: u8, bytes: usize) -> ReaderEvent {
+        let changes = rows(first, bytes);
+        let bytes = memory_bytes(&changes);
+        ReaderEvent::Changes { changes, bytes }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_large_transaction_arrives_in_parts_and_what_was_read_before_an_error_arrives_too() {
+        let position = BinlogPosition::default;
+        let large = (0..20).map(|at| changes(10 * at, 30_000));
+        let events = [begin(1)].into_iter().chain(large);
+        let small = [begin(2), changes(0, 5), ReaderEvent::Commit { position: position() }];
+        let events = events.chain([ReaderEvent::Commit { position: position() }]).chain(small);
+        let parts = received(events.collect()).await;
+        let (first, second): (Vec<_>, Vec<_>) = parts.into_iter().partition(|part| part.gtid == gtid(1));
+        assert!(first.len() > 4, "6 MB in {} parts", first.len());
+        let is_end = |at: usize, part: &TxnPart| part.is_first == (at == 0) && part.is_last == (at == first.len() - 1);
+        assert!(first.iter().enumerate().all(|(at, part)| is_end(at, part)));
+        let expected: Vec<Change> = (0..20).flat_map(|at| rows(10 * at, 30_000)).collect();
+        assert!(first.into_iter().flat_map(|part| part.changes).eq(expected));
+        assert_eq!(second.len(), 1);
+        assert_eq!(second[0].changes, rows(0, 5));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rows_of_an_xa_transaction_arrive_with_its_commit() {
+        let position = BinlogPosition::default;
+        let parts = received(vec![
+            begin(1),
+            ReaderEvent::Held {
+                gtid: gtid(1),
+                changes: rows(0, 5),
+            },
+            ReaderEvent::Prepared {
+                position: position(),
+                xid: "X'61',X'',1".into(),
+            },
+            begin(2),
+            changes(10, 5),
+            ReaderEvent::Commit { position: position() },
+            begin(3),
+            ReaderEvent::Release {
+                gtid: gtid(1),
+                covered: Vec::new(),
+            },
+            ReaderEvent::Resolved {
+                position: position(),
+                prepared: gtid(1),
+            },
+        ]);
+        let parts = parts.await;
+        let found: Vec<_> = parts
+            .into_iter()
+            .map(|part| (part.gtid, part.prepared, part.changes))
+            .collect();
+        assert_eq!(found, [(gtid(2), None, rows(10, 5)), (gtid(3), Some(gtid(1)), rows(0, 5))]);
+    }
+}

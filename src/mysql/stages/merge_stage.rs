@@ -1,0 +1,333 @@
+//! The loop around the merger: events of the reader and rows of the copy in, one sequence of items out.
+//!
+//! Fed by `pump`, `chunk_tasks` and the source's heartbeat, at whose pace it reports where it is; feeds `sender`. It decides nothing: the merger
+//! has the order and the state of each chunk, `chunk_tasks` the connections that read them. It ends with an error only; `source_flow` stops it by
+//! dropping it.
+
+use std::convert::Infallible;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::sync::watch;
+
+use crate::core::copy::copy_state::is_at_or_after;
+use crate::core::job::spec::JobSpec;
+use crate::core::job::status::{PreparedWait, SourcePhase};
+use crate::core::scope::job_scope::{JobScope, ScopeEffect};
+use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::item::Item;
+use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::reader_event::ReaderEvent;
+use crate::core::table::schema::TableSchema;
+use crate::flow::byte_channel::{ByteReceiver, ByteSender};
+use crate::flow::error::FlowError;
+use crate::flow::source::sender::Outgoing;
+use crate::flow::source::series::CopySeries;
+use crate::mysql::error::Error;
+use crate::mysql::source::binlog::heartbeat::SourceHeartbeat;
+use crate::mysql::source::binlog::reader::ReaderOptions;
+use crate::mysql::stages::chunk_tasks::ChunkTasks;
+use crate::mysql::stages::ddl_item;
+use crate::mysql::stages::ddl_resolution::DdlResolver;
+use crate::mysql::stages::merger::Merger;
+use crate::mysql::stages::minimal_cut::MinimalCut;
+use crate::mysql::stages::projector::Projector;
+use crate::mysql::stages::scope_lookup::ScopeLookup;
+
+/// Where the stage is, at each heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MergeView {
+    /// Copying or streaming.
+    pub phase: SourcePhase,
+    /// Transactions that were merged, canonical text.
+    pub read: String,
+    /// Where the stream is in the binlog.
+    pub position: BinlogPosition,
+    /// The stream ended with a schema change or with other tables of the job.
+    pub is_over: bool,
+}
+
+/// What the stage needs.
+pub struct MergeArgs {
+    /// Has the order of the sequence.
+    pub merger: Merger,
+    /// Gives items the form that the target gets.
+    pub projector: Projector,
+    /// Cuts changes to the images that the sink wants.
+    pub minimal: MinimalCut,
+    /// Reads the chunks of the copy.
+    pub tasks: ChunkTasks,
+    /// Counters of the copy.
+    pub series: CopySeries,
+    /// From `pump`, some events at a time.
+    pub events: ByteReceiver<Vec<ReaderEvent>>,
+    /// The newest heartbeat of the source.
+    pub heartbeats: watch::Receiver<SourceHeartbeat>,
+    /// Prepared transactions that wait for their XA COMMIT, for `flow::source::heartbeat`.
+    pub prepared: watch::Sender<GtidSet>,
+    /// To the sender.
+    pub out: ByteSender<Outgoing>,
+    /// True while the sink wants no more chunks because the stream lags. The stream never waits for a chunk that is not open.
+    pub copy_held: watch::Receiver<bool>,
+    /// For the status of the task.
+    pub view: watch::Sender<MergeView>,
+    /// The job, by which tables are chosen that are created later.
+    pub spec: JobSpec,
+    /// UUID of the server that is read.
+    pub source_uuid: String,
+    /// No chunk opens before the stream reaches this position. Until then the stream may commit XA transactions that were
+    /// prepared before the start, and whose rows every later snapshot shows (docs/algorithms/xa.md#start). `None` if there were
+    /// none.
+    pub copy_from: Option<BinlogPosition>,
+    /// For reading ahead of a schema change; `None` if the sink executes schema changes itself.
+    pub lookahead: Option<ReaderOptions>,
+    /// As in `Progress`.
+    pub unfinished: GtidSet,
+    /// The tables of the stream.
+    pub tables: Vec<TableSchema>,
+    /// The job's new scope, which ends this stream; `None` if the job has not asked for other tables than those of `spec`.
+    pub next_scope: watch::Receiver<Option<Box<JobScope>>>,
+}
+
+/// Runs the stage until something fails.
+///
+/// # Errors
+/// Always: what failed.
+pub async fn run(args: MergeArgs) -> Result<Infallible, FlowError> {
+    let stage = MergeStage {
+        args,
+        is_over: false,
+        lookup: None,
+        awaits_lookup: false,
+        found: None,
+        reported_wait: None,
+    };
+    stage.run().await
+}
+
+struct MergeStage {
+    args: MergeArgs,
+    /// The stream ended with a schema change, or with other tables: only heartbeats follow, until the sink subscribes again.
+    is_over: bool,
+    /// Looks up other tables that the job asks for; `None` if it asks for those of the stream, or if they were found.
+    lookup: Option<BoxFuture<'static, Result<ScopeLookup, Error>>>,
+    /// No transaction may begin until the lookup is done. This is set when a table is to be copied again, because its next change
+    /// may not fit the target, and when a long transaction made the last lookup too old.
+    awaits_lookup: bool,
+    /// Other tables that were looked up and wait for the end of a transaction.
+    found: Option<ScopeLookup>,
+    /// The prepared transactions as last reported to the sink.
+    reported_wait: Option<PreparedWait>,
+}
+
+impl MergeStage {
+    async fn run(mut self) -> Result<Infallible, FlowError> {
+        let mut items = Vec::new();
+        self.follow_scope(true);
+        loop {
+            let waits = self.awaits_lookup && self.may_change_scope();
+            let takes_events = !self.is_over && !waits;
+            tokio::select! {
+                events = self.args.events.recv(), if takes_events => {
+                    let events = events.ok_or(FlowError::Ended { while_: "the binlog was read" })?;
+                    for event in events.into_item() {
+                        self.args.merger.take(event, &mut items).await?;
+                        self.complete(&mut items).await?;
+                        self.end_with_scope(&mut items).await?;
+                        self.advance(&mut items)?;
+                        self.emit(&mut items).await?;
+                        if self.is_over {
+                            break;
+                        }
+                    }
+                    self.publish_prepared();
+                }
+                done = self.args.tasks.next(), if !self.is_over && !self.args.tasks.is_idle() => {
+                    if let Some((table, outcome)) = done? {
+                        self.args.merger.put_read(table, outcome);
+                    }
+                    self.advance(&mut items)?;
+                    self.emit(&mut items).await?;
+                }
+                Ok(()) = self.args.next_scope.changed(), if !self.is_over => self.follow_scope(false),
+                found = looked_up(&mut self.lookup), if !self.is_over => {
+                    self.found = Some(found?);
+                    self.end_with_scope(&mut items).await?;
+                    self.emit(&mut items).await?;
+                }
+                changed = self.args.heartbeats.changed() => {
+                    changed.map_err(|_| FlowError::Ended { while_: "the source's clock was read" })?;
+                    self.advance(&mut items)?;
+                    self.emit(&mut items).await?;
+                    self.report().await?;
+                }
+            }
+        }
+    }
+
+    /// Completes a schema change, which ends the stream. Open chunks are useless then: their rows may have the old or the new
+    /// definition.
+    async fn complete(&mut self, items: &mut [Item]) -> Result<(), Error> {
+        let Some(Item::Ddl(ddl)) = items.last_mut() else {
+            return Ok(());
+        };
+        let MergeArgs {
+            spec,
+            tables,
+            source_uuid,
+            ..
+        } = &self.args;
+        match self.args.lookahead.clone() {
+            None => ddl_item::complete(ddl, spec, source_uuid).await?,
+            Some(mut lookahead) => {
+                lookahead.from.union(self.args.merger.merged().gtids());
+                lookahead.from.add(&ddl.gtid);
+                Box::pin(
+                    DdlResolver {
+                        spec,
+                        tables,
+                        source_uuid,
+                        lookahead,
+                    }
+                    .resolve(ddl),
+                )
+                .await?;
+            }
+        }
+        self.end();
+        Ok(())
+    }
+
+    /// Starts a lookup if the job now asks for other tables. A new stream waits for the lookup if a table leaves the job, because
+    /// that table's next change may be what ended the previous stream.
+    fn follow_scope(&mut self, is_beginning: bool) {
+        let MergeArgs {
+            spec,
+            tables,
+            source_uuid,
+            next_scope,
+            ..
+        } = &mut self.args;
+        let (scope, next) = (spec.scope(), next_scope.borrow_and_update().clone());
+        (self.lookup, self.found, self.awaits_lookup) = (None, None, false);
+        if let Some(next) = next.filter(|next| **next != scope) {
+            let is_awaited = |effect| effect == ScopeEffect::CopiedAgain || is_beginning && effect == ScopeEffect::Leaves;
+            self.awaits_lookup = tables
+                .iter()
+                .any(|table| scope.effect(&next, &table.name).is_some_and(is_awaited));
+            self.lookup = Some(ScopeLookup::begin(spec.clone(), *next, tables.clone(), source_uuid.clone()).boxed());
+        }
+    }
+
+    /// Ends the stream with other tables of the job, once they were looked up and no transaction is open.
+    async fn end_with_scope(&mut self, items: &mut Vec<Item>) -> Result<(), FlowError> {
+        if self.is_over || self.found.is_none() || !self.may_change_scope() {
+            return Ok(());
+        }
+        let Some(found) = self.found.take() else { return Ok(()) };
+        // The finished transaction is sent first, so that it neither waits for the source's answers nor is read again if one
+        // fails.
+        self.emit(items).await?;
+        if found.is_old() {
+            self.follow_scope(false);
+            self.awaits_lookup = true;
+            return Ok(());
+        }
+        let change = found.end(self.args.merger.merged()).await?;
+        items.push(Item::Scope(Box::new(change)));
+        self.end();
+        Ok(())
+    }
+
+    fn may_change_scope(&self) -> bool {
+        self.args.merger.is_between() && self.args.unfinished.is_subset_of(self.args.merger.merged().gtids())
+    }
+
+    fn end(&mut self) {
+        self.is_over = true;
+        self.args.view.send_modify(|view| view.is_over = true);
+    }
+
+    /// Moves the copy on as far as it can go now.
+    fn advance(&mut self, items: &mut Vec<Item>) -> Result<(), Error> {
+        let MergeArgs {
+            merger,
+            tasks,
+            copy_held,
+            copy_from,
+            ..
+        } = &mut self.args;
+        if self.is_over || merger.copy().is_done() {
+            return Ok(());
+        }
+        tasks.settle_doubts(merger.position())?;
+        merger.end_chunks(items)?;
+        if !merger.is_between() {
+            return Ok(());
+        }
+        let is_early = copy_from
+            .as_ref()
+            .is_some_and(|from| !is_at_or_after(merger.position(), from));
+        if is_early || *copy_held.borrow() {
+            return Ok(());
+        }
+        tasks.start(merger);
+        Ok(())
+    }
+
+    async fn emit(&mut self, items: &mut Vec<Item>) -> Result<(), FlowError> {
+        for item in items.drain(..) {
+            if let Item::Chunk(chunk) = &item {
+                self.args.series.closed(chunk);
+            }
+            let projected = self.args.projector.project(item).await?;
+            let outgoing = Outgoing::Item(self.args.minimal.cut(projected)?);
+            send(&self.args.out, outgoing).await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes where the stage is, and reports prepared transactions to the sink when they changed.
+    async fn report(&mut self) -> Result<(), FlowError> {
+        let merger = &self.args.merger;
+        let phase = if merger.copy().is_done() {
+            SourcePhase::Streaming
+        } else {
+            SourcePhase::Copying
+        };
+        self.args.view.send_replace(MergeView {
+            phase,
+            read: merger.merged().to_string(),
+            position: merger.position().clone(),
+            is_over: self.is_over,
+        });
+        let waiting = merger.waiting_view();
+        if self.reported_wait != waiting {
+            self.reported_wait.clone_from(&waiting);
+            send(&self.args.out, Outgoing::Prepared(waiting)).await?;
+        }
+        Ok(())
+    }
+
+    fn publish_prepared(&self) {
+        let MergeArgs { merger, prepared, .. } = &self.args;
+        if merger.has_waiting() || !prepared.borrow().is_empty() {
+            prepared.send_replace(merger.waiting());
+        }
+    }
+}
+
+/// Waits until the other tables are looked up; for ever if there are none. Cancel safe.
+async fn looked_up(lookup: &mut Option<BoxFuture<'static, Result<ScopeLookup, Error>>>) -> Result<ScopeLookup, Error> {
+    let Some(running_lookup) = lookup else {
+        return std::future::pending().await;
+    };
+    let found = running_lookup.await;
+    *lookup = None;
+    found
+}
+
+async fn send(out: &ByteSender<Outgoing>, outgoing: Outgoing) -> Result<(), FlowError> {
+    let bytes = outgoing.wire_bytes();
+    Ok(out.send(outgoing, bytes).await?)
+}

@@ -1,0 +1,24 @@
+//! The stages of a source task, between the binlog reader and the sender. Start reading at `source_flow`.
+//!
+//! ```text
+//! change_reader ─▶ pump ─▶ merge_stage (merger, projector) ─▶ flow::source::sender
+//!                   chunk_tasks ─┘
+//! ```
+
+pub(crate) mod change_reader;
+mod chunk_errors;
+pub mod chunk_tasks;
+pub(crate) mod ddl_item;
+pub(crate) mod ddl_resolution;
+pub mod merge_stage;
+pub mod merger;
+pub mod minimal_cut;
+pub(crate) mod prepared_start;
+pub(crate) mod prerequisites;
+pub mod projector;
+pub(crate) mod pump;
+pub(crate) mod relay;
+pub mod scope_lookup;
+pub mod source_flow;
+pub(crate) mod source_start;
+pub(crate) mod xa_spill;

@@ -1,0 +1,140 @@
+//! Pulls events from the reader and hands them to the merge stage, some at a time. Rows of XA transactions wait here for their end.
+//!
+//! Started by `source_flow`. It decides nothing: the reader decides which rows are held, and when they are released.
+
+use futures_util::FutureExt;
+
+use crate::core::row::change::memory_bytes;
+use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::reader_event::ReaderEvent;
+use crate::core::table::schema::SchemaId;
+use crate::flow::byte_channel::ByteSender;
+use crate::flow::error::FlowError;
+use crate::flow::source::series::ReaderSeries;
+use crate::mysql::stages::change_reader::ChangeReader;
+use crate::mysql::stages::xa_spill::{Replay, XaSpill};
+use crate::store::spill::SpillFolder;
+
+/// Events that are handed over at once while more are there already: one wake-up pays for them all.
+const EVENTS_AT_ONCE: usize = 256;
+/// Bytes of them.
+const EVENT_BYTES_AT_ONCE: u64 = 256 << 10;
+/// What an event counts in the queue beside its rows.
+const EVENT_BYTES: u64 = 64;
+
+/// Between a reader and the merge stage.
+pub(crate) struct Pump {
+    series: ReaderSeries,
+    spill: XaSpill,
+    out: ByteSender<Vec<ReaderEvent>>,
+    /// What is handed over next, and its bytes.
+    ready: Vec<ReaderEvent>,
+    ready_bytes: u64,
+    /// The transaction that began last.
+    begun: Option<Gtid>,
+}
+
+impl Pump {
+    /// A pump that holds nothing yet.
+    #[must_use]
+    pub(crate) fn new(series: ReaderSeries, spill: SpillFolder, out: ByteSender<Vec<ReaderEvent>>) -> Self {
+        Self {
+            series,
+            spill: XaSpill::new(spill),
+            out,
+            ready: Vec::new(),
+            ready_bytes: 0,
+            begun: None,
+        }
+    }
+
+    /// Hands events over until a schema change, after which the reader no longer knows the tables' definitions.
+    ///
+    /// # Errors
+    /// The reader failed: what it read before was handed over. Or the merge stage is gone.
+    pub(crate) async fn run(&mut self, reader: &mut impl ChangeReader) -> Result<(), FlowError> {
+        loop {
+            let mut next = Some(reader.next().await);
+            while let Some(event) = next {
+                match event {
+                    Ok(event) => {
+                        let is_end = matches!(event, ReaderEvent::Ddl(_));
+                        self.take(event).await?;
+                        if is_end {
+                            return self.hand_over().await;
+                        }
+                    }
+                    Err(error) => {
+                        self.hand_over().await?;
+                        return Err(error.into());
+                    }
+                }
+                let is_full = self.ready.len() >= EVENTS_AT_ONCE || self.ready_bytes >= EVENT_BYTES_AT_ONCE;
+                next = if is_full { None } else { reader.next().now_or_never() };
+            }
+            self.hand_over().await?;
+        }
+    }
+
+    /// The end of the queue that the pump fed.
+    #[must_use]
+    pub(crate) fn into_out(self) -> ByteSender<Vec<ReaderEvent>> {
+        self.out
+    }
+
+    async fn take(&mut self, event: ReaderEvent) -> Result<(), FlowError> {
+        match event {
+            ReaderEvent::Held { gtid, changes } => {
+                // Held rows count towards the batch, so that earlier events do not wait for the end of a large transaction.
+                self.ready_bytes += memory_bytes(&changes);
+                return self.spill.put(&gtid, changes).await;
+            }
+            ReaderEvent::Release { gtid, covered } => {
+                self.hand_over().await?;
+                let replay = self.spill.take(&gtid).await?;
+                return self.release(replay, &covered).await;
+            }
+            ReaderEvent::Begin { ref gtid, .. } => self.begun = Some(gtid.clone()),
+            ReaderEvent::Prepared { .. } => {
+                if let Some(gtid) = &self.begun {
+                    self.spill.prepared(gtid).await?;
+                }
+            }
+            ReaderEvent::Resolved { ref prepared, .. } => self.spill.forget(prepared),
+            _ => {}
+        }
+        self.add(event);
+        Ok(())
+    }
+
+    async fn release(&mut self, mut replay: Replay, covered: &[SchemaId]) -> Result<(), FlowError> {
+        while let Some(mut changes) = replay.next().await? {
+            changes.retain(|change| !covered.contains(&change.table()));
+            if !changes.is_empty() {
+                let bytes = memory_bytes(&changes);
+                self.add(ReaderEvent::Changes { changes, bytes });
+                self.hand_over().await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, event: ReaderEvent) {
+        self.ready_bytes += EVENT_BYTES
+            + match &event {
+                ReaderEvent::Changes { bytes, .. } => *bytes,
+                ReaderEvent::RowsAt(_, place) => place.query_bytes() as u64,
+                _ => 0,
+            };
+        self.ready.push(event);
+    }
+
+    async fn hand_over(&mut self) -> Result<(), FlowError> {
+        if self.ready.is_empty() {
+            return Ok(());
+        }
+        let (events, bytes) = (std::mem::take(&mut self.ready), std::mem::take(&mut self.ready_bytes));
+        self.series.read(&events);
+        Ok(self.out.send(events, usize::try_from(bytes).unwrap_or(usize::MAX)).await?)
+    }
+}

@@ -1,0 +1,6 @@
+//! `peer verify`: computes row digests on both servers, compares them and repairs differences. The decisions are in `core::verify`.
+
+pub(crate) mod comparison;
+pub(crate) mod digester_pool;
+pub(crate) mod row_digest;
+pub(crate) mod row_repair;

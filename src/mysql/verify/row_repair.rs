@@ -1,0 +1,239 @@
+//! Makes rows of the target what they are on the source, for `peer verify --repair`.
+//!
+//! Many rows are written in one transaction, and only if each of them still is as it was when it was compared: what the job writes meanwhile stays. The
+//! session is registered for the epoch of the job's owner, so that the next owner ends it like the owner's own.
+
+use std::sync::Arc;
+
+use crate::core::apply::conflict::RowCheck;
+use crate::core::apply::group::GroupTable;
+use crate::core::apply::net_effect::TableEffect;
+use crate::core::ids::{Epoch, JobId};
+use crate::core::job::spec::MysqlSink;
+use crate::core::row::change::{Change, Row};
+use crate::core::stream::origin::Origin;
+use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::core::verify::report::ColumnDifference;
+use crate::mysql::error::Error;
+use crate::mysql::session::Session;
+use crate::mysql::sink::conflicts::row_display;
+use crate::mysql::sink::ownership::fence;
+use crate::mysql::sink::ownership::meta::{Meta, of_job};
+use crate::mysql::sink::ownership::progress_commit::front_mark;
+use crate::mysql::sink::ownership::progress_store;
+use crate::mysql::sink::ownership::registered_session;
+use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
+use crate::mysql::sink::rows::statement::{CheckedStatement, TableSql};
+
+/// A row of the target as it is, and as it must be. `None` stands for a row that is not there.
+pub(crate) type RowPair<'a> = (Option<&'a Row>, Option<&'a Row>);
+
+/// How rows of one table of the target are made right.
+#[derive(Clone, Debug)]
+pub(crate) struct RepairSql(TableSql);
+
+impl RepairSql {
+    /// `table` is the table as the target has it.
+    #[must_use]
+    pub(crate) fn new(table: TableSchema) -> Self {
+        Self(TableSql::new(Arc::new(GroupTable::new(table))))
+    }
+
+    /// What makes one row right, as an operator would type it behind `core::verify::report::REPAIR_SESSION`; empty if nothing is to be done.
+    ///
+    /// # Errors
+    /// A row does not fit the table.
+    pub(crate) fn text(&self, (before, after): RowPair<'_>) -> Result<String, Error> {
+        let table = SchemaId(0);
+        let change = match (before.cloned(), after.cloned()) {
+            (None, None) => return Ok(String::new()),
+            (None, Some(after)) => Change::Insert { table, after },
+            (Some(before), None) => Change::Delete { table, before },
+            (Some(before), Some(after)) => Change::Update { table, before, after },
+        };
+        let mut statements = Vec::new();
+        self.0.in_order(&change, RowCheck::Image, &mut statements)?;
+        let texts: Vec<&str> = statements.iter().map(|statement| statement.sql.as_str()).collect();
+        // Several statements form one transaction, so that an operator cannot end up with only the first applied.
+        Ok(match texts[..] {
+            [_, _, ..] => format!("START TRANSACTION; {}; COMMIT", texts.join("; ")),
+            _ => texts.concat(),
+        })
+    }
+
+    /// The columns in which a row of the target differs from that of the source.
+    #[must_use]
+    pub(crate) fn differences(&self, (target, source): RowPair<'_>) -> Vec<ColumnDifference> {
+        match (source, target) {
+            (Some(source), Some(target)) => row_display::differences(self.0.table(), source, target),
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns the statements for rows of a table with a key. All deletes come before any insert.
+    fn statements<'a>(
+        &self,
+        rows: impl Iterator<Item = RowPair<'a>>,
+        apply: &ApplySession,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        let mut effect = TableEffect::new(SchemaId(0));
+        for pair in rows {
+            match pair {
+                (None, None) => {}
+                (None, Some(after)) => effect.inserts.push(after.clone()),
+                (Some(before), None) => effect.deletes.push(before.clone()),
+                (Some(before), Some(after)) => effect.updates.push((before.clone(), after.clone())),
+            }
+        }
+        self.0.effect(&effect, apply.limits(), RowCheck::Image)
+    }
+
+    /// Returns the statements that change the number of copies of `row` in a keyless table from `before` to `after`.
+    ///
+    /// # Errors
+    /// The row does not fit the table.
+    fn counted(&self, row: &Row, before: u64, after: u64, apply: &ApplySession) -> Result<Vec<CheckedStatement>, Error> {
+        let Some(more) = after.checked_sub(before) else {
+            let mut delete = self.0.delete_exactly(row)?;
+            delete.expected = before - after;
+            let one = delete.sql.strip_suffix('1').unwrap_or(&delete.sql);
+            delete.sql = format!("{one}{}", delete.expected);
+            return Ok(vec![delete]);
+        };
+        let rows = std::iter::repeat_n(row, usize::try_from(more).unwrap_or(usize::MAX));
+        self.0.insert(rows, apply.limits())
+    }
+}
+
+/// A connection that repairs rows of one table.
+#[derive(Debug)]
+pub(crate) struct RowRepair {
+    apply: ApplySession,
+    control: Session,
+    meta: Meta,
+    job: JobId,
+    epoch: Epoch,
+    /// Its name on the source.
+    table: TableName,
+    sql: RepairSql,
+    /// Keeps a job in the other direction from carrying the repair to the source; `None` if this job has no loop guard.
+    front_mark: Option<String>,
+}
+
+impl RowRepair {
+    /// Connects. `epoch` is that of the job's sink, which runs on this peer; `table` is the definition that the row was read by.
+    ///
+    /// # Errors
+    /// The target is not reached, another owner has the job, or the table has another definition by now.
+    pub(crate) async fn open(sink: &MysqlSink, job: &JobId, epoch: Epoch, table: &TableSchema) -> Result<Self, Error> {
+        let meta = Meta::new(&sink.meta_schema);
+        let mut control = Session::connect(&sink.endpoint).await?;
+        fence::prepare_control(&mut control).await?;
+        let tables = progress_store::read_tables(&mut control, &meta, job).await?;
+        if !tables.contains(table) {
+            return Err(Error::Unsuitable {
+                object: format!("table {}", table.name),
+                found: "another definition than at the start of the comparison".into(),
+                expected: "the same one".into(),
+                fix: "compare it again".into(),
+            });
+        }
+        let mut apply = ApplySession::connect(&sink.endpoint).await?;
+        registered_session::register(&mut control, &meta, job, epoch, apply.session()).await?;
+        let sql = format!("SELECT source_uuid FROM {} WHERE {}", meta.table("progress"), of_job(job));
+        let origin = Origin::default().through(&control.first::<String>(sql).await?.unwrap_or_default());
+        Ok(Self {
+            front_mark: sink.has_loop_guard.then(|| front_mark(&meta, job, &origin)),
+            apply,
+            control,
+            meta,
+            job: job.clone(),
+            epoch,
+            table: table.name.clone(),
+            sql: RepairSql::new(table.on_target().into_owned()),
+        })
+    }
+
+    /// Returns whether all rows of the table are copied, and keeps it so until the transaction ends. Asked before anything is written: whoever lets the
+    /// table be copied again takes the same locks in the same order.
+    ///
+    /// # Errors
+    /// The connection is gone, or such a change is being committed.
+    pub(crate) async fn is_copied(&mut self) -> Result<bool, Error> {
+        progress_store::lock_copied(self.apply.session(), &self.meta, &self.job, &self.table).await
+    }
+
+    /// Writes rows and keeps them locked. Returns false if one of them is not as it was any more: then nothing is written.
+    ///
+    /// # Errors
+    /// The target refuses a row: nothing is written.
+    pub(crate) async fn write<'a>(&mut self, rows: impl Iterator<Item = RowPair<'a>>) -> Result<bool, Error> {
+        let statements = self.sql.statements(rows, &self.apply)?;
+        self.execute(&statements).await
+    }
+
+    /// Gives a table without a key `after` rows like this one, if it has `before` of them. Returns false if it has another number.
+    ///
+    /// # Errors
+    /// As `write`.
+    pub(crate) async fn write_count(&mut self, row: &Row, before: u64, after: u64) -> Result<bool, Error> {
+        let count = format!(
+            "SELECT COUNT(*) FROM {} WHERE {} FOR UPDATE",
+            self.sql.0.quoted_name(),
+            self.sql.0.exactly(row)?
+        );
+        if self.apply.session().first::<u64>(count).await? != Some(before) {
+            return self.rollback().await.map(|()| false);
+        }
+        let statements = self.sql.counted(row, before, after, &self.apply)?;
+        self.execute(&statements).await
+    }
+
+    async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<bool, Error> {
+        let error = match self.apply.execute_marked(self.front_mark.as_deref(), statements).await {
+            Ok(()) => return Ok(true),
+            Err(GroupFailure::Statement { error: None, .. }) => return self.apply.rollback().await.map(|()| false),
+            Err(GroupFailure::Statement { error: Some(error), .. }) => error,
+            Err(GroupFailure::Commit(error) | GroupFailure::Other(error)) => error,
+        };
+        if !error.is_connection_gone() {
+            self.apply.rollback().await?;
+        }
+        Err(error)
+    }
+
+    /// Takes back what was written and not committed.
+    ///
+    /// # Errors
+    /// The connection is gone, and the row is as it was.
+    pub(crate) async fn rollback(&mut self) -> Result<(), Error> {
+        self.apply.rollback().await
+    }
+
+    /// Commits what was written, if the job still has the same owner.
+    ///
+    /// # Errors
+    /// Another owner has taken the job: nothing is written.
+    pub(crate) async fn commit(&mut self) -> Result<(), Error> {
+        // Held until the commit: whoever takes the job over waits for it.
+        let sql = format!(
+            "SELECT epoch FROM {} WHERE {} FOR SHARE",
+            self.meta.table("fence"),
+            of_job(&self.job)
+        );
+        let found = self.apply.session().first::<u64>(sql).await?.map(Epoch);
+        if found != Some(self.epoch) {
+            return Err(Error::FenceLost { held: self.epoch, found });
+        }
+        self.apply.session().execute("COMMIT").await.map(drop)
+    }
+
+    /// Closes the connection, which takes back what was not committed.
+    pub(crate) async fn close(mut self) {
+        let connection = self.apply.session().connection_id();
+        self.apply.close().await;
+        // If this fails, the next owner removes the registration.
+        drop(registered_session::unregister(&mut self.control, &self.meta, &self.job, self.epoch, connection).await);
+        self.control.close().await;
+    }
+}
