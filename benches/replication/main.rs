@@ -4,7 +4,7 @@
 //! clock runs from the start of the contestant until the target shows the last transaction; then the tables are compared. Ratios
 //! count, not times: the machine is shared by servers and peers. Every workload is made from a fixed seed.
 
-#![allow(missing_docs, clippy::unwrap_used)]
+#![allow(clippy::unwrap_used)]
 
 #[path = "../../tests/support/mod.rs"]
 mod support;
@@ -16,6 +16,7 @@ mod latency;
 mod link;
 mod measure;
 mod native;
+mod pauses;
 mod peers;
 mod report;
 mod workload;
@@ -119,6 +120,9 @@ async fn main() {
         if options.wants(&format!("latency-{rate}")) {
             latency::run(rate, &options, &builds, &mut report).await;
         }
+    }
+    if options.wants("pauses") {
+        pauses::run().await;
     }
     report.print();
     options.keep(&report);

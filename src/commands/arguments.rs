@@ -2,6 +2,8 @@
 //!
 //! Read by clap and by `http_request` with the same functions, so that a wrong name is refused in the same words everywhere.
 
+use std::time::Duration;
+
 use clap::Args;
 
 use crate::commands::error::CommandError;

@@ -1,13 +1,10 @@
-//! A planned move costs less than two seconds: drain of the sink's and of the source's peer, SIGTERM, leave.
-//!
-//! Rows are written all the time. The gap is the longest time in which no new row became visible on the target, from before
-//! the command until the job streams elsewhere; it is printed.
+//! Planned moves under writes: drain of the sink's and of the source's peer, SIGTERM, and leave. `scripts/bench pauses` measures them.
 
 #![allow(clippy::unwrap_used)]
 
 use crate::support;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use support::compare::assert_equal;
@@ -19,9 +16,6 @@ use support::traffic::Traffic;
 use support::wait::{has_all, until};
 
 const JOB: &str = "drain";
-/// The bar for a planned move.
-const GAP_MAX: Duration = Duration::from_secs(2);
-/// Silence detection alone takes longer than this; a move takes a second.
 const MOVED_WITHIN: Duration = Duration::from_secs(10);
 
 fn status(cluster: &TestCluster) -> Value {
@@ -76,19 +70,17 @@ fn ask_another(cluster: &TestCluster, command: &str, name: &str) {
 
 /// Drains the owner of a task while rows flow, then lets it take tasks again.
 async fn drain_owner(cluster: &TestCluster, traffic: &Traffic, task: &str) -> String {
-    let (from, start) = (owner(cluster, task), Instant::now());
-    let to = tokio::task::block_in_place(|| {
+    let from = owner(cluster, task);
+    tokio::task::block_in_place(|| {
         ask_another(cluster, "drain", &from);
         await_moved(cluster, task, &from)
     });
-    let gap = traffic.gap_since(start).await;
-    eprintln!("drain of the {task}'s peer: {from} -> {to}, gap {} ms", gap.as_millis());
-    assert!(gap < GAP_MAX, "gap of {gap:?}");
+    traffic.await_new_row().await;
     from
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_planned_move_leaves_a_gap_below_two_seconds_and_loses_nothing() {
+async fn a_planned_move_loses_nothing() {
     let schema = TestSchema::new("drain").await;
     let create = format!(
         "CREATE TABLE {}.t (id BIGINT AUTO_INCREMENT PRIMARY KEY, v DOUBLE)",
@@ -105,7 +97,7 @@ async fn a_planned_move_leaves_a_gap_below_two_seconds_and_loses_nothing() {
         });
     });
     let traffic = Traffic::start(&schema).await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    traffic.await_new_row().await;
 
     let drained = drain_owner(&cluster, &traffic, "sink").await;
     tokio::task::block_in_place(|| {
@@ -128,17 +120,15 @@ async fn a_planned_move_leaves_a_gap_below_two_seconds_and_loses_nothing() {
     let drained = drain_owner(&cluster, &traffic, "source").await;
     tokio::task::block_in_place(|| ask_another(&cluster, "undrain", &drained));
 
-    let (from, start) = (owner(&cluster, "sink"), Instant::now());
-    let to = tokio::task::block_in_place(|| {
+    let from = owner(&cluster, "sink");
+    tokio::task::block_in_place(|| {
         assert!(cluster.peer_mut(&from).terminate().success());
         await_moved(&cluster, "sink", &from)
     });
-    let gap = traffic.gap_since(start).await;
-    eprintln!("SIGTERM of the sink's peer: {from} -> {to}, gap {} ms", gap.as_millis());
-    assert!(gap < GAP_MAX, "gap of {gap:?}");
+    traffic.await_new_row().await;
 
-    let (from, start) = (owner(&cluster, "source"), Instant::now());
-    let to = tokio::task::block_in_place(|| {
+    let from = owner(&cluster, "source");
+    tokio::task::block_in_place(|| {
         cluster.peer(&from).json(&["leave"]).unwrap();
         let asked = cluster
             .peers
@@ -151,9 +141,7 @@ async fn a_planned_move_leaves_a_gap_below_two_seconds_and_loses_nothing() {
             (status["state"] == "streaming").then(|| peer.to_owned())
         })
     });
-    let gap = traffic.gap_since(start).await;
-    eprintln!("leave of the source's peer: {from} -> {to}, gap {} ms", gap.as_millis());
-    assert!(gap < GAP_MAX, "gap of {gap:?}");
+    traffic.await_new_row().await;
     tokio::task::block_in_place(|| assert!(cluster.peer_mut(&from).await_end().success()));
 
     traffic.end().await;

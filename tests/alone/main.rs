@@ -1,5 +1,4 @@
-//! What holds a time against a limit, changes a whole server, or writes so much that every job beside it would read it, too: `scripts/test` runs
-//! these after the others, or on servers of their own.
+//! Tests that change a whole server, write very large transactions or run many peers. `.config/nextest.toml` keeps them apart.
 
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 

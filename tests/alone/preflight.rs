@@ -16,7 +16,7 @@ mod sessions;
 mod try_out;
 mod with_peers;
 
-use bed::{Bed, Seed, WHOLE_SERVERS, seed};
+use bed::{Bed, Seed, seed};
 use peer::core::check::cluster;
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::check::report::{CheckQuestion, ClockReading, Part};
@@ -28,7 +28,6 @@ const EXPECTED_OF_THE_BED: [&str; 3] = ["PEER1802", "PEER1814", "PEER1827"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_that_will_do_have_more_than_25_checks_and_none_that_is_bad() {
-    let _shared = WHOLE_SERVERS.read().await;
     let bed = Bed::new("fine").await;
     let findings = bed.check(&Seed::default()).await;
     let is_target_older = servers::servers().target.is_before_9().await && !servers::servers().source.is_before_9().await;
@@ -46,7 +45,6 @@ async fn servers_that_will_do_have_more_than_25_checks_and_none_that_is_bad() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_seeded_misconfiguration_is_found_and_its_statement_mends_it() {
-    let _alone = WHOLE_SERVERS.write().await;
     let bed = Bed::new("seeds").await;
     let mut seeds = seeds_source::seeds(&bed);
     seeds.extend(seeds_target::seeds(&bed));
@@ -90,7 +88,6 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
     ];
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let odd = servers::start("odd", &flags);
-    let _shared = WHOLE_SERVERS.read().await;
     let bed = Bed::new("odd").await;
     let schema = &bed.schema.base;
     odd.run(&[

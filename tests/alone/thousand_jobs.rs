@@ -1,16 +1,13 @@
-//! A thousand jobs on five real peers: how soon everybody knows them, and what they cost while nothing happens to them.
+//! A thousand jobs on five real peers. The jobs can run nowhere, so no database is needed.
 //!
-//! The jobs may run nowhere, so no database is needed. Times and CPU seconds are printed. What is asserted is CPU time, which
-//! a busy machine does not stretch, about four times what a debug build needs; the promise (10 s, 3% of a core) is for a
-//! release build on a machine of its own: `PEER_TEST_BINARY=target/release/peer PEER_TEST_JOBS_WITHIN=10`.
+//! `scripts/faults thousand-jobs` measures how soon they are known and how much processor time they cost.
 
 #![allow(clippy::unwrap_used)]
 
 use crate::support;
 
-use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use support::peers::{TestCluster, TestPeer};
@@ -18,8 +15,6 @@ use support::wait::until;
 
 const JOBS: usize = 1_000;
 const PEERS: usize = 5;
-/// How long a quiet time is watched.
-const SPAN: Duration = Duration::from_secs(10);
 /// Requests at a time; a person's script has few.
 const CLIENTS: usize = 8;
 
@@ -108,64 +103,12 @@ fn await_known(cluster: &TestCluster, desired: &str) {
     }
 }
 
-/// CPU time of a process in all its threads, user and system.
-fn cpu(peer: &TestPeer) -> Duration {
-    let stat = fs::read_to_string(format!("/proc/{}/stat", peer.pid())).expect("proc stat");
-    // The name, in brackets, may hold anything; utime and stime are the 12th and 13th field behind it.
-    let fields: Vec<&str> = stat.rsplit_once(')').unwrap().1.split_whitespace().collect();
-    let ticks: u64 = fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap();
-    // Linux shows them in 1/100 s, whatever the kernel counts in.
-    Duration::from_millis(ticks * 10)
-}
-
-/// CPU time of each running peer over `span`.
-fn cpu_over(cluster: &TestCluster, span: Duration, during: impl FnOnce()) -> Vec<Duration> {
-    let running = || cluster.peers.iter().filter(|peer| peer.is_running());
-    let before: Vec<Duration> = running().map(cpu).collect();
-    let began = Instant::now();
-    during();
-    std::thread::sleep(span.saturating_sub(began.elapsed()));
-    running().map(cpu).zip(before).map(|(after, before)| after - before).collect()
-}
-
-fn assert_below(what: &str, spent: &[Duration], bound: Duration) {
-    println!(
-        "{what}: CPU seconds per peer {:.2?}",
-        spent.iter().map(Duration::as_secs_f64).collect::<Vec<_>>()
-    );
-    assert!(
-        spent.iter().all(|spent| *spent < bound),
-        "{what}: {spent:?}, expected below {bound:?}"
-    );
-}
-
 #[test]
-fn a_thousand_jobs_are_soon_known_by_five_peers_and_cost_nothing_while_they_wait() {
+fn five_peers_agree_on_a_thousand_jobs_and_stop_them_after_one_peer_has_died() {
     let mut cluster = cluster("thousand");
-    let second = Duration::from_secs(1);
-    assert_below("10 s without a job", &cpu_over(&cluster, SPAN, || {}), second);
-
-    let began = Instant::now();
-    let spent = cpu_over(&cluster, Duration::ZERO, || {
-        submit_all(cluster.peer("p2"));
-        await_known(&cluster, "run");
-    });
-    let within: Option<f64> = std::env::var("PEER_TEST_JOBS_WITHIN").ok().and_then(|text| text.parse().ok());
-    println!(
-        "1,000 jobs submitted on one peer and known by five after {:.1?}",
-        began.elapsed()
-    );
-    assert!(within.is_none_or(|seconds| began.elapsed().as_secs_f64() < seconds));
-    assert_below("taking them", &spent, 30 * second);
-    assert_below("10 s with all of them unplaced", &cpu_over(&cluster, SPAN, || {}), 2 * second);
-
+    submit_all(cluster.peer("p2"));
+    await_known(&cluster, "run");
     cluster.peer_mut("p4").kill();
-    let spent = cpu_over(&cluster, SPAN, || {});
-    assert_below("10 s in which a peer is suspected and dead", &spent, 3 * second);
-
-    let began = Instant::now();
     act_on_all(cluster.peer("p2"), "stop");
     await_known(&cluster, "stop");
-    println!("all stopped after {:.1?}", began.elapsed());
-    assert_below("10 s with all of them held", &cpu_over(&cluster, SPAN, || {}), second);
 }

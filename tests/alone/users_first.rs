@@ -1,13 +1,15 @@
 //! The users of a source come first: no statement of theirs waits for a job, whatever they do to their tables and whatever state the job is in.
+//!
+//! The server enforces the limit of promise P12: a statement fails if it waits for a lock longer than its session's timeout.
 
 #![allow(clippy::unwrap_used)]
 
 use crate::support;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
@@ -21,26 +23,24 @@ use support::schema::TestSchema;
 use support::servers::{Server, servers};
 use support::target::database;
 use tokio::runtime::Runtime;
-use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 
-/// What a job may add to the longest wait of a user.
-const ADDED_MAX: Duration = Duration::from_secs(1);
+/// The longest lock wait that a job may cause, in seconds.
+const WAIT_MAX_SECONDS: u32 = 1;
 /// Tables that are only altered and written: the more there are, the longer a job looks at them when it starts.
 const ALTERED: usize = 60;
 
-/// The longest wait of all statements, and what waited.
-#[derive(Clone, Debug, Default)]
-struct Longest {
-    wait: Duration,
-    statement: String,
+/// Opens a session whose statements fail after they have waited this long for a lock.
+async fn impatient_session(server: Server, seconds: u32) -> Conn {
+    let mut conn = server.conn().await;
+    let timeouts = format!("SET SESSION lock_wait_timeout = {seconds}, innodb_lock_wait_timeout = {seconds}");
+    conn.query_drop(timeouts).await.unwrap();
+    conn
 }
 
 /// An application that changes its tables and their definitions without end.
 struct Application {
     stop: Arc<AtomicBool>,
-    statements: Arc<AtomicUsize>,
-    longest: Arc<Mutex<Longest>>,
     workers: Vec<JoinHandle<()>>,
 }
 
@@ -49,24 +49,15 @@ struct Worker {
     conn: Conn,
     base: String,
     stop: Arc<AtomicBool>,
-    statements: Arc<AtomicUsize>,
-    longest: Arc<Mutex<Longest>>,
 }
 
 impl Worker {
     async fn run(&mut self, sql: &str) {
         let sql = sql.replace("{}", &self.base);
-        let start = Instant::now();
         self.conn
             .query_drop(&sql)
             .await
             .unwrap_or_else(|error| panic!("{sql}: {error}"));
-        let wait = start.elapsed();
-        self.statements.fetch_add(1, Ordering::Relaxed);
-        let mut longest = self.longest.lock().await;
-        if wait > longest.wait {
-            *longest = Longest { wait, statement: sql };
-        }
     }
 
     async fn goes_on(&self, pause_ms: u64) -> bool {
@@ -87,10 +78,9 @@ async fn swap(mut worker: Worker) {
 }
 
 async fn alter(mut worker: Worker) {
-    // A later application alters the same tables.
-    static ADDED: AtomicUsize = AtomicUsize::new(0);
+    let mut number = 0;
     while worker.goes_on(400).await {
-        let number = ADDED.fetch_add(1, Ordering::Relaxed);
+        number += 1;
         let table = number % ALTERED;
         worker
             .run(&format!("ALTER TABLE {{}}.a{table} ADD COLUMN c{number} INT"))
@@ -137,16 +127,12 @@ impl Application {
     async fn start(server: Server, base: &str) -> Self {
         let mut application = Self {
             stop: Arc::default(),
-            statements: Arc::default(),
-            longest: Arc::default(),
             workers: Vec::new(),
         };
         let worker = async || Worker {
-            conn: server.conn().await,
+            conn: impatient_session(server, WAIT_MAX_SECONDS).await,
             base: base.to_owned(),
             stop: application.stop.clone(),
-            statements: application.statements.clone(),
-            longest: application.longest.clone(),
         };
         application.workers = vec![
             tokio::spawn(swap(worker().await)),
@@ -158,13 +144,11 @@ impl Application {
         application
     }
 
-    async fn end(self) -> (Longest, usize) {
+    async fn end(self) {
         self.stop.store(true, Ordering::Relaxed);
         for worker in self.workers {
             worker.await.expect("a statement of the application failed");
         }
-        let longest = self.longest.lock().await.clone();
-        (longest, self.statements.load(Ordering::Relaxed))
     }
 }
 
@@ -189,14 +173,6 @@ fn an_application_that_swaps_alters_truncates_and_writes_never_waits_for_a_job()
     let users = Runtime::new().unwrap();
 
     let application = users.block_on(Application::start(source, &base));
-    std::thread::sleep(Duration::from_secs(6));
-    let (alone, count) = users.block_on(application.end());
-    println!(
-        "without a job: {:?} at most, of {count} statements: {}",
-        alone.wait, alone.statement
-    );
-
-    let application = users.block_on(Application::start(source, &base));
     for round in 0..3 {
         if round > 0 {
             forget(&bed);
@@ -205,29 +181,17 @@ fn an_application_that_swaps_alters_truncates_and_writes_never_waits_for_a_job()
         // Some rounds end in the copy, some in the stream.
         std::thread::sleep(Duration::from_secs(5));
     }
-    let (beside, count) = users.block_on(application.end());
-    println!(
-        "beside a job:  {:?} at most, of {count} statements: {}",
-        beside.wait, beside.statement
-    );
-    let added = beside.wait.saturating_sub(alone.wait);
-    assert!(
-        added < ADDED_MAX,
-        "a job made {} wait for {:?}",
-        beside.statement,
-        beside.wait
-    );
+    users.block_on(application.end());
 
     bed.await_equal(Duration::from_secs(120));
     let keyless = bed.runtime.block_on(bed.difference("keyless"));
     assert_eq!(keyless, None);
 }
 
-/// How long a user's statement takes.
-async fn time_of(statement: &str) -> Duration {
-    let start = Instant::now();
-    servers().source.run(&[statement]).await;
-    start.elapsed()
+/// Runs a user's statement, which must not wait for a lock longer than `seconds`.
+async fn run_within(seconds: u32, sql: &str) {
+    let mut conn = impatient_session(servers().source, seconds).await;
+    conn.query_drop(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
 }
 
 /// What a job finds out about a table.
@@ -262,8 +226,8 @@ async fn slow_table(schema: &TestSchema, columns: &str) -> TableName {
     name
 }
 
-/// Reads all of a table that takes seconds, renames it meanwhile, and returns how long that took and what came of the read.
-async fn rename_while_read(columns: &str) -> (Duration, ReadOutcome) {
+/// Reads all of a table that takes seconds, renames it meanwhile, and returns the outcome of the read.
+async fn rename_while_read(columns: &str) -> ReadOutcome {
     let schema = TestSchema::new("slowread").await;
     let name = slow_table(&schema, columns).await;
     let table = definition(&name).await;
@@ -271,25 +235,21 @@ async fn rename_while_read(columns: &str) -> (Duration, ReadOutcome) {
     let range = KeyRange { low: None, high: None };
     let renaming = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
-        time_of(&format!("RENAME TABLE {name} TO {name}_old")).await
+        run_within(WAIT_MAX_SECONDS, &format!("RENAME TABLE {name} TO {name}_old")).await
     };
-    let (waited, outcome) = tokio::join!(renaming, reader.read(&table, &range, 1 << 30));
-    (waited, outcome.unwrap())
+    let ((), outcome) = tokio::join!(renaming, reader.read(&table, &range, 1 << 30));
+    outcome.unwrap()
 }
 
 #[tokio::test]
 async fn a_chunk_that_takes_long_is_given_up_when_a_user_waits_for_its_table() {
-    let (waited, outcome) = rename_while_read("id INT PRIMARY KEY").await;
-    println!("RENAME beside a long chunk: {waited:?}");
-    assert!(waited < ADDED_MAX, "RENAME waited for {waited:?}");
+    let outcome = rename_while_read("id INT PRIMARY KEY").await;
     assert_eq!(outcome, ReadOutcome::TooLarge, "fewer rows are read next time");
 }
 
 #[tokio::test]
 async fn a_table_without_a_key_is_read_again_when_a_user_waited_for_it() {
-    let (waited, outcome) = rename_while_read("id INT").await;
-    println!("RENAME beside the copy of a table without a key: {waited:?}");
-    assert!(waited < ADDED_MAX, "RENAME waited for {waited:?}");
+    let outcome = rename_while_read("id INT").await;
     assert_eq!(outcome, ReadOutcome::Discarded);
 }
 
@@ -307,11 +267,9 @@ async fn writers_do_not_queue_behind_a_lock_that_is_not_granted() {
     let mut reader = ChunkReader::open(&database(source)).await.unwrap();
     let writing = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        time_of(&format!("INSERT INTO {table} VALUES (2)")).await
+        run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {table} VALUES (2)")).await
     };
-    let (waited, outcome) = tokio::join!(writing, reader.read_keyless(&bag, 1 << 20, true));
-    println!("INSERT beside LOCK TABLES that a long transaction keeps waiting: {waited:?}");
-    assert!(waited < ADDED_MAX, "INSERT waited for {waited:?}");
+    let ((), outcome) = tokio::join!(writing, reader.read_keyless(&bag, 1 << 20, true));
     assert_eq!(outcome.unwrap(), ReadOutcome::Discarded);
     writer.query_drop("COMMIT").await.unwrap();
     let outcome = reader.read_keyless(&bag, 1 << 20, true).await.unwrap();
@@ -334,9 +292,7 @@ async fn a_peer_that_is_frozen_while_it_locks_a_table_lets_the_writers_go_on() {
         assert!(step.await.is_pending(), "the table was never locked");
         tokio::time::sleep(Duration::from_micros(200)).await;
     }
-    let waited = time_of(&format!("INSERT INTO {table} VALUES (1)")).await;
-    println!("INSERT beside a peer that is frozen while it holds LOCK TABLES: {waited:?}");
-    assert!(waited < ADDED_MAX, "INSERT waited for {waited:?}");
+    run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {table} VALUES (1)")).await;
     assert_eq!(
         reading.await.unwrap(),
         ReadOutcome::Discarded,
@@ -359,10 +315,8 @@ async fn a_peer_that_takes_no_answer_any_more_lets_the_table_go() {
     let mut frozen = session::connect_for_rows(&database(source)).await.unwrap();
     // The first row is taken, the others fill the buffers between the two.
     let _unread = frozen.conn().query_iter(format!("SELECT v FROM {table}")).await.unwrap();
-    let waited = time_of(&format!("ALTER TABLE {table} ADD COLUMN w INT")).await;
-    println!("ALTER beside a frozen peer: {waited:?}");
-    // The server notices after a second of silence.
-    assert!(waited < ADDED_MAX * 2, "ALTER waited for {waited:?}");
+    // The server notices a frozen client after a second of silence.
+    run_within(WAIT_MAX_SECONDS + 1, &format!("ALTER TABLE {table} ADD COLUMN w INT")).await;
 }
 
 /// The most memory that this process had, in MiB.

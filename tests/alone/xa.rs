@@ -6,7 +6,6 @@ use crate::support;
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
@@ -19,12 +18,6 @@ use tokio::runtime::Runtime;
 
 /// For what takes seconds on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(90);
-
-/// One test at a time: a job cannot begin while the transaction of another test is prepared.
-fn alone() -> MutexGuard<'static, ()> {
-    static ONE: Mutex<()> = Mutex::new(());
-    ONE.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Rolls back what a test that fails leaves prepared: nobody could drop its tables.
 struct EndAll(Server);
@@ -101,7 +94,6 @@ fn rows(bed: &JobBed, table: &str, ids: &str) -> u64 {
 
 #[test]
 fn rows_arrive_at_their_xa_commit_and_what_is_rolled_back_never() {
-    let _alone = alone();
     let bed = JobBed::streaming("xaorder", &["t", "u"]);
     let _ends = EndAll(bed.source);
     bed.on_source(&[
@@ -152,7 +144,6 @@ fn rows_arrive_at_their_xa_commit_and_what_is_rolled_back_never() {
 
 #[test]
 fn many_names_are_told_apart_and_definitions_may_change_between() {
-    let _alone = alone();
     let bed = JobBed::streaming("xanames", &["t", "u"]);
     let _ends = EndAll(bed.source);
     let names = [
@@ -193,13 +184,12 @@ fn many_names_are_told_apart_and_definitions_may_change_between() {
 
 fn own_server(bed_name: &str, verb: &str) {
     let folder = guard::folder().join(format!("mysql-{bed_name}"));
-    let output = Command::new(guard::mysql_script()).arg(verb).arg(&folder).output().unwrap();
+    let output = Command::new(guard::script("mysql")).arg(verb).arg(&folder).output().unwrap();
     assert!(output.status.success(), "{verb}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
 #[test]
 fn a_source_that_restarts_and_peers_that_die_between_prepare_and_commit_lose_and_double_nothing() {
-    let _alone = alone();
     let mut bed = JobBed::with_own_source("xakill", &["t"]);
     let _ends = EndAll(bed.source);
     for name in ["a", "b"] {
@@ -264,7 +254,6 @@ fn a_source_that_restarts_and_peers_that_die_between_prepare_and_commit_lose_and
 
 #[test]
 fn a_job_begins_beside_transactions_that_stay_prepared_and_gets_their_rows_at_their_commit() {
-    let _alone = alone();
     let mut bed = JobBed::new("xabefore", &["t", "u"]);
     let _ends = EndAll(bed.source);
     bed.cluster.add("one", "dc1", &[]);
@@ -297,7 +286,6 @@ fn a_job_begins_beside_transactions_that_stay_prepared_and_gets_their_rows_at_th
 
 #[test]
 fn a_job_waits_for_a_prepared_transaction_that_the_binlog_no_longer_holds_and_says_its_name() {
-    let _alone = alone();
     let mut bed = JobBed::with_own_source("xapurged", &["t"]);
     let _ends = EndAll(bed.source);
     bed.cluster.add("one", "dc1", &[]);
@@ -322,7 +310,6 @@ fn a_job_waits_for_a_prepared_transaction_that_the_binlog_no_longer_holds_and_sa
 
 #[test]
 fn a_table_that_comes_into_the_job_while_its_rows_are_prepared_gets_them_at_their_commit() {
-    let _alone = alone();
     let mut bed = JobBed::streaming("xalate", &["t", "u"]);
     let _ends = EndAll(bed.source);
     bed.cluster.kill_all();
@@ -352,7 +339,6 @@ fn a_table_that_comes_into_the_job_while_its_rows_are_prepared_gets_them_at_thei
 
 #[test]
 fn a_start_between_prepare_and_commit_is_refused_by_name_when_both_are_over() {
-    let _alone = alone();
     let mut bed = JobBed::new("xastart", &["t"]);
     let _ends = EndAll(bed.source);
     bed.cluster.add("one", "dc1", &[]);
@@ -375,7 +361,6 @@ fn a_start_between_prepare_and_commit_is_refused_by_name_when_both_are_over() {
 
 #[test]
 fn a_copy_beside_xa_transactions_loses_and_doubles_nothing() {
-    let _alone = alone();
     let mut bed = JobBed::new("xacopy", &["t"]);
     let _ends = EndAll(bed.source);
     bed.cluster.add("one", "dc1", &[]);
@@ -452,7 +437,6 @@ fn sum_of(bed: &JobBed, server: &Server) -> String {
 
 #[test]
 fn an_xa_transaction_larger_than_memory_arrives_whole_at_its_end_whatever_dies_in_between() {
-    let _alone = alone();
     let mut bed = JobBed::streaming("xalarge", &["t"]);
     let _ends = EndAll(bed.source);
     // 115 MB of rows.

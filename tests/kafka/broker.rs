@@ -3,7 +3,6 @@
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use krafka::Kafka;
@@ -33,11 +32,10 @@ pub struct Consumed {
 }
 
 impl Broker {
-    /// The broker of all tests that do not break it. `PEER_TEST_KAFKA` names the folder of one that runs already.
+    /// The broker of all tests that do not break it.
     pub fn shared() -> Self {
-        static SHARED: OnceLock<Broker> = OnceLock::new();
-        let folder = || std::env::var_os("PEER_TEST_KAFKA").map_or_else(|| guard::folder().join("kafka-shared"), PathBuf::from);
-        SHARED.get_or_init(|| Self::start_in(folder(), &["--secure"])).clone()
+        let (folder, port) = guard::shared_server("kafka-shared", |folder| Self::start_in(folder.to_owned(), &["--secure"]).port);
+        Self { folder, port }
     }
 
     /// A broker for one test, which finds transactions that are too old within a second.
@@ -129,7 +127,7 @@ impl Broker {
 
 /// Runs `scripts/kafka` and returns what it prints.
 pub fn script(arguments: impl Iterator<Item = impl AsRef<OsStr>>) -> String {
-    let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka"));
+    let mut command = Command::new(guard::script("kafka"));
     let output = command.args(arguments).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()

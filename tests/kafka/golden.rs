@@ -18,16 +18,10 @@ use peer::core::format::spec::{RecordFormat, RecordSpec};
 use peer::core::stream::gtid_set::Gtid;
 use peer::core::stream::schema_change::DdlKind;
 use peer::core::table::schema::{SchemaId, TableSchema};
-use tokio::sync::OnceCell;
 
 use comparison::{TextRecord, compare, members};
 use file::GoldenFile;
 use input::{CopiedTable, Input, Step};
-
-async fn input() -> &'static Input {
-    static INPUT: OnceCell<Input> = OnceCell::const_new();
-    INPUT.get_or_init(Input::record).await
-}
 
 /// Feeds the input that a golden file was made of to encoders, as a sink does.
 struct Replay<'a> {
@@ -160,7 +154,7 @@ impl<'a> Replay<'a> {
 #[tokio::test]
 async fn kf01_kf17_records_are_those_of_debezium_but_for_the_listed_differences() {
     let (mut table, mut met, mut unexplained) = (String::new(), BTreeSet::new(), Vec::new());
-    let input = input().await;
+    let input = &Input::record().await;
     for file in GoldenFile::all() {
         let [plain, with_schemas] =
             [false, true].map(|schemas| compare(&file, schemas, &Replay::run(input, &file, &file.spec(schemas)), &[]));
@@ -202,7 +196,7 @@ async fn first_images(format: RecordFormat) -> BTreeMap<(String, u32), String> {
         format,
         ..RecordSpec::new("dbz")
     };
-    let records = Replay::run(input().await, &GoldenFile::read("3.7.1/default"), &spec);
+    let records = Replay::run(&Input::record().await, &GoldenFile::read("3.7.1/default"), &spec);
     let image = |record: &TextRecord| {
         let members = members(record.value.as_ref()?);
         let row = members.get("after").or(members.get("data"))?.trim_matches(['[', ']']);

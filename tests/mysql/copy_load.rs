@@ -17,12 +17,9 @@ use peer::mysql::source::schema::inspect;
 use support::compare::assert_equal;
 use support::servers::servers;
 use support::target::{Bed, copy_plan, database, mismatch};
-use tokio::sync::{Mutex, MutexGuard};
 
 /// A table on the source, made and filled; its copy on the target under way.
 struct Copying {
-    /// The target counts statements for all: one test at a time.
-    _alone: MutexGuard<'static, ()>,
     bed: Bed,
     target: Target,
     chunk: Chunk,
@@ -30,8 +27,6 @@ struct Copying {
 
 impl Copying {
     async fn of(word: &str, statements: &[&str]) -> Self {
-        static ALONE: Mutex<()> = Mutex::const_new(());
-        let alone = ALONE.lock().await;
         let bed = Bed::new(word).await;
         let mut source = servers().source.conn().await;
         let settings = "SET SESSION sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', time_zone = '+00:00'";
@@ -41,7 +36,6 @@ impl Copying {
             source.query_drop(&sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
         }
         source.disconnect().await.expect("disconnects");
-        servers().target.run(&["SET GLOBAL local_infile = ON"]).await;
 
         let mut session = Session::connect(&database(servers().source)).await.expect("a session");
         let name = TableName::new(&bed.schema.base, "t");
@@ -70,12 +64,7 @@ impl Copying {
             rows: read.rows,
             is_last: true,
         };
-        Self {
-            _alone: alone,
-            bed,
-            target,
-            chunk,
-        }
+        Self { bed, target, chunk }
     }
 
     /// Submits the chunk and waits for it. Returns the LOAD DATA statements that were begun for it.

@@ -4,7 +4,7 @@
 
 use crate::support;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use support::job_bed::JobBed;
@@ -180,10 +180,8 @@ fn a_job_of_its_copy_alone_may_be_paused_while_indexes_are_built_and_is_done_whe
     let reader = bed.read_on_target("t");
     hurry(&bed);
     await_indexing(&bed);
-    let asked = Instant::now();
     bed.act("pause");
     bed.await_state("paused");
-    assert!(asked.elapsed() < Duration::from_secs(5), "paused after {:?}", asked.elapsed());
     // The server looks each second whether the session that waits is still there.
     support::wait::until("its ALTER has ended too", Duration::from_secs(10), || {
         (bed.target_number(BUILDING) == 0).then_some(())

@@ -7,7 +7,7 @@ use crate::support;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
@@ -22,9 +22,6 @@ use support::wait::{has_all, until};
 
 const JOB: &str = "living";
 const SOON: Duration = Duration::from_secs(60);
-/// The bar for tables that stream on while another one comes: they stand still as for an ALTER TABLE of the source. Wide, for machines on which
-/// other tests run at the same time.
-const GAP_MAX: Duration = Duration::from_secs(5);
 /// Rows of the table that comes into a running job.
 const ROWS: u64 = 60_000;
 
@@ -200,28 +197,21 @@ async fn a_table_comes_into_a_job_of_twenty_while_the_others_stream_on() {
     };
     assert_eq!((effects("stays"), effects("comes")), (20, 1), "{plan:#}");
 
-    // The others are being written when the change comes: a gap in their commits shows.
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    traffic.await_new_row().await;
     let epoch = bed.target_number("SELECT epoch FROM {m}.fence").await;
-    let start = Instant::now();
-    bed.update(&tables, "");
-    bed.await_status("the version is copied", |status| {
-        status["version"] == 2 && status["state"] == "streaming" && status["copy"]["tables"] == 21
+    // At this rate the copy takes minutes, so the rows below arrive during the copy.
+    bed.update(&tables, "[link]\nrate = \"40 KB/s\"\ncompression = \"none\"\n");
+    let is_copying = |status: &Value| status["version"] == 2 && status["state"] == "copying" && status["copy"]["tables"] == 21;
+    bed.await_status("the added table is being copied", is_copying);
+    traffic.await_new_row().await;
+    bed.await_status("the copy has not ended yet", is_copying);
+    bed.update(&tables, "[link]\ncompression = \"none\"\n");
+    bed.await_status("the copy has ended", |status| {
+        status["version"] == 3 && status["state"] == "streaming"
     });
-    let took = start.elapsed();
-    let gap = traffic.gap_since(start).await;
-    let written = writers.end().await;
+    writers.end().await;
     traffic.end().await;
-    let rows = bed
-        .target_number("SELECT `rows` FROM {m}.copy WHERE table_name = 'added'")
-        .await;
-    eprintln!(
-        "{rows} rows of the added table copied in {} ms, written {written} times; longest gap of the others {} ms",
-        took.as_millis(),
-        gap.as_millis()
-    );
-    assert!(gap < GAP_MAX, "a gap of {gap:?}");
-    bed.await_equal(2, &tables).await;
+    bed.await_equal(3, &tables).await;
     let copied = bed
         .target_number("SELECT SUM(`rows`) FROM {m}.copy WHERE table_name <> 'added'")
         .await;

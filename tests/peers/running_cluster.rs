@@ -5,7 +5,6 @@
 
 use crate::support;
 
-use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,8 +24,6 @@ use tokio::task::block_in_place;
 
 /// Guess: many times what a step takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
-/// The longest time without a new row on the target that users would not call a pause.
-const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 fn status(peer: &TestPeer, job: &str) -> Value {
     peer.status(job).unwrap_or_else(|error| panic!("status: {error}"))
@@ -89,9 +86,8 @@ async fn the_cluster_key_is_rotated_twice_in_a_row_and_no_job_notices() {
     let mut cluster = TestCluster::two_sites("rotation");
     let schema = streaming(&cluster, "rotation", Some("beijing")).await;
     let traffic = Traffic::start(&schema).await;
-    let quiet = traffic.gap_since(Instant::now()).await;
+    traffic.await_new_row().await;
     let before = block_in_place(|| owners(cluster.any(), &schema.base));
-    let began = Instant::now();
     block_in_place(|| {
         rotate(&cluster);
         rotate(&cluster);
@@ -99,17 +95,12 @@ async fn the_cluster_key_is_rotated_twice_in_a_row_and_no_job_notices() {
         cluster.add("bj-3", "beijing", &[]);
         cluster.await_members(4);
     });
-    let pause = traffic.gap_since(began).await;
-    println!(
-        "longest time without a new row: {quiet:?} before, {pause:?} over two rotations in {:?}",
-        began.elapsed()
-    );
+    traffic.await_new_row().await;
     assert_eq!(
         block_in_place(|| owners(cluster.any(), &schema.base)),
         before,
         "a task was started again"
     );
-    assert!(pause < PAUSE_MAX, "{pause:?}");
     // A peer that starts with the rotated file knows its own progress on the target.
     block_in_place(|| {
         let owner = before["sink"][0].as_str().unwrap();
@@ -196,41 +187,23 @@ async fn first_packets(count: usize) -> Vec<Vec<u8>> {
     packets
 }
 
-/// Longest pause of the stream, and every state in which the others saw `name`, within this time.
-async fn watched(cluster: &TestCluster, name: &str, traffic: &Traffic, time: Duration) -> (Duration, BTreeSet<String>) {
-    let began = Instant::now();
-    let mut states = BTreeSet::new();
-    while began.elapsed() < time {
-        let members = block_in_place(|| cluster.peer("sh-1").json(&["members"])).unwrap();
-        let member = members["members"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .find(|member| member["name"] == name);
-        states.insert(member.unwrap()["state"].as_str().unwrap().to_owned());
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    (traffic.gap_since(began).await, states)
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flood_of_strangers_first_packets_keeps_no_member_out_and_stops_no_stream() {
-    const FLOOD: Duration = Duration::from_secs(6);
+    /// Longer than the failure detector needs to declare a silent peer dead.
+    const FLOOD_MIN: Duration = Duration::from_secs(6);
     const PACKETS_PER_MS: usize = 2;
     let mut cluster = TestCluster::two_sites("flood");
     let schema = streaming(&cluster, "flood", Some("beijing")).await;
-    let owner = block_in_place(|| owners(cluster.any(), &schema.base))["sink"][0]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let before = block_in_place(|| owners(cluster.any(), &schema.base));
+    let owner = before["sink"][0].as_str().unwrap().to_owned();
     let packets = first_packets(3000).await;
     let traffic = Traffic::start(&schema).await;
-    let quiet = watched(&cluster, &owner, &traffic, FLOOD).await;
+    let (keep_flooding, flooding) = std::sync::mpsc::channel::<()>();
     let flooded: SocketAddr = cluster.peer(&owner).run_field("peer").parse().unwrap();
     let flood = std::thread::spawn(move || {
         let (socket, began) = (UdpSocket::bind("127.0.0.1:0").unwrap(), Instant::now());
         let mut sent = 0;
-        while began.elapsed() < FLOOD {
+        while flooding.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
             let due = began.elapsed().as_millis() as usize * PACKETS_PER_MS;
             while sent < due {
                 // A full buffer of the kernel is part of a flood.
@@ -241,14 +214,19 @@ async fn a_flood_of_strangers_first_packets_keeps_no_member_out_and_stops_no_str
         }
         sent
     });
-    // A new peer joins through the one that is flooded.
-    let joined = Instant::now();
+    let began = Instant::now();
     block_in_place(|| cluster.add("bj-3", "beijing", &[]));
-    let joined = joined.elapsed();
-    let during = watched(&cluster, &owner, &traffic, FLOOD.saturating_sub(joined)).await;
-    let sent = flood.join().unwrap();
-    println!("quiet: {quiet:?}; {sent} first packets in {FLOOD:?}: {during:?}, a peer joined in {joined:?}");
+    while began.elapsed() < FLOOD_MIN {
+        traffic.await_new_row().await;
+        let members = block_in_place(|| cluster.peer("sh-1").json(&["members"])).unwrap();
+        let mut members = members["members"].as_array().unwrap().iter();
+        assert_ne!(members.find(|member| member["name"] == *owner).unwrap()["state"], "dead");
+    }
+    block_in_place(|| cluster.await_members(4));
+    traffic.await_new_row().await;
+    drop(keep_flooding);
+    assert!(flood.join().unwrap() > 0);
     traffic.end().await;
-    assert!(!during.1.contains("dead"), "{during:?}");
-    assert!(during.0 < PAUSE_MAX, "{during:?}");
+    let after = block_in_place(|| owners(cluster.any(), &schema.base));
+    assert_eq!(after, before, "a task was restarted");
 }

@@ -1,33 +1,25 @@
-//! Ends what a test started when the test process is gone, however it went.
+//! Folders whose processes are stopped when the test or the test run ends, however it ends (`scripts/parts/test-cleanup`).
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 
-/// The folder of this test process. The guard ends every process whose id stands in a `*.pid` file below it, stops the
-/// servers (`*/socket`) and removes it.
+/// The folder of this test process.
 pub fn folder() -> &'static Path {
     static GUARD: OnceLock<(PathBuf, Child)> = OnceLock::new();
-    &GUARD.get_or_init(start).0
+    &GUARD.get_or_init(start_guard).0
 }
 
-fn start() -> (PathBuf, Child) {
+fn start_guard() -> (PathBuf, Child) {
     let folder = tempfile::Builder::new()
         .prefix("peer-t")
         .tempdir()
         .expect("temporary folder")
         .keep();
-    let script = r#"
-        cat >/dev/null
-        for f in "$1"/*.pid; do [ -f "$f" ] && kill -9 "$(cat "$f")" 2>/dev/null; done
-        for d in "$1"/mysql-*; do [ -d "$d" ] && "$2" remove "$d" 2>/dev/null; done
-        for f in "$1"/kafka-*/pid "$1"/kafka-*/*/pid; do [ -f "$f" ] && kill -9 "$(cat "$f")" 2>/dev/null; done
-        rm -rf "$1"
-    "#;
     let child = Command::new("setsid")
-        .args(["sh", "-c", script, "guard"])
+        .arg(script("parts/test-cleanup"))
         .arg(&folder)
-        .arg(mysql_script())
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -36,6 +28,19 @@ fn start() -> (PathBuf, Child) {
     (folder, child)
 }
 
-pub fn mysql_script() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/mysql")
+/// Returns the folder and the port of a server that all tests of the run share. The first caller runs `start`, and the others wait for it.
+pub fn shared_server(name: &str, start: impl FnOnce(&Path) -> u16) -> (PathBuf, u16) {
+    let run = std::env::var_os("PEER_TEST_RUN_FOLDER").map_or_else(|| folder().to_owned(), PathBuf::from);
+    let (server, port_file) = (run.join(name), run.join(format!("port-of-{name}")));
+    let lock = File::create(run.join(format!("lock-of-{name}"))).expect("a lock file");
+    lock.lock().expect("the file can be locked");
+    if !port_file.exists() {
+        std::fs::write(&port_file, start(&server).to_string()).expect("the port is written");
+    }
+    let port = std::fs::read_to_string(port_file).expect("the port is read");
+    (server, port.parse().expect("a port"))
+}
+
+pub fn script(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts").join(name)
 }

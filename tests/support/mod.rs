@@ -1,13 +1,11 @@
 //! The test bed: real servers, real peers, and waiting for conditions instead of hoping.
 //!
-//! Servers start once per test binary (or are the ones of `PEER_TEST_SOURCE` / `PEER_TEST_TARGET`, which `scripts/test`
-//! sets); each test gets schemas of its own. Everything started here ends with the test process, also after a panic or a
-//! kill, because a guard process waits for the other end of a pipe to close.
+//! nextest runs each test in a process of its own. The tests of a group share a source and a target (`servers`), and each test has its
+//! own schemas. A guard process stops everything that a test has started, also after a panic or a kill (`guard`).
 
-#![allow(dead_code, missing_docs, clippy::unwrap_used)]
+#![allow(dead_code, clippy::unwrap_used)]
 
 pub mod accounts;
-mod admission;
 pub mod compare;
 pub mod copy_bed;
 pub mod endpoint;

@@ -44,7 +44,6 @@ impl TestCluster {
 
     fn with_build(word: &str, build: Option<PathBuf>) -> Self {
         static COUNT: AtomicU32 = AtomicU32::new(0);
-        super::admission::wait_for_room();
         let folder = guard::folder().join(format!("{word}-{}", COUNT.fetch_add(1, Ordering::Relaxed)));
         fs::create_dir_all(&folder).expect("folder of the cluster");
         let output = command_of(build.as_deref())

@@ -1,8 +1,7 @@
-//! The two MySQL servers of a test binary.
+//! The MySQL servers of the tests.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, OnceLock};
 
@@ -19,18 +18,34 @@ pub struct Server {
     pub port: u16,
 }
 
-/// Source and target, started at the first call.
 pub struct Servers {
     pub source: Server,
     pub target: Server,
 }
 
+/// Returns the servers of this test's group in `.config/nextest.toml`, or those of `PEER_TEST_SOURCE` and `PEER_TEST_TARGET` (HOST:PORT).
 pub fn servers() -> &'static Servers {
     static SERVERS: OnceLock<Servers> = OnceLock::new();
     SERVERS.get_or_init(|| Servers {
-        source: from_env("PEER_TEST_SOURCE").unwrap_or_else(|| start_as(Role::Source, "source", &[])),
-        target: from_env("PEER_TEST_TARGET").unwrap_or_else(|| start_as(Role::Target, "target", &[])),
+        source: from_env("PEER_TEST_SOURCE").unwrap_or_else(|| shared(Role::Source)),
+        target: from_env("PEER_TEST_TARGET").unwrap_or_else(|| shared(Role::Target)),
     })
+}
+
+fn shared(role: Role) -> Server {
+    const FLAGS: &[&str] = &[
+        // A server reads its current binary log from the beginning whenever a stream starts.
+        "--max-binlog-size=1M",
+        "--max-connections=2000",
+        // On few cores, a thread that spins or hands its log to another thread only delays the thread that it waits for.
+        "--innodb-sync-spin-loops=0",
+        "--innodb-log-writer-threads=OFF",
+        "--skip-innodb-doublewrite",
+    ];
+    let group = std::env::var("NEXTEST_TEST_GROUP").unwrap_or_default();
+    let name = format!("mysql-{}-{}", group.trim_start_matches('@'), role.word());
+    let (_, port) = guard::shared_server(&name, |folder| launch(&["--as", role.word()], folder, FLAGS).port);
+    Server { port }
 }
 
 /// Which end of a job a server is for: the two differ in version, time zone and settings (`scripts/mysql --as`).
@@ -40,52 +55,37 @@ pub enum Role {
     Target,
 }
 
-/// A server of its own for a test that breaks it, of the newest version and with ordinary settings. It ends with the test.
+impl Role {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Target => "target",
+        }
+    }
+}
+
+/// Starts a private server of the newest version with ordinary settings. It ends with the test.
 pub fn start(name: &str, flags: &[&str]) -> Server {
-    launch_for_test(&[], name, flags)
+    launch(&[], &folder_of(name), flags)
 }
 
-/// The same of a given series, such as `8.0`.
+/// Starts a private server of a series, such as `8.0`.
 pub fn start_series(series: &str, name: &str, flags: &[&str]) -> Server {
-    launch_for_test(&["--server", series], name, flags)
+    launch(&["--server", series], &folder_of(name), flags)
 }
 
-/// A server like the shared one of that role. It ends with the test process.
+/// Starts a private server with the version and the settings of a role.
 pub fn start_as(role: Role, name: &str, flags: &[&str]) -> Server {
-    let word = match role {
-        Role::Source => "source",
-        Role::Target => "target",
-    };
-    launch(&["--as", word], name, flags)
-}
-
-/// The folder of a server that is removed when this is dropped.
-struct ServerFolder(PathBuf);
-
-impl Drop for ServerFolder {
-    fn drop(&mut self) {
-        // If this fails, the guard removes it when the process ends.
-        let _ = Command::new(guard::mysql_script()).arg("remove").arg(&self.0).output();
-    }
-}
-
-/// Starts a server that ends with the calling thread, which is the test's own. Idle servers would add up to a dozen.
-fn launch_for_test(kind: &[&str], name: &str, flags: &[&str]) -> Server {
-    thread_local! {
-        static STARTED: RefCell<Vec<ServerFolder>> = const { RefCell::new(Vec::new()) };
-    }
-    STARTED.with_borrow_mut(|started| started.push(ServerFolder(folder_of(name))));
-    launch(kind, name, flags)
+    launch(&["--as", role.word()], &folder_of(name), flags)
 }
 
 fn folder_of(name: &str) -> PathBuf {
     guard::folder().join(format!("mysql-{name}"))
 }
 
-fn launch(kind: &[&str], name: &str, flags: &[&str]) -> Server {
-    let folder = folder_of(name);
-    let mut command = Command::new(guard::mysql_script());
-    command.args(kind).arg("start").arg(&folder);
+fn launch(kind: &[&str], folder: &Path, flags: &[&str]) -> Server {
+    let mut command = Command::new(guard::script("mysql"));
+    command.args(kind).arg("start").arg(folder);
     if !flags.is_empty() {
         command.arg("--").args(flags);
     }

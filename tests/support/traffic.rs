@@ -1,4 +1,4 @@
-//! Rows that are written all the time, and how long none of them became visible on the target.
+//! A writer that inserts rows continuously, and an observer that records when they become visible on the target.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,8 +9,9 @@ use tokio::sync::Mutex;
 
 use super::schema::TestSchema;
 use super::servers::servers;
+use super::wait::until_async;
 
-/// Between two rows, and between two polls of the target: small beside the gaps that tests allow, which are a second or more.
+/// The interval between two rows, and between two polls of the target.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Lets a test's writer pause between two rounds. One that never pauses takes a whole processor, and every job on its source reads what it
@@ -23,6 +24,7 @@ pub async fn pace() {
 
 /// Writes fifty rows a second and looks when rows become visible on the target, until told to stop.
 pub struct Traffic {
+    table: String,
     stop: Arc<AtomicBool>,
     /// When the target was seen with more rows than before.
     grown: Arc<Mutex<Vec<Instant>>>,
@@ -59,15 +61,26 @@ impl Traffic {
             }
         });
         Self {
+            table: format!("{}.t", schema.base),
             stop,
             grown,
             tasks: vec![writing, watching],
         }
     }
 
-    /// The longest time without a new row since `start`; waits for a second of rows after the move.
-    pub async fn gap_since(&self, start: Instant) -> Duration {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+    /// Waits until the target has a row that was written after this call.
+    pub async fn await_new_row(&self) {
+        let newest = format!("SELECT IFNULL(MAX(id), 0) FROM {}", self.table);
+        let written = servers().source.number(&newest).await;
+        until_async("a new row arrives", Duration::from_secs(30), || async {
+            (servers().target.number(&newest).await > written).then_some(())
+        })
+        .await;
+    }
+
+    /// Returns the longest time without a new row since `start`. For the benchmark: a test asserts no duration.
+    pub async fn longest_pause_since(&self, start: Instant) -> Duration {
+        self.await_new_row().await;
         let times = self.grown.lock().await;
         let last_before = times.iter().rev().find(|at| **at < start).copied();
         let marks: Vec<Instant> = last_before

@@ -228,7 +228,7 @@ impl Continuous {
             let table = &known.tables[at];
             rows += keys.len() as u64;
             let texts: Vec<String> = keys.iter().map(|key| key_text(table, key)).collect();
-            verification::compare_keys(&args, at, keys).await?;
+            comparison::compare_keys(&args, at, keys).await?;
             let named = found.borrow().tables[at].named.clone();
             self.known.send_modify(|known| {
                 for text in texts {
@@ -327,7 +327,7 @@ impl Continuous {
         let (tables, report) = begin(&self.peer, tables, &copy, order, before).map_err(|fault| fault.to_string())?;
         info!(job = %self.job, rows = estimate, rate, is_new, "comparison of all rows");
         let (sender, found) = watch::channel(report);
-        let mut comparing = std::pin::pin!(verification::run(self.args(tables, copy, sender)));
+        let mut comparing = std::pin::pin!(comparison::run(self.args(tables, copy, sender)));
         let (mut polls, mut keeps) = (interval(POLL_INTERVAL), interval(KEEP_EVERY));
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut counted = found.borrow().differences();

@@ -356,7 +356,7 @@ async fn run(
 ) -> bool {
     // One that goes on after an interruption has read its first rows at some earlier time.
     let started_at = (report.borrow().rows() == 0).then(Instant::now);
-    let mut comparing = std::pin::pin!(verification::run(args));
+    let mut comparing = std::pin::pin!(comparison::run(args));
     let mut ticks = interval(KEEP_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let ended = loop {

@@ -41,7 +41,7 @@ pub(crate) async fn carry_out(database: &DatabaseSpec, order: &ServerOrder) -> R
         ServerOrder::Abort(terms) => {
             answer.is_committed = Some(DecisionRow::lock(&mut session, terms).await?.decide(None).await?)
         }
-        ServerOrder::Retire(terms, job, instance) => ownership::retire(&mut session, &terms.meta_schema, job, instance).await?,
+        ServerOrder::Retire(terms, job, instance) => store::retire(&mut session, &terms.meta_schema, job, instance).await?,
         ServerOrder::MarkStart(terms) => marked = DecisionRow::lock(&mut session, terms).await?.mark_start().await?,
         ServerOrder::Open(terms) => DecisionRow::lock(&mut session, terms).await?.open().await?,
     }

@@ -44,7 +44,7 @@ const REPORT_TABLES_EVERY: Duration = Duration::from_millis(500);
 
 /// Applies one stream.
 #[derive(Debug)]
-pub(super) struct Applier<'a> {
+pub(crate) struct Applier<'a> {
     target: &'a mut Target,
     job: &'a ApplyJob,
     report: &'a SinkReporter,

@@ -21,7 +21,7 @@ use crate::mysql::sink::target_tables::unknown_table;
 
 /// What a commit makes of progress.
 #[derive(Clone, Debug)]
-pub(super) struct NextProgress {
+pub(crate) struct NextProgress {
     pub seq: Seq,
     pub executed: Position,
     pub position: BinlogPosition,
@@ -76,7 +76,7 @@ impl NextProgress {
 
 /// Progress as the target has it.
 #[derive(Debug)]
-pub(super) struct CommittedProgress {
+pub(crate) struct CommittedProgress {
     progress: Progress,
     conflicts: RecordedConflicts,
     skips: Skips,
@@ -304,7 +304,7 @@ impl CommittedProgress {
 }
 
 /// The copy row of a table when this chunk is committed.
-pub(super) fn copied(before: &CopyRow, chunk: &Chunk) -> CopyRow {
+pub(crate) fn copied(before: &CopyRow, chunk: &Chunk) -> CopyRow {
     CopyRow {
         cursor: chunk.high.clone().or_else(|| before.cursor.clone()),
         rows: before.rows + chunk.rows.len() as u64,

@@ -32,7 +32,7 @@ const HOLDER: &str = "CAST(holder.PROCESSLIST_ID AS UNSIGNED), COALESCE(holder.P
     COALESCE(UPPER(SUBSTRING_INDEX(LEFT(TRIM(holder.PROCESSLIST_INFO), 20), ' ', 1)), '')";
 
 /// Reports to `meter` whose locks keep the sessions of the job waiting.
-pub(super) async fn watch(spec: &MysqlSink, job: &JobId, meter: &SinkMeter) -> Infallible {
+pub(crate) async fn watch(spec: &MysqlSink, job: &JobId, meter: &SinkMeter) -> Infallible {
     let mut watch = LockWatch {
         spec,
         job,

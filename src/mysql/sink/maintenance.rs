@@ -21,7 +21,7 @@ const TRIGGERS_EVERY: Duration = Duration::from_secs(15);
 
 /// When each was last done.
 #[derive(Debug)]
-pub(super) struct Maintenance {
+pub(crate) struct Maintenance {
     due_at: Instant,
     pinged_at: Instant,
     triggers_at: Instant,

@@ -21,7 +21,7 @@ use crate::mysql::sink::tables::ddl_session;
 
 /// The newest owner of a job, until another one takes the fence.
 #[derive(Debug)]
-pub(super) struct Owner {
+pub(crate) struct Owner {
     control: Session,
     meta: Meta,
     job: JobId,

@@ -145,18 +145,18 @@ impl Target {
     }
 
     /// Keeps what the job replicates, for progress that an earlier version made.
-    pub(super) async fn record_scope(&mut self, scope: JobScope) -> Result<Seq, Error> {
+    pub(crate) async fn record_scope(&mut self, scope: JobScope) -> Result<Seq, Error> {
         self.writer.record_scope(scope).await
     }
 
     /// Commits that the job replicates other tables from here on. Nothing may be in flight.
-    pub(super) async fn change_scope(&mut self, change: &ScopeChange) -> Result<Seq, Error> {
+    pub(crate) async fn change_scope(&mut self, change: &ScopeChange) -> Result<Seq, Error> {
         scope_run::run(change, &mut self.writer).await
     }
 
     /// Empties or recreates the tables that need it before their copy. Nothing may be in flight. After `stop` the rest is left to
     /// the next owner, and nothing may be copied.
-    pub(super) async fn clear_tables(&mut self, stop: &CancellationToken) -> Result<(), Error> {
+    pub(crate) async fn clear_tables(&mut self, stop: &CancellationToken) -> Result<(), Error> {
         scope_run::clear_tables(&mut self.writer, stop).await
     }
 
@@ -206,12 +206,12 @@ impl Target {
     }
 
     /// Follows the target's own changes behind those that the source has.
-    pub(super) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &GtidSet) -> Result<(), Error> {
+    pub(crate) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &GtidSet) -> Result<(), Error> {
         self.writer.follow_local_writes(job, acknowledged).await
     }
 
     /// Returns a wait until they are known up to now; `None` if they are not followed.
-    pub(super) async fn reading_local_writes(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
+    pub(crate) async fn reading_local_writes(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
         self.writer.reading_local_writes().await
     }
 
@@ -314,7 +314,7 @@ impl Target {
     }
 
     /// The build of indexes of these tables; `None` if they lack no more.
-    pub(super) async fn build_before(
+    pub(crate) async fn build_before(
         &mut self,
         is_needed: &(dyn Fn(&CopyRow) -> bool + Sync),
     ) -> Result<Option<IndexBuild>, Error> {
@@ -322,37 +322,37 @@ impl Target {
     }
 
     /// Commits that a table has its indexes.
-    pub(super) async fn commit_build(&mut self, build: IndexBuild) -> Result<Option<CopyRow>, Error> {
+    pub(crate) async fn commit_build(&mut self, build: IndexBuild) -> Result<Option<CopyRow>, Error> {
         build.commit(&mut self.writer).await
     }
 
     /// The schema change was on this target before it came to the source.
-    pub(super) fn is_returning(&self, ddl: &Ddl) -> bool {
+    pub(crate) fn is_returning(&self, ddl: &Ddl) -> bool {
         self.writer.is_returning(&ddl.origin)
     }
 
     /// Begins a schema change; `asks` as for `DdlRun::begin`.
-    pub(super) async fn begin_ddl(&mut self, ddl: &Ddl, asks: Option<u64>, wanted: &Wanted) -> Result<DdlRun, Error> {
+    pub(crate) async fn begin_ddl(&mut self, ddl: &Ddl, asks: Option<u64>, wanted: &Wanted) -> Result<DdlRun, Error> {
         DdlRun::begin(ddl, asks, wanted, &mut self.writer).await
     }
 
     /// Commits that it is about to run.
-    pub(super) async fn record_ddl_intent(&mut self, run: &mut DdlRun) -> Result<(), Error> {
+    pub(crate) async fn record_ddl_intent(&mut self, run: &mut DdlRun) -> Result<(), Error> {
         run.record_intent(&mut self.writer).await
     }
 
     /// Commits that the target refused it, if it did.
-    pub(super) async fn record_ddl_refusal(&mut self, run: &DdlRun) -> Result<(), Error> {
+    pub(crate) async fn record_ddl_refusal(&mut self, run: &DdlRun) -> Result<(), Error> {
         run.record_refusal(&mut self.writer).await
     }
 
     /// Commits that it is done.
-    pub(super) async fn commit_ddl(&mut self, run: DdlRun, outcome: &DdlOutcome) -> Result<Seq, Error> {
+    pub(crate) async fn commit_ddl(&mut self, run: DdlRun, outcome: &DdlOutcome) -> Result<Seq, Error> {
         run.commit(outcome, &mut self.writer).await
     }
 
     /// Commits that a schema change is skipped.
-    pub(super) async fn skip_ddl(&mut self, ddl: &Ddl, wanted: &Wanted) -> Result<Seq, Error> {
+    pub(crate) async fn skip_ddl(&mut self, ddl: &Ddl, wanted: &Wanted) -> Result<Seq, Error> {
         run::skip(ddl, wanted, &mut self.writer).await
     }
 

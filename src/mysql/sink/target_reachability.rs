@@ -20,7 +20,7 @@ const PING_EVERY: Duration = Duration::from_secs(1);
 const PING_LIMIT: Duration = Duration::from_secs(4);
 
 /// Ends when the target cannot be reached from here; the error says that another peer may.
-pub(super) async fn lost(target: &DatabaseSpec) -> Error {
+pub(crate) async fn lost(target: &DatabaseSpec) -> Error {
     loop {
         let error = match Session::connect(target).await {
             Ok(session) => ping_until_error(session).await,

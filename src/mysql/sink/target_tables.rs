@@ -27,7 +27,7 @@ use crate::mysql::sink::tables::triggers;
 use crate::mysql::source::schema::inspect::{self, TABLES_AT_ONCE, UniqueIndexNames};
 
 /// A table with fewer rows in a group goes as SQL, which can share a packet with the COMMIT. Row events cannot.
-pub(super) const GROUP_ROWS_MIN: usize = 16;
+pub(crate) const GROUP_ROWS_MIN: usize = 16;
 
 /// Questions about [`TABLES_AT_ONCE`] tables between two heartbeats.
 const CHUNKS_PER_HEARTBEAT: usize = 5;
@@ -40,7 +40,7 @@ const ANY_SIZE: GroupLimits = GroupLimits {
 
 /// One table, and how its rows are written.
 #[derive(Clone, Debug)]
-pub(super) struct TargetTable {
+pub(crate) struct TargetTable {
     pub sql: Arc<TableSql>,
     /// `None` if rows of this table go as SQL.
     pub events: Option<Arc<RowEvents>>,
@@ -73,7 +73,7 @@ impl TargetTable {
 
 /// The tables by their number in the stream.
 #[derive(Debug)]
-pub(super) struct TargetTables {
+pub(crate) struct TargetTables {
     tables: Vec<Option<TargetTable>>,
     /// The same tables, for folding again what did not fit.
     folding: GroupTables,
@@ -320,7 +320,7 @@ impl TargetTables {
 }
 
 /// A number that no table was named for.
-pub(super) fn unknown_table(id: SchemaId) -> Error {
+pub(crate) fn unknown_table(id: SchemaId) -> Error {
     Error::BadRow {
         table: format!("table {}", id.0),
         reason: "expected a table named before, found none".into(),

@@ -27,9 +27,6 @@ pub fn statements(fix: &str) -> Vec<&str> {
 pub const REPLICA_NUMBER: u32 = 3_000_000_001;
 pub const REPLICA_UUID: &str = "0f0f0f0f-0000-8000-a000-0f0f0f0f0f0f";
 
-/// Who changes a whole server holds it alone; every other test of the file shares it.
-pub static WHOLE_SERVERS: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_new(());
-
 /// Which of the two servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum On {

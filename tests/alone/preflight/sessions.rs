@@ -8,7 +8,7 @@ use peer::core::job::spec::Secret;
 use peer::core::stream::gtid_set::GtidSet;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 
-use super::bed::{Bed, On, REPLICA_NUMBER, REPLICA_UUID, Seed, WHOLE_SERVERS, statements};
+use super::bed::{Bed, On, REPLICA_NUMBER, REPLICA_UUID, Seed, statements};
 use super::support::servers::servers;
 
 fn of_id<'a>(findings: &'a [Finding], id: &str) -> &'a Finding {
@@ -26,7 +26,6 @@ fn tell(name: &str, finding: &Finding) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_of_the_binlog_that_has_the_jobs_uuid_or_number_is_told() {
     // Every bed has the same numbers.
-    let _alone = WHOLE_SERVERS.write().await;
     let bed = Bed::new("replicas").await;
     let other_uuid = "0f0f0f0f-0000-8000-a000-000000000001";
     for (name, uuid, severity, says) in [
@@ -63,7 +62,6 @@ async fn a_reader_of_the_binlog_that_has_the_jobs_uuid_or_number_is_told() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
-    let _shared = WHOLE_SERVERS.read().await;
     let bed = Bed::new("sessions").await;
     let run = async |statements: &[&str]| {
         let statements: Vec<String> = statements.iter().map(|one| (*one).to_owned()).collect();
@@ -126,7 +124,6 @@ async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_history_list_is_read_from_the_server_and_grows_behind_an_open_view() {
-    let _shared = WHOLE_SERVERS.read().await;
     let bed = Bed::new("history").await;
     let length = async || {
         let findings = bed.check(&Seed::default()).await;

@@ -8,7 +8,7 @@ use peer::core::job::spec::JobSpec;
 use peer::mysql::preflight::check_source;
 use peer::mysql::sink::preflight::check_target;
 
-use super::bed::{Bed, WHOLE_SERVERS, now_us};
+use super::bed::{Bed, now_us};
 use super::support::job_bed::JobBed;
 use super::support::servers::servers;
 
@@ -66,7 +66,6 @@ async fn left_behind(bed: &Bed) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn checks_beside_each_other_try_the_same_tables_and_leave_nothing() {
-    let _shared = WHOLE_SERVERS.read().await;
     let bed = family("beside", 12).await;
     let source = facts(&bed.spec).await;
     let inspections = (0..4).map(|_| inspect(&bed.spec, source.clone()));
@@ -83,7 +82,6 @@ async fn checks_beside_each_other_try_the_same_tables_and_leave_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_peer_that_died_has_left_is_dropped_by_the_next_check() {
-    let _shared = WHOLE_SERVERS.read().await;
     let bed = family("died", 60).await;
     let source = facts(&bed.spec).await;
     let dying = tokio::spawn({
@@ -110,7 +108,6 @@ async fn what_a_peer_that_died_has_left_is_dropped_by_the_next_check() {
 
 #[test]
 fn a_job_that_passed_its_check_makes_and_fills_the_tables_that_were_tried() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::new("passed", &[]);
     if !bed.runtime.block_on(bed.source.is_before_9()) {
         // Such a source refuses itself what this test is about.
@@ -172,7 +169,6 @@ fn a_job_that_passed_its_check_makes_and_fills_the_tables_that_were_tried() {
 
 #[test]
 fn a_row_that_the_target_refuses_names_its_table_and_what_lets_it_in() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let bed = JobBed::streaming("refusing", &["t"]);
     bed.on_target(&["ALTER TABLE {}.t ADD CONSTRAINT few CHECK (id < 100)"]);
     bed.on_source(&["INSERT INTO {}.t VALUES (100, 'x')"]);

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::bed::WHOLE_SERVERS;
 use super::support::job_bed::JobBed;
 use super::support::peers::{TestCluster, TestPeer};
 use super::support::servers::servers;
@@ -30,7 +29,6 @@ fn check(bed: &JobBed) -> (i32, Value) {
 
 #[test]
 fn each_side_is_inspected_through_a_peer_and_a_lone_peer_is_a_risk() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::new("looked", &["t"]);
     bed.cluster.add("one", "dc1", &[]);
     let (code, view) = check(&bed);
@@ -58,7 +56,6 @@ fn each_side_is_inspected_through_a_peer_and_a_lone_peer_is_a_risk() {
 
 #[test]
 fn a_submit_refuses_what_fails_on_a_database_with_every_fault_and_takes_nothing() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::new("refuses", &["t"]);
     bed.cluster.add("one", "dc1", &[]);
     bed.on_target(&[
@@ -94,7 +91,6 @@ fn a_submit_refuses_what_fails_on_a_database_with_every_fault_and_takes_nothing(
 
 #[test]
 fn a_submit_that_only_lacks_a_peer_is_taken_with_a_warning_and_its_own_job_is_no_fault_of_it() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::new("lacks", &["t"]);
     bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     bed.job.sink_site = Some("beijing");
@@ -138,7 +134,6 @@ fn refused(bed: &JobBed, args: &[&str]) -> String {
 
 #[test]
 fn an_update_of_an_account_or_password_is_checked_and_one_of_the_rate_is_not() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::streaming("updated", &["t"]);
     bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     bed.await_equal(std::time::Duration::from_secs(60));
@@ -185,7 +180,6 @@ fn an_update_of_an_account_or_password_is_checked_and_one_of_the_rate_is_not() {
 
 #[test]
 fn an_update_of_the_tables_of_a_job_that_never_ran_is_checked_like_a_new_one() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::new("retabled", &["t"]);
     bed.job.sink_site = Some("nowhere");
     bed.cluster.add("one", "dc1", &[]);
@@ -229,7 +223,6 @@ fn an_update_of_the_tables_of_a_job_that_never_ran_is_checked_like_a_new_one() {
 
 #[test]
 fn a_side_that_cannot_be_inspected_is_reported_and_the_other_one_is_inspected() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::new("unseen", &["t"]);
     bed.cluster.add("one", "dc1", &[]);
     bed.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
@@ -256,7 +249,6 @@ fn a_side_that_cannot_be_inspected_is_reported_and_the_other_one_is_inspected() 
 
 #[test]
 fn a_database_that_nobody_reaches_fails_the_check_and_is_waited_for_by_a_job() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::new("unreached", &["t"]);
     bed.cluster.add("one", "dc1", &[]);
     let file = bed.file();
@@ -316,7 +308,6 @@ fn failure_of(peer: &TestPeer, job: &str) -> String {
 
 #[test]
 fn two_jobs_that_would_send_each_others_rows_round_are_refused_wherever_the_second_one_comes_from() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let bed = JobBed::streaming("round", &["t"]);
     bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     let back = way_back(&bed, "back");
@@ -357,7 +348,6 @@ fn two_jobs_that_would_send_each_others_rows_round_are_refused_wherever_the_seco
 
 #[test]
 fn of_two_jobs_in_opposite_directions_that_are_submitted_at_once_one_runs() {
-    let _shared = WHOLE_SERVERS.blocking_read();
     let mut bed = JobBed::new("race", &["t"]);
     bed.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
     bed.cluster.add("one", "dc1", &[]);

@@ -10,7 +10,7 @@ use crate::support::accounts;
 use crate::support::servers::Server;
 use crate::support::sites::Sites;
 use crate::support::wait::until;
-use crate::whole_servers::Turn;
+use crate::whole_servers::RestoreWritable;
 
 const READ_ONLY: u16 = 1290;
 
@@ -133,7 +133,7 @@ fn await_switch(sites: &Sites, what: &str, is_wanted: impl Fn(&Value) -> bool) -
 
 #[test]
 fn p1_applications_move_to_a_newer_server_and_back_and_no_write_is_lost() {
-    let _turn = Turn::take();
+    let _restore = RestoreWritable;
     let sites = Sites::apart("switch");
     sites.write(0, &["ALTER TABLE {}.t MODIFY id INT AUTO_INCREMENT"]);
     (0..2).for_each(|site| add_application(&sites, site, "shop"));
@@ -169,7 +169,7 @@ fn p1_applications_move_to_a_newer_server_and_back_and_no_write_is_lost() {
 
 #[test]
 fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only() {
-    let _turn = Turn::take();
+    let _restore = RestoreWritable;
     let sites = Sites::new("objects", None);
     add_application(&sites, 0, "owner");
     sites.write(1, &["DROP USER IF EXISTS owner"]);
@@ -239,7 +239,7 @@ fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only()
 
 #[test]
 fn p3_a_switch_gives_the_source_back_when_its_time_is_up_and_outlives_its_peer() {
-    let _turn = Turn::take();
+    let _restore = RestoreWritable;
     let mut sites = Sites::new("switch_kill", None);
     ready(&sites, false);
     stall(&sites);
@@ -266,7 +266,7 @@ fn p3_a_switch_gives_the_source_back_when_its_time_is_up_and_outlives_its_peer()
 
 #[test]
 fn p3_a_switch_whose_peer_is_killed_after_the_decision_goes_forward() {
-    let _turn = Turn::take();
+    let _restore = RestoreWritable;
     let mut sites = Sites::new("switch_late", None);
     sites.write(0, &["CREATE TRIGGER {}.logged AFTER INSERT ON {}.t FOR EACH ROW DO 1"]);
     ready(&sites, true);
@@ -291,7 +291,7 @@ fn p3_a_switch_whose_peer_is_killed_after_the_decision_goes_forward() {
 
 #[test]
 fn p1_a_peer_that_has_missed_the_switch_does_not_run_the_old_job() {
-    let _turn = Turn::take();
+    let _restore = RestoreWritable;
     let mut sites = Sites::new("switch_missed", None);
     ready(&sites, false);
     let late = sites.bed.cluster.add("late", "dc1", &[]);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::support::servers::{self, Role, Server, servers};
 use crate::support::sites::Sites;
 use crate::support::wait::until;
-use crate::whole_servers::Turn;
+use crate::whole_servers::RestoreWritable;
 
 /// Sites 0 and 1, and a read-only replica of site 0 as number 2, which ends with them.
 struct WithReplica(Sites);
@@ -35,7 +35,7 @@ impl Drop for WithReplica {
 
 #[test]
 fn p3_jobs_that_read_and_write_a_group_follow_its_switch_once_the_new_primary_is_fit() {
-    let _turn = Turn::take();
+    let _restore = RestoreWritable;
     let sites = &WithReplica::new("group").0;
     let [first, other, second] = [0, 1, 2].map(|site| sites.servers[site]);
     sites.write(
@@ -115,7 +115,7 @@ fn p3_jobs_that_read_and_write_a_group_follow_its_switch_once_the_new_primary_is
 
 #[test]
 fn p1_a_native_replica_between_two_members_does_not_break_the_loop_guard() {
-    let _turn = Turn::take();
+    let _restore = RestoreWritable;
     let sites = &WithReplica::new("native").0;
     for (from, to, start) in [(2, 1, "snapshot"), (1, 0, "now")] {
         let file = sites.file(from, to, start, "");

@@ -8,7 +8,7 @@ use peer::store::relay_log::RelaySegment;
 
 use crate::support::sites::{MANY_ROWS, Sites};
 use crate::support::wait::until;
-use crate::whole_servers::Turn;
+use crate::whole_servers::RestoreWritable;
 
 const LIMIT: Duration = Duration::from_secs(90);
 
@@ -49,7 +49,7 @@ fn await_recorded(sites: &Sites) -> PathBuf {
 
 #[test]
 fn p3_a_stopped_job_goes_on_from_its_encrypted_relay_log_which_stays_within_its_limit() {
-    let _turn = Turn::take();
+    let _restore = RestoreWritable;
     let mut sites = Sites::new("relay", None);
     sites.start(&sites.file_with((0, "relay = \"5 MiB\""), (1, ""), ""));
     sites.write(0, &["INSERT INTO {}.bag VALUES (0, 'applied')"]);

@@ -59,7 +59,7 @@ pub(crate) struct LocalWrites {
 }
 
 /// What becomes of a change of a row that the target has changed too.
-pub(super) struct ResolvedChange {
+pub(crate) struct ResolvedChange {
     pub resolution: Resolution,
     /// The row that is to stay; `None` if none is.
     pub winner: Option<Row>,

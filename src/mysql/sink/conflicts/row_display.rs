@@ -25,7 +25,7 @@ const COLUMNS_MAX: usize = 10;
 const UTF8: [&str; 3] = ["utf8mb4", "utf8mb3", "ascii"];
 
 /// The row, or why it cannot be read.
-pub(super) fn display(table: &GroupTable, row: &Row) -> RowDisplay {
+pub(crate) fn display(table: &GroupTable, row: &Row) -> RowDisplay {
     let mut values = Vec::with_capacity(table.schema.columns.len());
     if let Err(error) = table.layout.split(&row.0, &mut values) {
         return unreadable(&error.to_string());

@@ -25,7 +25,7 @@ const MISSING: u16 = 1146;
 const SHOWN_MAX: usize = 2_000;
 
 /// A statement, and the table whose definition it changes.
-pub(super) struct DdlContext<'a> {
+pub(crate) struct DdlContext<'a> {
     pub meta: &'a Meta,
     pub ddl: &'a Ddl,
     /// The table of the source before the statement.
@@ -41,7 +41,7 @@ pub(super) struct DdlContext<'a> {
 
 /// What comes of a statement.
 #[derive(Debug)]
-pub(super) struct DdlExpectation {
+pub(crate) struct DdlExpectation {
     /// What to run on the target; `None` if that stays as it is.
     pub text: Option<Vec<u8>>,
     /// The session to run it in.
@@ -121,7 +121,7 @@ pub(crate) async fn predict(session: &mut Session, at: &DdlContext<'_>, attempt:
 }
 
 /// Hash of the definition of the table a statement gives another one; empty when it does no such thing.
-pub(super) async fn hash_now(session: &mut Session, ddl: &Ddl, tables: &[TableSchema]) -> Result<String, Error> {
+pub(crate) async fn hash_now(session: &mut Session, ddl: &Ddl, tables: &[TableSchema]) -> Result<String, Error> {
     let Some(DdlStep::Execute { table }) = ddl.steps.first() else {
         return Ok(String::new());
     };

@@ -24,7 +24,7 @@ const READING_BITS: u64 = 1 | 1 << 1 | 1 << 2 | 1 << 3 | 1 << 20 | 1 << 29;
 
 /// What a statement does to one table.
 #[derive(Debug)]
-pub(super) struct TableChange {
+pub(crate) struct TableChange {
     /// The table of the source afterwards, with its mapping to the target.
     pub table: TableSchema,
     /// What to run on the target; `None` if that stays as it is.
@@ -103,7 +103,7 @@ pub(crate) async fn altered(
 }
 
 /// Returns the table that the CREATE TABLE in `made` defines.
-pub(super) async fn schema_from_create(
+pub(crate) async fn schema_from_create(
     session: &mut Session,
     meta: &Meta,
     ddl: &Ddl,
@@ -118,7 +118,7 @@ pub(super) async fn schema_from_create(
 }
 
 /// Returns the source's definition after DDL that came from the target.
-pub(super) async fn schema_after(
+pub(crate) async fn schema_after(
     session: &mut Session,
     meta: &Meta,
     ddl: &Ddl,
@@ -234,7 +234,7 @@ pub(crate) async fn renamed(
 
 /// Returns the renames to run atomically on the target. They use the target's names, which are the source's if no table is mapped
 /// to another name.
-pub(super) fn renames(ddl: &Ddl, tables: &[TableSchema], wanted: &Wanted) -> Vec<(TableName, TableName)> {
+pub(crate) fn renames(ddl: &Ddl, tables: &[TableSchema], wanted: &Wanted) -> Vec<(TableName, TableName)> {
     let Some(DdlStep::Rename { pairs, moved }) = ddl.steps.first() else {
         return Vec::new();
     };

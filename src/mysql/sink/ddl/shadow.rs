@@ -26,7 +26,7 @@ use crate::mysql::source::schema::inspect;
 const LOCK_WAIT: Duration = Duration::from_secs(60);
 
 /// The schema of shadow tables, while this job holds it.
-pub(super) struct Shadows<'a> {
+pub(crate) struct Shadows<'a> {
     session: &'a mut Session,
     schema: String,
 }
@@ -188,7 +188,7 @@ impl<'a> Shadows<'a> {
 }
 
 /// Makes the schema of empty tables, and holds it while other jobs wait.
-pub(super) async fn hold_schema(session: &mut Session, schema: &str, wait: Duration) -> Result<(), Error> {
+pub(crate) async fn hold_schema(session: &mut Session, schema: &str, wait: Duration) -> Result<(), Error> {
     let taken: Option<Option<i64>> = session
         .first(format!("SELECT GET_LOCK({}, {})", lock_name(schema), wait.as_secs()))
         .await?;
@@ -209,7 +209,7 @@ pub(super) async fn hold_schema(session: &mut Session, schema: &str, wait: Durat
 }
 
 /// Gives the schema back to other jobs.
-pub(super) async fn release_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
+pub(crate) async fn release_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
     let sql = format!("SELECT RELEASE_LOCK({})", lock_name(schema));
     session.first::<Option<i64>>(sql).await.map(drop)
 }

@@ -13,7 +13,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
 
 /// Decision of a record of a transaction that waits for an operator.
-pub(super) const PAUSED: &str = "paused";
+pub(crate) const PAUSED: &str = "paused";
 
 /// What the owner of a job must know of its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use crate::mysql::sink::ownership::registered_session::{ClearWait, clear_older};
 
 /// False in a build with `--cfg peer_no_fence`, in which an older owner is neither ended nor refused. `scripts/faults no-fence` makes one to prove
 /// that its checks see what the fence prevents.
-pub(super) const IS_FENCED: bool = !cfg!(peer_no_fence);
+pub(crate) const IS_FENCED: bool = !cfg!(peer_no_fence);
 /// Times the bump is tried; each waits 2 s for the lock and kills who may hold it.
 const BUMP_TRIES: u32 = 5;
 /// Settings of the session that works on the meta tables outside of groups. It holds no lock between two statements, so it may
@@ -25,7 +25,7 @@ const CONTROL_SETTINGS: &str = "SET SESSION autocommit = 1, transaction_isolatio
     lock_wait_timeout = 10, sql_mode = 'STRICT_ALL_TABLES', time_zone = '+00:00', wait_timeout = 3600, foreign_key_checks = 0";
 
 /// How many owners in a row ended right after they took the job: column of `fence`, which tables of earlier versions lack.
-pub(super) const DEATHS_COLUMN: &str = "deaths INT UNSIGNED NOT NULL DEFAULT 0";
+pub(crate) const DEATHS_COLUMN: &str = "deaths INT UNSIGNED NOT NULL DEFAULT 0";
 
 /// Sets up a session for the meta tables.
 pub(crate) async fn prepare_control(session: &mut Session) -> Result<(), Error> {
@@ -69,7 +69,7 @@ async fn ensure_row(session: &mut Session, meta: &Meta, request: &AcquireRequest
 }
 
 /// Makes sure that the row was made by this instance of the job in this cluster.
-pub(super) fn refuse_foreign(
+pub(crate) fn refuse_foreign(
     found: &FenceRow,
     job: &JobId,
     cluster_id: &ClusterId,
@@ -252,7 +252,7 @@ pub(crate) async fn end_owner(session: &mut Session, meta: &Meta, job: &JobId) -
 }
 
 /// Bumps the epoch of these rows with these values, and ends the sessions of the owner.
-pub(super) async fn replace_owner(
+pub(crate) async fn replace_owner(
     session: &mut Session,
     meta: &Meta,
     job: &JobId,

@@ -26,7 +26,7 @@ const ROW_OF_NO_JOB: &str = "(job, inc, is_made, seq, epoch, gtid_set, source_uu
     VALUES ('', 0, 1, 18446744073709551615, 0, '', '', '', 0, '', 0)";
 
 /// The column that holds the report of the continuous verification.
-pub(super) const CONTINUOUS: &str = "continuous";
+pub(crate) const CONTINUOUS: &str = "continuous";
 const CONTINUOUS_COLUMN: &str = "continuous MEDIUMTEXT CHARACTER SET utf8mb4";
 
 /// The tables with a row per job, in the order in which a purge empties them: the fence goes last.

@@ -88,7 +88,7 @@ async fn read_scope(session: &mut Session, meta: &Meta, job: &JobId) -> Result<O
     read.map_err(|error| session.unexpected(error.to_string(), "the scope of a job as JSON"))
 }
 
-pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
+pub(crate) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
     let sql = format!(
         "SELECT schema_name, table_name, cursor_key, `rows`, rows_estimate, state, low FROM {} WHERE {} ORDER BY ordinal",
         meta.table("copy"),

@@ -73,7 +73,7 @@ fn lock_name(job: &JobId, epoch: Epoch, conn_id: u32) -> String {
 
 /// How far `clear_older` goes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ClearWait {
+pub(crate) enum ClearWait {
     /// Kill and go on.
     KillOnly,
     /// Kill, and wait until they have rolled back.
@@ -81,7 +81,7 @@ pub(super) enum ClearWait {
 }
 
 /// Kills the registered sessions of epochs before `epoch`, unless their connection id belongs to another session by now.
-pub(super) async fn clear_older(
+pub(crate) async fn clear_older(
     session: &mut Session,
     meta: &Meta,
     job: &JobId,

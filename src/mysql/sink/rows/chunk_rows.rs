@@ -11,7 +11,7 @@ use crate::mysql::sink::target_tables::TargetTable;
 
 /// What became of LOAD DATA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LoadOutcome {
+pub(crate) enum LoadOutcome {
     /// It was not tried, or all rows were written as they are.
     Fine,
     /// Some row was not stored exactly, so the table should use INSERT from now on.

@@ -50,7 +50,7 @@ pub(crate) fn push(sql: &mut String, raw: &[u8]) -> Result<(), ValueError> {
 
 /// Appends a condition that matches exactly this document. It compares text and types, because 1 and 1.0 are equal as JSON, and 1
 /// and UNSIGNED 1 are equal as text. Types cost more, so they are compared only if the text matches.
-pub(super) fn push_exact_match(sql: &mut String, quoted_name: &str, raw: &[u8]) -> Result<(), ValueError> {
+pub(crate) fn push_exact_match(sql: &mut String, quoted_name: &str, raw: &[u8]) -> Result<(), ValueError> {
     let _ = write!(sql, "(CAST(CAST({quoted_name} AS CHAR) AS BINARY) <=> CAST(CAST(");
     push(sql, raw)?;
     let letters = letters(&JsonTree::decode(raw)?);

@@ -1,7 +1,7 @@
 //! Writes row changes and copied rows: as SQL statements, row events or LOAD DATA.
 
 pub mod apply_session;
-mod chunk_rows;
+pub(crate) mod chunk_rows;
 mod json_literal;
 pub(crate) mod literal;
 mod load_data;

@@ -11,7 +11,7 @@ const PIECE_BYTES: usize = 4 << 20;
 
 /// The statement without its long values, and the statements that must run before it, each in a packet of its own.
 #[derive(Debug, Default)]
-pub(super) struct Spilled {
+pub(crate) struct Spilled {
     pub before: Vec<String>,
     pub sql: String,
     pub after: String,

@@ -282,7 +282,7 @@ impl TableSql {
     }
 
     /// A value that is none of the column's labels (number 0): only sessions that were not strict could write it.
-    pub(super) fn has_empty_enum(&self, row: &Row) -> Result<bool, Error> {
+    pub(crate) fn has_empty_enum(&self, row: &Row) -> Result<bool, Error> {
         if self.enums.is_empty() {
             return Ok(false);
         }
@@ -310,7 +310,7 @@ impl TableSql {
         Ok(sql)
     }
 
-    pub(super) fn assignments(&self, row: &Row) -> Result<String, Error> {
+    pub(crate) fn assignments(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::new();
         self.each(
             row,

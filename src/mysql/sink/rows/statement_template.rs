@@ -7,7 +7,7 @@ use crate::mysql::quote;
 
 /// How the rows of one kind of statement are put together.
 #[derive(Clone, Debug)]
-pub(super) struct StatementTemplate {
+pub(crate) struct StatementTemplate {
     pub(crate) operation: &'static str,
     pub(crate) head: String,
     pub(crate) separator: &'static str,
@@ -18,7 +18,7 @@ pub(super) struct StatementTemplate {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum RowForm {
+pub(crate) enum RowForm {
     /// All columns that are written: `(1,'a')`.
     Whole,
     /// The key as a tuple.
@@ -31,14 +31,14 @@ pub(super) enum RowForm {
 
 /// The statement's beginning with IGNORE behind its first word. It lets the empty value of an ENUM in; a row that is there
 /// already is then skipped, which the count tells.
-pub(super) fn ignoring(head: &str, is_ignored: bool) -> String {
+pub(crate) fn ignoring(head: &str, is_ignored: bool) -> String {
     let (verb, rest) = head.split_at(6);
     format!("{verb}{}{rest}", if is_ignored { " IGNORE" } else { "" })
 }
 
 /// Rows by key on the key's own index. Compared in a tuple, ENUM and SET never equal a number (tried on 9.7: no row found),
 /// so their keys become conditions, at twice the price per row.
-pub(super) fn delete_form(table: &TableSchema, name: &str, key_list: &str) -> StatementTemplate {
+pub(crate) fn delete_form(table: &TableSchema, name: &str, key_list: &str) -> StatementTemplate {
     let index = table.key.as_ref().map_or(String::new(), |key| quote::identifier(&key.index));
     let key_columns = table.key.as_ref().map_or(&[][..], |key| &key.columns);
     let is_by_number = |at: &usize| matches!(table.columns[*at].kind, ColumnKind::Enum { .. } | ColumnKind::Set { .. });
@@ -59,7 +59,7 @@ pub(super) fn delete_form(table: &TableSchema, name: &str, key_list: &str) -> St
 }
 
 /// Rows by key, each only when all of it is as it was.
-pub(super) fn delete_exact_form(table: &TableSchema, name: &str) -> StatementTemplate {
+pub(crate) fn delete_exact_form(table: &TableSchema, name: &str) -> StatementTemplate {
     let index = table.key.as_ref().map_or(String::new(), |key| quote::identifier(&key.index));
     StatementTemplate {
         operation: "delete",

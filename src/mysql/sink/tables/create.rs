@@ -103,7 +103,7 @@ pub(crate) async fn make(session: &mut Session, table: &TableSchema, there: &[Ta
 
 /// Selects the schema. A server that lacks a built-in function looks for a stored one in the current schema; without a schema its
 /// error only says that none is selected.
-pub(super) async fn use_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
+pub(crate) async fn use_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
     session.execute(format!("USE {}", quote::identifier(schema))).await.map(drop)
 }
 
@@ -204,7 +204,7 @@ pub(crate) async fn drop_table(session: &mut Session, meta: &Meta, name: &TableN
     }
 }
 
-pub(super) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
     let sql = format!(
         "SELECT 1 FROM information_schema.tables WHERE {}",
         of_table(&name.schema, &name.table)

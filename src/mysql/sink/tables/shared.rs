@@ -16,7 +16,7 @@ use crate::mysql::sink::ownership::meta::Meta;
 
 /// Another table of a source that goes into the same table of the target.
 #[derive(Debug)]
-pub(super) struct SharedTableWriter {
+pub(crate) struct SharedTableWriter {
     /// `table s.t of this job`, `table s.t of job x`.
     pub who: String,
     /// It belongs to another job.
@@ -137,7 +137,7 @@ pub(crate) fn whole_table_of_two_sites(ddl: &Ddl, table: &TableSchema) -> Error 
 }
 
 /// Returns the error for a job with a loop guard, which must never copy a table again.
-pub(super) fn no_copy_over_own_site(table: &TableSchema) -> Error {
+pub(crate) fn no_copy_over_own_site(table: &TableSchema) -> Error {
     Error::Unsuitable {
         object: format!("table {} of the target", table.on_target().name),
         found: "a loop guard: a new copy would delete rows that the target's own site wrote".into(),

@@ -24,7 +24,7 @@ use crate::mysql::sink::writer::{LOCK_TRIES, TransactionWriter};
 
 /// The conflicts of one transaction: all counted, the last ones kept.
 #[derive(Debug, Default)]
-pub(in crate::mysql::sink) struct RowConflicts {
+pub(crate) struct RowConflicts {
     kept: VecDeque<RowConflict>,
     count: u64,
     /// One of them pauses the job. Those that were resolved do not count then, since they are rolled back.
@@ -59,14 +59,14 @@ impl RowConflicts {
 
 /// Changes that are written one by one.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::mysql::sink) enum ReplayedRows<'a> {
+pub(crate) enum ReplayedRows<'a> {
     OfCopy(&'a [Change]),
     OfStream(&'a Group),
 }
 
 /// Where changes come from.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::mysql::sink) struct SourceTransaction<'a> {
+pub(crate) struct SourceTransaction<'a> {
     /// The transaction; empty for a row of the copy.
     pub gtid: &'a str,
     /// Its end in the source's binlog.
@@ -88,7 +88,7 @@ impl SourceTransaction<'_> {
 }
 
 /// A row by itself may tell what is wrong: a count, or a row that the server refuses.
-pub(in crate::mysql::sink) fn is_of_a_row(failure: &GroupFailure) -> bool {
+pub(crate) fn is_of_a_row(failure: &GroupFailure) -> bool {
     match failure {
         GroupFailure::Statement { error: None, .. } => true,
         GroupFailure::Statement { error: Some(error), .. } => error.disposition() == Disposition::Fatal,
@@ -98,7 +98,7 @@ pub(in crate::mysql::sink) fn is_of_a_row(failure: &GroupFailure) -> bool {
 
 impl TransactionWriter {
     /// Commits the transactions of a group that did not fit as one, each by itself.
-    pub(super) async fn replay(&mut self, group: &Group) -> Result<Seq, Error> {
+    pub(crate) async fn replay(&mut self, group: &Group) -> Result<Seq, Error> {
         let transactions: Vec<&[TxnPart]> = group.parts.chunk_by(|a, b| a.gtid == b.gtid).collect();
         let empty = group.empty_transactions();
         for parts in &transactions {
@@ -138,7 +138,7 @@ impl TransactionWriter {
     }
 
     /// Commits changes row by row; tried again when locks are in the way.
-    pub(super) async fn apply_row_by_row(
+    pub(crate) async fn apply_row_by_row(
         &mut self,
         rows: ReplayedRows<'_>,
         transaction: SourceTransaction<'_>,
@@ -177,11 +177,7 @@ impl TransactionWriter {
     }
 
     /// Writes changes one by one inside the open transaction.
-    pub(in crate::mysql::sink) async fn write_rows(
-        &mut self,
-        rows: ReplayedRows<'_>,
-        conflicts: &mut RowConflicts,
-    ) -> Result<(), Error> {
+    pub(crate) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
         match rows {
             ReplayedRows::OfCopy(changes) => {
                 for change in changes {
@@ -278,7 +274,7 @@ impl TransactionWriter {
 
     /// With the policy `pause` the transaction ends here: everything is rolled back, the conflicts are recorded, and the first of them is
     /// the error.
-    pub(in crate::mysql::sink) async fn decide(
+    pub(crate) async fn decide(
         &mut self,
         conflicts: RowConflicts,
         transaction: SourceTransaction<'_>,
@@ -302,7 +298,7 @@ impl TransactionWriter {
     }
 
     /// Writes the records of what was decided, and commits. After an error the transaction may be open.
-    pub(in crate::mysql::sink) async fn commit_decided(
+    pub(crate) async fn commit_decided(
         &mut self,
         conflicts: RowConflicts,
         transaction: SourceTransaction<'_>,

@@ -345,7 +345,7 @@ impl ChunkReader {
     }
 
     /// Runs a query whose columns are those of `canonical::select_list`.
-    pub(super) async fn select(&mut self, table: &TableSchema, sql: String, bytes_max: u64) -> Result<Selected, Error> {
+    pub(crate) async fn select(&mut self, table: &TableSchema, sql: String, bytes_max: u64) -> Result<Selected, Error> {
         let reading = async |conn: &mut Conn| encoded_rows(conn, table, sql, bytes_max).await;
         match self.while_nobody_waits(&table.name, "a chunk", reading).await {
             Ok(Some(Ok(Some(rows)))) => Ok(Selected::Rows(rows)),
@@ -544,7 +544,7 @@ fn is_before_8_2(version: &str) -> bool {
 }
 
 /// The table, read through its key's index: another index could give another order of equal collation weights.
-pub(super) fn indexed(table: &TableSchema, key: &RowKey) -> String {
+pub(crate) fn indexed(table: &TableSchema, key: &RowKey) -> String {
     format!(
         "{} FORCE INDEX ({})",
         quote::table(&table.name),
@@ -553,7 +553,7 @@ pub(super) fn indexed(table: &TableSchema, key: &RowKey) -> String {
 }
 
 /// The rows that are replicated. The stream uses the same filter, so a row is in the copy exactly when it would be in the stream.
-pub(super) fn filter_sql(table: &TableSchema) -> Result<String, Error> {
+pub(crate) fn filter_sql(table: &TableSchema) -> Result<String, Error> {
     let Some(filter) = table.map.as_ref().and_then(|map| map.filter.as_ref()) else {
         return Ok("TRUE".into());
     };
@@ -564,7 +564,7 @@ pub(super) fn filter_sql(table: &TableSchema) -> Result<String, Error> {
     Ok(filter.sql())
 }
 
-pub(super) fn bad_row(table: &TableSchema, error: &CanonicalError) -> Error {
+pub(crate) fn bad_row(table: &TableSchema, error: &CanonicalError) -> Error {
     Error::BadRow {
         table: table.name.to_string(),
         reason: error.to_string(),

@@ -24,12 +24,7 @@ const WITH_FOREIGN_KEYS: &str = " /*+ SET_VAR(foreign_key_checks=1) */";
 
 impl TableSql {
     /// Appends what one change takes.
-    pub(in crate::mysql::sink) fn in_order(
-        &self,
-        change: &Change,
-        check: RowCheck,
-        statements: &mut Vec<CheckedStatement>,
-    ) -> Result<(), Error> {
+    pub(crate) fn in_order(&self, change: &Change, check: RowCheck, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
         match change {
             Change::Insert { after, .. } => statements.push(self.insert_one(after)?),
             Change::Delete { before, .. } => statements.push(self.delete_one(before, &self.this_row(before, check)?)?),
@@ -120,7 +115,7 @@ impl TableSql {
     }
 
     /// Removes one of the rows that are exactly so.
-    pub(in crate::mysql::sink) fn delete_exactly(&self, before: &Row) -> Result<CheckedStatement, Error> {
+    pub(crate) fn delete_exactly(&self, before: &Row) -> Result<CheckedStatement, Error> {
         self.delete_one(before, &self.exactly(before)?)
     }
 
