@@ -159,7 +159,7 @@ fn triggers_of_the_target_are_dropped_when_the_job_says_so_and_their_texts_are_k
         (bed.text(&servers().target, left) == "stays").then_some(())
     });
     let kept = format!(
-        "SELECT GROUP_CONCAT(trigger_name, ' ', definition LIKE '%AFTER INSERT ON%SET @n = NEW.id' ORDER BY number) FROM {}.dropped_trigger \
+        "SELECT GROUP_CONCAT(trigger_name, ' ', definition LIKE '%AFTER INSERT ON%SET @n = NEW.id' ORDER BY id) FROM {}.dropped_trigger \
          WHERE job = '{}'",
         bed.schema.meta, bed.job.name
     );

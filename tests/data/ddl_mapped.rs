@@ -155,7 +155,7 @@ fn p1_a_table_with_another_name_changes_as_on_the_source() {
         &format!("{all} {{}}_dr.other ORDER BY id"),
     );
     let shadows =
-        "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}_meta_shape' AND table_name <> 'peer_meta_mark'";
+        "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}_meta_shadow' AND table_name <> 'peer_meta_mark'";
     assert_eq!(bed.target_number(shadows), 0);
 }
 

@@ -221,7 +221,7 @@ fn without_tables_every_table_is_carried_but_the_servers_and_peers_own() {
         "CREATE DATABASE {}_two",
         "CREATE TABLE {}_two.b (id INT PRIMARY KEY)",
         "CREATE DATABASE {}_chain",
-        "CREATE TABLE {}_chain.fence (id INT PRIMARY KEY) COMMENT 'peer-meta v1'",
+        "CREATE TABLE {}_chain.fence (id INT PRIMARY KEY) COMMENT 'peer-meta version 1'",
         "CREATE TABLE {}_chain.progress (id INT PRIMARY KEY)",
     ]);
     bed.cluster.add("one", "dc1", &[]);

@@ -44,7 +44,7 @@ kill_owner_again_and_again() {
 case_kill_sink() { begin "${PEERS[@]}"; kill_owner_again_and_again sink "$($short && echo 2 || echo 20)" owner; }
 case_kill_source() {
     begin "${PEERS[@]}"
-    kill_owner_again_and_again source "$($short && echo 2 || echo 10)" src_owner
+    kill_owner_again_and_again source "$($short && echo 2 || echo 10)" source_peer_id
     at_most 0 owner "another source was within reach"
 }
 
@@ -333,15 +333,15 @@ case_checkers() {
     await_row 30
     calm 6 # whatever was skipped is written down
     bites check_epochs "a commit of an older epoch" "INSERT INTO audit.$schema (what, epoch) VALUES ('progress', 0)" "$forget"
-    bites check_epochs "two owners in one epoch" "INSERT INTO audit.$schema (what, epoch, owner, src_epoch, src_owner)
-        SELECT 'fence', epoch, 'bj-9', src_epoch, src_owner FROM $meta.fence" "$forget"
-    bites check_epochs "two source owners in one source epoch" "INSERT INTO audit.$schema (what, epoch, owner, src_epoch, src_owner)
-        SELECT 'fence', epoch, owner_name, src_epoch, 'nobody' FROM $meta.fence" "$forget"
-    bites check_placements "a sink outside beijing" "INSERT INTO audit.$schema (what, epoch, owner, src_epoch, src_owner)
-        SELECT 'fence', epoch + 1, 'sh-1', src_epoch, src_owner FROM $meta.fence" "$forget"
-    bites check_placements "a source outside shanghai" "INSERT INTO audit.$schema (what, epoch, owner, src_epoch, src_owner)
-        SELECT 'fence', epoch, owner_name, src_epoch + 1, '$(<"$case_dir/bj-1.id")' FROM $meta.fence" "$forget"
-    bites no_changes "1 changes of owner" "INSERT INTO audit.$schema (what, epoch, owner, src_epoch, src_owner)
+    bites check_epochs "two owners in one epoch" "INSERT INTO audit.$schema (what, epoch, owner, source_epoch, source_peer_id)
+        SELECT 'fence', epoch, 'bj-9', source_epoch, source_peer_id FROM $meta.fence" "$forget"
+    bites check_epochs "two source owners in one source epoch" "INSERT INTO audit.$schema (what, epoch, owner, source_epoch, source_peer_id)
+        SELECT 'fence', epoch, owner_name, source_epoch, 'nobody' FROM $meta.fence" "$forget"
+    bites check_placements "a sink outside beijing" "INSERT INTO audit.$schema (what, epoch, owner, source_epoch, source_peer_id)
+        SELECT 'fence', epoch + 1, 'sh-1', source_epoch, source_peer_id FROM $meta.fence" "$forget"
+    bites check_placements "a source outside shanghai" "INSERT INTO audit.$schema (what, epoch, owner, source_epoch, source_peer_id)
+        SELECT 'fence', epoch, owner_name, source_epoch + 1, '$(<"$case_dir/bj-1.id")' FROM $meta.fence" "$forget"
+    bites no_changes "1 changes of owner" "INSERT INTO audit.$schema (what, epoch, owner, source_epoch, source_peer_id)
         SELECT 'fence', epoch + 1, 'bj-2', 0, '' FROM $meta.fence" "$forget"
     bites check_rows "accounts differs" "DELETE FROM $schema.accounts WHERE id = 1" \
         "INSERT INTO $schema.accounts VALUES ($(source_sql "SELECT id, balance, QUOTE(note) FROM $schema.accounts WHERE id = 1" | tr '\t' ,))"
@@ -398,5 +398,5 @@ case_calm() {
     calm $((minutes * 60))
     await_row 10
     at_most 0 owner "there was no fault"
-    at_most 0 src_owner "there was no fault"
+    at_most 0 source_peer_id "there was no fault"
 }

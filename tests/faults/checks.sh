@@ -5,12 +5,12 @@ begin_audit() {
     local table what event
     target_sql "CREATE DATABASE IF NOT EXISTS audit;
         CREATE TABLE audit.$schema (n BIGINT AUTO_INCREMENT PRIMARY KEY, at TIMESTAMP(6) DEFAULT CURRENT_TIMESTAMP(6), what VARCHAR(10),
-            epoch BIGINT, owner VARCHAR(255), src_epoch BIGINT, src_owner VARCHAR(255));
-        INSERT INTO audit.$schema (what, epoch, owner, src_epoch, src_owner) SELECT 'fence', epoch, owner_name, src_epoch, src_owner FROM $meta.fence;"
+            epoch BIGINT, owner VARCHAR(255), source_epoch BIGINT, source_peer_id VARCHAR(255));
+        INSERT INTO audit.$schema (what, epoch, owner, source_epoch, source_peer_id) SELECT 'fence', epoch, owner_name, source_epoch, source_peer_id FROM $meta.fence;"
     for event in INSERT UPDATE; do
         target_sql "CREATE TRIGGER $meta.fence_$event AFTER $event ON $meta.fence FOR EACH ROW
-            INSERT INTO audit.$schema (what, epoch, owner, src_epoch, src_owner)
-            VALUES ('fence', NEW.epoch, NEW.owner_name, NEW.src_epoch, NEW.src_owner);
+            INSERT INTO audit.$schema (what, epoch, owner, source_epoch, source_peer_id)
+            VALUES ('fence', NEW.epoch, NEW.owner_name, NEW.source_epoch, NEW.source_peer_id);
             CREATE TRIGGER $meta.progress_$event AFTER $event ON $meta.progress FOR EACH ROW
             INSERT INTO audit.$schema (what, epoch) VALUES ('progress', NEW.epoch);"
     done
@@ -39,8 +39,8 @@ check_epochs() {
         (PARTITION BY what ORDER BY n ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS top FROM audit.$schema) x WHERE epoch < top LIMIT 5"
     none "two owners in one epoch" "SELECT epoch, GROUP_CONCAT(DISTINCT owner) FROM audit.$schema
         WHERE what = 'fence' AND owner <> '' GROUP BY epoch HAVING COUNT(DISTINCT owner) > 1"
-    none "two source owners in one source epoch" "SELECT epoch, src_epoch, GROUP_CONCAT(DISTINCT src_owner) FROM audit.$schema
-        WHERE what = 'fence' AND src_owner <> '' GROUP BY epoch, src_epoch HAVING COUNT(DISTINCT src_owner) > 1"
+    none "two source owners in one source epoch" "SELECT epoch, source_epoch, GROUP_CONCAT(DISTINCT source_peer_id) FROM audit.$schema
+        WHERE what = 'fence' AND source_peer_id <> '' GROUP BY epoch, source_epoch HAVING COUNT(DISTINCT source_peer_id) > 1"
 }
 
 # The oracle knows one thing: sinks live in beijing, sources in shanghai.
@@ -48,7 +48,7 @@ check_placements() {
     local ids='' file
     for file in "$case_dir"/sh-*.id; do ids+="'$(<"$file")',"; done
     none "a sink outside beijing" "SELECT n, owner FROM audit.$schema WHERE owner <> '' AND owner NOT LIKE 'bj-%' LIMIT 5"
-    none "a source outside shanghai" "SELECT n, src_owner FROM audit.$schema WHERE src_owner <> '' AND src_owner NOT IN (${ids%,}) LIMIT 5"
+    none "a source outside shanghai" "SELECT n, source_peer_id FROM audit.$schema WHERE source_peer_id <> '' AND source_peer_id NOT IN (${ids%,}) LIMIT 5"
 }
 
 check_rows() {
@@ -62,7 +62,7 @@ check_rows() {
     done
 }
 
-# How often the owner of a task (owner, src_owner) became another one.
+# How often the owner of a task (owner, source_peer_id) became another one.
 changes() {
     target_sql "SELECT COUNT(*) FROM (SELECT $1 AS owner, LAG($1) OVER (ORDER BY n) AS before_it FROM audit.$schema
         WHERE what = 'fence' AND $1 <> '') x WHERE owner <> before_it"

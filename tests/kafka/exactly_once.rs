@@ -203,7 +203,7 @@ fn ended_transaction(word: &str, broker: &Broker, is_commit: bool) -> (KafkaBed,
     bed.stream("topics.partitions = 1");
     bed.act("pause");
     until("the job has given its producer up", LIMIT, || {
-        meta(&bed, "fence")["owner"].is_null().then_some(())
+        meta(&bed, "fence")["owner_id"].is_null().then_some(())
     });
     let mut producer = open_transaction(&bed, meta(&bed, "takeover")[0].as_str().unwrap());
     let ending = async {

@@ -617,7 +617,7 @@ async fn row_events_of_a_large_transaction_have_a_time_and_leave_the_session_its
     assert!(times.len() > 8, "{times:?}");
     assert!(times.iter().all(|time| *time + 60 >= begun), "{times:?} begun {begun}");
     let sql = format!(
-        "SELECT FLOOR(UNIX_TIMESTAMP(MIN(at))) FROM {}.progress WHERE job <> ''",
+        "SELECT FLOOR(UNIX_TIMESTAMP(MIN(updated_at))) FROM {}.progress WHERE job <> ''",
         mirror.bed.schema.meta
     );
     assert!(servers().target.number(&sql).await + 60 >= begun, "progress is of now");

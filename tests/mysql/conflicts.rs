@@ -439,33 +439,3 @@ async fn a_row_the_target_refuses_names_its_transaction() {
     assert!(error.fix().contains("peer skip JOB"), "{}", error.fix());
     assert_eq!(target.progress().executed, gtids("1-12"), "what was before it is there");
 }
-
-#[tokio::test]
-async fn a_meta_schema_of_an_earlier_version_gets_the_columns_it_lacks() {
-    let bed = Bed::new("older").await;
-    bed.acquire("a").await.close().await;
-    let drop = [
-        "at",
-        "gtid",
-        "binlog_file",
-        "binlog_pos",
-        "row_key",
-        "decision",
-        "author",
-        "reason",
-    ];
-    let drop = drop.map(|column| format!("DROP COLUMN {column}")).join(", ");
-    bed.meta(&format!("ALTER TABLE META.conflict {drop}")).await;
-    bed.meta("DROP TABLE META.verification").await;
-    assert_eq!(
-        records(&bed).await,
-        ConflictList::default(),
-        "nothing could be recorded there"
-    );
-    let mut target = bed.started("b").await;
-    target
-        .apply_group(&bed.group(11, vec![delete(9, 9)]))
-        .await
-        .expect_err("a conflict");
-    assert_eq!(records(&bed).await.total, 1);
-}

@@ -48,8 +48,25 @@ async fn the_loser_of_a_race_leaves_the_fence_to_the_winner() {
     acquire("b", 2)
         .await
         .expect("a peer that knows of the owner takes over on purpose");
-    bed.meta("UPDATE META.fence SET since = since - INTERVAL 1 HOUR").await;
+    bed.meta("UPDATE META.fence SET acquired_at = acquired_at - INTERVAL 1 HOUR")
+        .await;
     acquire("c", 0).await.expect("the protection ends");
+}
+
+#[tokio::test]
+async fn a_meta_schema_of_another_version_is_refused() {
+    let bed = Bed::new("meta_version").await;
+    bed.acquire("a").await.close().await;
+    bed.meta("ALTER TABLE META.fence COMMENT 'peer-meta version 2', RENAME COLUMN owner_id TO holder")
+        .await;
+    let acquired = Target::acquire(&bed.sink, bed.request("b")).await.map(drop);
+    let inspected = Ownership::of(&bed.sink).inspect(&bed.job).await.map(drop);
+    for refusal in [acquired, inspected] {
+        assert!(
+            matches!(&refusal, Err(Error::Unsuitable { found, .. }) if found.contains("peer-meta version 2")),
+            "{refusal:?}"
+        );
+    }
 }
 
 #[tokio::test]
@@ -90,7 +107,7 @@ async fn a_takeover_puts_its_epoch_where_progress_commits_check_it() {
 async fn a_wrong_sequence_commits_nothing() {
     let bed = Bed::new("wrong_seq").await;
     let mut target = bed.started("a").await;
-    bed.meta("UPDATE META.progress SET seq = 7 WHERE job <> ''").await;
+    bed.meta("UPDATE META.progress SET commit_seq = 7 WHERE job <> ''").await;
     let error = target
         .apply_group(&bed.group(11, vec![insert(1, 1)]))
         .await
@@ -185,7 +202,10 @@ async fn the_guard_of_a_following_packet_raises_before_the_commit() {
     assert!(bed.rows().await.is_empty(), "the insert beside it is not committed");
     let number = servers()
         .target
-        .number(&format!("SELECT seq FROM {}.progress WHERE job <> ''", bed.schema.meta))
+        .number(&format!(
+            "SELECT commit_seq FROM {}.progress WHERE job <> ''",
+            bed.schema.meta
+        ))
         .await;
     assert_eq!(number, 2, "the record of the conflict, and nothing else");
 }
@@ -206,7 +226,7 @@ async fn after_a_connection_killed_in_its_turn_progress_tells_what_landed() {
     let group = bed.group(11, vec![insert(1, 1)]);
     let turn = tokio::spawn(async move { target.apply_group(&group).await });
     let waiting = format!(
-        "SELECT COUNT(*) FROM information_schema.processlist p JOIN {}.session s ON s.conn_id = p.id WHERE p.command = 'Query'",
+        "SELECT COUNT(*) FROM information_schema.processlist p JOIN {}.session s ON s.connection_id = p.id WHERE p.command = 'Query'",
         bed.schema.meta
     );
     support::wait::until_async("the turn to wait for progress", Duration::from_secs(5), || async {
@@ -214,7 +234,7 @@ async fn after_a_connection_killed_in_its_turn_progress_tells_what_landed() {
     })
     .await;
     let victim = server
-        .number(&format!("SELECT conn_id FROM {}.session", bed.schema.meta))
+        .number(&format!("SELECT connection_id FROM {}.session", bed.schema.meta))
         .await;
     server.run(&[&format!("KILL {victim}")]).await;
     let error = turn.await.expect("no panic").expect_err("killed");
@@ -258,11 +278,11 @@ async fn a_takeover_is_not_held_up_by_a_session_that_holds_progress() {
     // The old owner's session stops between its turn statement and its COMMIT.
     let victim = servers()
         .target
-        .number(&format!("SELECT conn_id FROM {}.session", bed.schema.meta))
+        .number(&format!("SELECT connection_id FROM {}.session", bed.schema.meta))
         .await;
     let mut stuck = accounts::conn(servers().target, accounts::TARGET).await;
     let lock = format!(
-        "BEGIN; SELECT epoch FROM {0}.fence FOR SHARE; DO GET_LOCK('stuck', 0); UPDATE {0}.session SET conn_id = {1}",
+        "BEGIN; SELECT epoch FROM {0}.fence FOR SHARE; DO GET_LOCK('stuck', 0); UPDATE {0}.session SET connection_id = {1}",
         bed.schema.meta, victim
     );
     mysql_async::prelude::Queryable::query_drop(&mut stuck, lock)
@@ -275,7 +295,7 @@ async fn a_takeover_is_not_held_up_by_a_session_that_holds_progress() {
     let statements = [
         format!("DO GET_LOCK('{name}', 0)"),
         format!(
-            "UPDATE {}.session SET conn_id = {}, lock_name = '{name}'",
+            "UPDATE {}.session SET connection_id = {}, lock_name = '{name}'",
             bed.schema.meta,
             stuck.id()
         ),

@@ -172,12 +172,12 @@ async fn a_stream_cut_in_a_transaction_is_resumed_and_each_row_is_there_once() {
     let mut expected = rows(&[1, 2, 3, 4, 5, 6]);
     expected.insert(1, 100);
     assert_eq!(bed.rows().await, expected);
-    assert_eq!(recorded(&bed, "fence", "src_epoch").await, "2");
+    assert_eq!(recorded(&bed, "fence", "source_epoch").await, "2");
 
-    assert!(!recorded(&bed, "fence", "owner").await.is_empty());
+    assert!(!recorded(&bed, "fence", "owner_id").await.is_empty());
     bench.stop.cancel();
     bench.ended(Duration::from_secs(5)).await.expect("a clean stop");
-    assert_eq!(recorded(&bed, "fence", "owner").await, "", "released");
+    assert_eq!(recorded(&bed, "fence", "owner_id").await, "", "released");
     let committed = recorded(&bed, "progress", "gtid_set").await;
     assert_eq!(committed, executed(14).to_string(), "a clean stop writes what was passed");
 }
@@ -212,7 +212,11 @@ async fn a_job_is_held_when_two_peers_ended_right_after_they_took_it() {
         source.send(&[txn(generation + 7, vec![added(generation as i32)])]).await;
         bench.until_applied(&executed(generation + 7)).await;
     }
-    assert_eq!(recorded(&bed, "fence", "deaths").await, "0", "a job that works is never held");
+    assert_eq!(
+        recorded(&bed, "fence", "consecutive_crashes").await,
+        "0",
+        "a job that works is never held"
+    );
     bench.end().await;
 }
 
@@ -385,5 +389,5 @@ async fn a_sink_that_reaches_no_source_relocates_to_a_peer_that_does() {
     let error = bench.ended(Duration::from_secs(45)).await.expect_err("gives way");
     assert!(matches!(&error, FlowError::Relocated { peer } if peer == "bj-1"), "{error}");
     assert_eq!(error.disposition(), Disposition::Replace);
-    assert_eq!(recorded(&bed, "fence", "owner").await, "", "the fence was released");
+    assert_eq!(recorded(&bed, "fence", "owner_id").await, "", "the fence was released");
 }

@@ -92,7 +92,7 @@ impl Bed {
     async fn run(&self) -> (u64, u64, usize, usize) {
         let fence = |column: &str| format!("SELECT {column} FROM {}.fence", self.schema.meta);
         let epoch = servers().target.number(&fence("epoch")).await;
-        let src_epoch = servers().target.number(&fence("src_epoch")).await;
+        let src_epoch = servers().target.number(&fence("source_epoch")).await;
         (
             epoch,
             src_epoch,

@@ -213,7 +213,7 @@ async fn a_table_comes_into_a_job_of_twenty_while_the_others_stream_on() {
     traffic.end().await;
     bed.await_equal(3, &tables).await;
     let copied = bed
-        .target_number("SELECT SUM(`rows`) FROM {m}.copy WHERE table_name <> 'added'")
+        .target_number("SELECT SUM(rows_copied) FROM {m}.copy WHERE table_name <> 'added'")
         .await;
     assert_eq!(copied, 0, "no row of another table was copied");
     assert_eq!(

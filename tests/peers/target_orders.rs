@@ -78,7 +78,16 @@ async fn await_equal(peer: &TestPeer, schema: &TestSchema) {
 
 /// Rows of the job in all tables of peer's own schema.
 async fn meta_rows(schema: &TestSchema) -> u64 {
-    let tables = ["progress", "session", "copy", "shape", "ddl", "conflict", "beat", "fence"];
+    let tables = [
+        "progress",
+        "session",
+        "copy",
+        "table_definition",
+        "ddl_journal",
+        "conflict",
+        "heartbeat",
+        "fence",
+    ];
     let counts = tables.map(|table| format!("(SELECT COUNT(*) FROM {}.{table} WHERE job = '{JOB}')", schema.meta));
     servers().target.number(&format!("SELECT {}", counts.join(" + "))).await
 }
@@ -210,8 +219,8 @@ async fn a_purge_of_the_target_forgets_the_job_there_keeps_the_rows_and_lets_the
 
     // Left by an incarnation whose purge did not reach the target.
     let left = format!(
-        "INSERT INTO {0}.fence (job, inc, cluster_id, life, epoch, owner, owner_name, boot, src_epoch, src_owner, since) \
-         SELECT job, 1, cluster_id, life, 1, 'gone', 'gone', 1, 1, '', since FROM {0}.fence",
+        "INSERT INTO {0}.fence (job, incarnation, cluster_id, job_instance_id, epoch, owner_id, owner_name, owner_generation, \
+         source_epoch, source_peer_id, acquired_at) SELECT job, 1, cluster_id, job_instance_id, 1, 'gone', 'gone', 1, 1, '', acquired_at FROM {0}.fence",
         schema.meta
     );
     servers().target.run(&[&left]).await;

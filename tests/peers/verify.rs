@@ -296,13 +296,13 @@ fn a_repair_leaves_a_table_alone_that_is_copied_again_meanwhile() {
             let view: Value = serde_json::from_slice(&shown.stdout).unwrap();
             (view["report"]["is_done"] == false).then_some(())
         });
-        bed.on_target(&["UPDATE {}_meta.copy SET state = 'replacing' WHERE table_name = 'b'"]);
+        bed.on_target(&["UPDATE {}_meta.copy SET state = 'copying', existing_rows = 'replace' WHERE table_name = 'b'"]);
         comparing.join().unwrap()
     });
     let left_out: Vec<bool> = tables(&report).map(|table| table["left_out"].is_string()).collect();
     assert_eq!((named(&report), left_out), (vec![], vec![false, true]), "{report:#}");
     assert_eq!(bed.target_number("SELECT COUNT(*) FROM {}.b"), 1, "the copy brings the row");
-    bed.on_target(&["UPDATE {}_meta.copy SET state = 'done'"]);
+    bed.on_target(&["UPDATE {}_meta.copy SET state = 'done', existing_rows = 'none'"]);
     verify(&bed, &["--repair", "apply"]);
     bed.await_same_schema(Duration::from_secs(5));
 }

@@ -11,25 +11,32 @@ use crate::core::ownership::crash_backoff::DEATH_AFTER_MAX;
 use crate::core::ownership::fence::{AcquireRequest, FenceRow};
 use crate::core::wall_time::rfc3339;
 
-/// Who owns the job. The fields that [`FenceRow`] has too mean the same as there.
+/// Who owns the job. The fields mean the same as in [`FenceRow`], and are stored under the column names of `peer_meta.fence`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FenceRecord {
     job: JobName,
     incarnation: Incarnation,
     cluster_id: ClusterId,
+    #[serde(rename = "job_instance_id")]
     instance: JobInstanceId,
     epoch: Epoch,
+    #[serde(rename = "owner_id")]
     owner: Option<NodeId>,
     owner_name: String,
+    #[serde(rename = "owner_generation")]
     generation: Generation,
+    #[serde(rename = "source_epoch")]
     src_epoch: SourceEpoch,
+    #[serde(rename = "source_peer_id")]
     source: Option<NodeId>,
     /// When the epoch began, in milliseconds since 1970 by the clock of its owner.
+    #[serde(rename = "acquired_at_ms")]
     since_ms: u64,
     /// When that owner last committed progress; `None` if it has not. It is stored with the progress.
     #[serde(skip)]
     committed_ms: Option<u64>,
     /// How many owners before this one ended right after they took the job.
+    #[serde(rename = "consecutive_crashes")]
     deaths: u32,
     /// The job was purged. The record stays, so that a peer that has not heard of that does not begin anew.
     is_purged: bool,

@@ -41,9 +41,9 @@ pub(crate) struct MetaContent(BTreeMap<String, Bytes>);
 
 #[derive(Serialize, Deserialize)]
 struct ProgressValue {
-    seq: Seq,
+    commit_seq: Seq,
     epoch: Epoch,
-    at_ms: u64,
+    updated_at_ms: u64,
     gtid_set: Position,
     source_uuid: String,
     position: BinlogPosition,
@@ -77,7 +77,7 @@ impl MetaContent {
         }
         let mut fence: FenceRecord = self.value(FENCE)?;
         if let Ok(progress) = self.value::<ProgressValue>(PROGRESS) {
-            fence.note_commit(progress.epoch, progress.at_ms);
+            fence.note_commit(progress.epoch, progress.updated_at_ms);
         }
         Ok(Some(fence))
     }
@@ -92,7 +92,7 @@ impl MetaContent {
         }
         let (stored, names): (ProgressValue, TablesValue) = (self.value(PROGRESS)?, self.value(TABLES)?);
         let progress = Progress {
-            seq: stored.seq,
+            seq: stored.commit_seq,
             executed: stored.gtid_set,
             source_uuid: stored.source_uuid,
             position: stored.position,
@@ -194,9 +194,9 @@ pub(crate) fn copy_record(row: &CopyRow) -> MetaRecord {
 #[must_use]
 pub(crate) fn progress_record(progress: &Progress, split: &SplitTransactions, epoch: Epoch, at_ms: u64) -> MetaRecord {
     let value = ProgressValue {
-        seq: progress.seq,
+        commit_seq: progress.seq,
         epoch,
-        at_ms,
+        updated_at_ms: at_ms,
         gtid_set: progress.executed.clone(),
         source_uuid: progress.source_uuid.clone(),
         position: progress.position.clone(),

@@ -19,7 +19,7 @@ const FILE_NAME_PREFIX: &str = "#mysql50#";
 /// The schema of empty tables (`mysql::sink::ddl::shadow`), beside the one with peer's progress.
 #[must_use]
 pub(crate) fn shadow_schema(meta_schema: &str) -> String {
-    format!("{meta_schema}_shape")
+    format!("{meta_schema}_shadow")
 }
 
 /// Schemas that are never written to, without regard to case: servers with `lower_case_table_names` above 0 fold it, and on the others nobody
@@ -88,9 +88,9 @@ mod tests {
             "performance_schema",
             "peer_meta",
             "PEER_META",
-            "peer_meta_shape",
+            "peer_meta_shadow",
             "progress",
-            "PROGRESS_SHAPE",
+            "PROGRESS_SHADOW",
             "Other_Meta",
             "#mysql50#mysql",
         ] {
@@ -98,7 +98,7 @@ mod tests {
             let fault = protected.allow(&table).expect_err(schema);
             assert!(fault.found.contains(schema), "{fault}");
         }
-        for schema in ["shop", "mysql_old", "peer", "shape", "progress2", ""] {
+        for schema in ["shop", "mysql_old", "peer", "shadow", "progress2", ""] {
             assert!(!protected.contains(schema), "{schema}");
         }
     }

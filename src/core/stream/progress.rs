@@ -25,7 +25,6 @@ pub struct Progress {
     /// One entry per table that is to be copied; empty for a job without a copy.
     pub copy: Vec<CopyRow>,
     /// The tables as they are defined at this position; `SchemaId` n is element n.
-    #[serde(rename = "shapes")]
     pub tables: Vec<TableSchema>,
     /// What the tables and the copy were made with. `None` if an earlier version made them, and to the
     /// source, whose spec has it.
@@ -91,7 +90,7 @@ pub struct CopyRow {
     /// All rows of the table are on the target.
     pub is_done: bool,
     /// The target's table may lack plain indexes (`core::copy::late_index`), which it gets when all rows are there. Nothing to the source.
-    #[serde(default, rename = "is_bare", skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_indexes: bool,
     /// The definition is that of the source after these transactions, and the copy began after them: what they did to the table is
     /// ignored. Empty for a table that was there when the job began.

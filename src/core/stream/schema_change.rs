@@ -276,7 +276,6 @@ pub enum DdlStep {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
     /// Its definition.
-    #[serde(rename = "shape")]
     pub table: TableSchema,
     /// Everything the source had executed then: of these transactions nothing that concerns the table is to be applied any more.
     pub since: GtidSet,

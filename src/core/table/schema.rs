@@ -1,6 +1,6 @@
 //! The schema of a table: what is needed to read its row images and to write its rows.
 //!
-//! Made by `mysql::source::schema::inspect` from information_schema, kept in `peer_meta.shape`, sent over the link as JSON.
+//! Made by `mysql::source::schema::inspect` from information_schema, kept in `peer_meta.table_definition`, sent over the link as JSON.
 //! `ColumnKind` is the logical type with all parameters that decide the binlog encoding of a value.
 
 use std::collections::BTreeMap;

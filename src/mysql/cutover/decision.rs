@@ -12,7 +12,8 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 
 const COLUMNS: &str = "id VARCHAR(128) CHARACTER SET ascii NOT NULL PRIMARY KEY, read_only_before TINYINT, is_committed BOOL, \
-    is_settled BOOL NOT NULL DEFAULT 0, way_back_start MEDIUMTEXT CHARACTER SET ascii, at TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)";
+    is_settled BOOL NOT NULL DEFAULT 0, reverse_start_gtid_set MEDIUMTEXT CHARACTER SET ascii, \
+    created_at TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)";
 /// The server has no such table, or no such schema.
 const NO_SUCH_TABLE: [Option<u16>; 2] = [Some(1146), Some(1049)];
 
@@ -166,12 +167,12 @@ impl<'a> DecisionRow<'a> {
     /// Returns what the target had executed when this was first asked.
     pub(crate) async fn mark_start(mut self) -> Result<Option<String>, Error> {
         if !self.is_settled {
-            self.update("way_back_start = COALESCE(way_back_start, CONVERT(@@GLOBAL.gtid_executed USING ascii))")
+            self.update("reverse_start_gtid_set = COALESCE(reverse_start_gtid_set, CONVERT(@@GLOBAL.gtid_executed USING ascii))")
                 .await?;
         }
         self.session
             .first(format!(
-                "SELECT way_back_start FROM {} WHERE id = {}",
+                "SELECT reverse_start_gtid_set FROM {} WHERE id = {}",
                 self.meta.table("cutover"),
                 quote::text(&self.terms.id)
             ))

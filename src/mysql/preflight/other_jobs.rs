@@ -53,8 +53,8 @@ pub async fn upstream(session: &mut Session, tables: &[TableName], of_source: Op
         for writer in of_schema(session, &tables, schema, true, of_source).await.unwrap_or_default() {
             let job = quote::text(&writer.job);
             let sql = format!(
-                "SELECT p.source_uuid, EXISTS (SELECT 1 FROM {} s WHERE s.job = p.job AND IS_USED_LOCK(s.lock_name) = s.conn_id) \
-                 FROM {} p WHERE p.job = {job} ORDER BY p.inc DESC LIMIT 1",
+                "SELECT p.source_uuid, EXISTS (SELECT 1 FROM {} s WHERE s.job = p.job AND IS_USED_LOCK(s.lock_name) = s.connection_id) \
+                 FROM {} p WHERE p.job = {job} ORDER BY p.incarnation DESC LIMIT 1",
                 quote::qualified(schema, "session"),
                 quote::qualified(schema, "progress")
             );
@@ -86,7 +86,7 @@ async fn of_schema(
     is_ours: bool,
     of_source: Option<&str>,
 ) -> Option<Vec<OverlappingTable>> {
-    let quoted = quote::qualified(schema, "shape");
+    let quoted = quote::qualified(schema, "table_definition");
     let sql = format!(
         "SELECT job, schema_name, table_name, {TARGET_NAME} FROM {quoted}{}",
         of_source.map_or_else(String::new, |uuid| format!(

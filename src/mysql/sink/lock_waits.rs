@@ -106,7 +106,7 @@ impl LockWatch<'_> {
         }
         let Some(session) = &mut self.session else { return Ok(None) };
         let own = format!(
-            "SELECT conn_id FROM {} WHERE {}",
+            "SELECT connection_id FROM {} WHERE {}",
             Meta::new(&self.spec.meta_schema).table("session"),
             of_job(self.job)
         );

@@ -184,7 +184,7 @@ impl Owner {
         let before = self.fence().await?.map(|row| row.src_epoch).unwrap_or_default();
         let next = SourceEpoch(before.0 + 1);
         let sql = format!(
-            "UPDATE {} SET src_epoch = {next}, src_owner = {} WHERE {} AND epoch = {}",
+            "UPDATE {} SET source_epoch = {next}, source_peer_id = {} WHERE {} AND epoch = {}",
             self.meta.table("fence"),
             quote::text(&source.0),
             of_job(&self.job),

@@ -221,7 +221,7 @@ fn others(bed: &Bed) -> Vec<Seed> {
                 "CREATE USER {u} IDENTIFIED BY 'right'",
                 &format!("GRANT {ROWS} ON {{s}}.* TO {{u}}"),
                 "GRANT ALL ON {m}.* TO {u}",
-                "GRANT ALL ON {m}_shape.* TO {u}",
+                "GRANT ALL ON {m}_shadow.* TO {u}",
             ],
         )
         .undone(On::Target, &["DROP USER IF EXISTS {u}"])

@@ -304,7 +304,7 @@ fn tables(bed: &Bed) -> Vec<Seed> {
                 On::Source,
                 &[
                     "CREATE DATABASE {m}",
-                    "CREATE TABLE {m}.fence (job INT) COMMENT = 'peer-meta v1'",
+                    "CREATE TABLE {m}.fence (job INT) COMMENT = 'peer-meta version 1'",
                 ],
             )
             .undone(On::Source, &["DROP DATABASE IF EXISTS {m}"])

@@ -230,11 +230,11 @@ fn other(name: &'static str, meta: &str, definition: &str) -> Seed {
             On::Target,
             &[
                 &format!("CREATE DATABASE {meta}"),
-                &format!("CREATE TABLE {meta}.fence (job VARCHAR(64)) COMMENT = 'peer-meta v1'"),
+                &format!("CREATE TABLE {meta}.fence (job VARCHAR(64)) COMMENT = 'peer-meta version 1'"),
                 &format!(
-                    "CREATE TABLE {meta}.shape (job VARCHAR(64), schema_name VARCHAR(64), table_name VARCHAR(64), definition TEXT)"
+                    "CREATE TABLE {meta}.table_definition (job VARCHAR(64), schema_name VARCHAR(64), table_name VARCHAR(64), definition TEXT)"
                 ),
-                &format!("INSERT INTO {meta}.shape VALUES ('other', '{{s}}', 'a', '{definition}')"),
+                &format!("INSERT INTO {meta}.table_definition VALUES ('other', '{{s}}', 'a', '{definition}')"),
             ],
         )
         .undone(On::Target, &[&format!("DROP DATABASE IF EXISTS {meta}")])

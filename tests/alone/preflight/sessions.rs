@@ -72,7 +72,7 @@ async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
         "GRANT SELECT ON *.* TO {u}",
         "CREATE USER {u}_old IDENTIFIED BY 'right'",
         "CREATE DATABASE {m}",
-        "CREATE TABLE {m}.session (job VARCHAR(64), conn_id BIGINT UNSIGNED, lock_name VARCHAR(64))",
+        "CREATE TABLE {m}.session (job VARCHAR(64), connection_id BIGINT UNSIGNED, lock_name VARCHAR(64))",
     ])
     .await;
     let as_user = |user: &str| {

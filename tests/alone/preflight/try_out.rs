@@ -58,7 +58,7 @@ async fn family(word: &str, tables: usize) -> Bed {
 /// Schemas and tables of tries, of this bed.
 async fn left_behind(bed: &Bed) -> u64 {
     let sql = format!(
-        "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema IN ('{0}_shape', '{1}')",
+        "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema IN ('{0}_shadow', '{1}')",
         bed.schema.meta, bed.schema.base
     );
     servers().target.number(&sql).await

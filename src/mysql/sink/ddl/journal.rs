@@ -36,8 +36,8 @@ pub(crate) struct Intent {
 /// The change of this job that was begun and not marked done.
 pub(crate) async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<Intent>, Error> {
     let sql = format!(
-        "SELECT seq, gtid, statement, before_hash, after_hash FROM {} WHERE {} AND state = 'intent' ORDER BY seq DESC LIMIT 1",
-        meta.table("ddl"),
+        "SELECT commit_seq, gtid, statement, before_hash, after_hash FROM {} WHERE {} AND state = 'intent' ORDER BY commit_seq DESC LIMIT 1",
+        meta.table("ddl_journal"),
         of_job(job)
     );
     let row: Option<(u64, String, String, String, String)> = session.first(sql).await?;
@@ -76,11 +76,15 @@ fn hashes(attempt: &Attempt) -> (&str, String) {
 pub(crate) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, attempt: &Attempt) -> [String; 2] {
     let (before, after) = hashes(attempt);
     [
-        format!("DELETE FROM {} WHERE {} AND state = 'intent'", meta.table("ddl"), of_job(job)),
         format!(
-            "INSERT INTO {} (job, inc, seq, gtid, statement, state, before_hash, after_hash) \
+            "DELETE FROM {} WHERE {} AND state = 'intent'",
+            meta.table("ddl_journal"),
+            of_job(job)
+        ),
+        format!(
+            "INSERT INTO {} (job, incarnation, commit_seq, gtid, statement, state, before_hash, after_hash) \
              VALUES ({}, {seq}, {}, {}, 'intent', {}, {})",
-            meta.table("ddl"),
+            meta.table("ddl_journal"),
             job_values(job),
             quote::text(&ddl.gtid.to_string()),
             quote::text(&String::from_utf8_lossy(&ddl.statement)),
@@ -94,8 +98,8 @@ pub(crate) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, a
 #[must_use]
 pub(crate) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
     format!(
-        "UPDATE {} SET after_hash = '{REFUSED}' WHERE {} AND seq = {seq} AND state = 'intent'",
-        meta.table("ddl"),
+        "UPDATE {} SET after_hash = '{REFUSED}' WHERE {} AND commit_seq = {seq} AND state = 'intent'",
+        meta.table("ddl_journal"),
         of_job(job)
     )
 }
@@ -103,11 +107,11 @@ pub(crate) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
 /// Marks the intent of group `seq` done and forgets all but it: for the transaction that holds the new definitions.
 #[must_use]
 pub(crate) fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &Gtid) -> [String; 2] {
-    let (table, of_job) = (meta.table("ddl"), of_job(job));
+    let (table, of_job) = (meta.table("ddl_journal"), of_job(job));
     [
-        format!("DELETE FROM {table} WHERE {of_job} AND seq < {seq}"),
+        format!("DELETE FROM {table} WHERE {of_job} AND commit_seq < {seq}"),
         format!(
-            "UPDATE {table} SET state = 'done' WHERE {of_job} AND seq = {seq} AND gtid = {}",
+            "UPDATE {table} SET state = 'done' WHERE {of_job} AND commit_seq = {seq} AND gtid = {}",
             quote::text(&gtid.to_string())
         ),
     ]
@@ -138,7 +142,7 @@ impl Marker {
     pub(crate) async fn lay_out(&self, session: &mut Session) -> Result<(), Error> {
         self.remove(session).await?;
         let sql = format!(
-            "CREATE TABLE {} (one INT PRIMARY KEY) ENGINE=InnoDB",
+            "CREATE TABLE {} (id INT PRIMARY KEY) ENGINE=InnoDB",
             self.meta.table(&self.before)
         );
         session.execute(sql).await.map(drop)

@@ -1,7 +1,7 @@
 //! Empty tables on the target that tell what a statement makes of a definition: the server is the interpreter (docs/algorithms/ddl.md).
 //!
-//! Used by `ddl_mapped`. They live in a schema of their own beside peer's tables, `peer_meta_shape`, one at a time and only while they are
-//! needed: the source's definitions are kept in `peer_meta.shape`. A user lock holds other jobs off. A shadow has the table's own
+//! Used by `ddl_mapped`. They live in a schema of their own beside peer's tables, `peer_meta_shadow`, one at a time and only while they are
+//! needed: the source's definitions are kept in `peer_meta.table_definition`. A user lock holds other jobs off. A shadow has the table's own
 //! name, so that the server makes the same names of constraints for it as the source did.
 
 use std::time::Duration;
@@ -201,9 +201,9 @@ pub(crate) async fn hold_schema(session: &mut Session, schema: &str, wait: Durat
     }
     ensure_schema(session, schema, None).await?;
     let mark = format!(
-        "CREATE TABLE IF NOT EXISTS {} (one INT PRIMARY KEY) ENGINE=InnoDB COMMENT={}",
+        "CREATE TABLE IF NOT EXISTS {} (id INT PRIMARY KEY) ENGINE=InnoDB COMMENT={}",
         quote::qualified(schema, MARK),
-        quote::text(&format!("{FENCE_COMMENT}, definitions"))
+        quote::text(&format!("{FENCE_COMMENT}, shadow tables"))
     );
     session.execute(mark).await.map(drop)
 }
@@ -215,7 +215,7 @@ pub(crate) async fn release_schema(session: &mut Session, schema: &str) -> Resul
 }
 
 fn lock_name(schema: &str) -> String {
-    quote::text(&hex256(format!("shape\n{schema}").as_bytes())[..60])
+    quote::text(&hex256(format!("shadow\n{schema}").as_bytes())[..60])
 }
 
 /// Foreign keys to the table's own schema without its name, as the source prints them.

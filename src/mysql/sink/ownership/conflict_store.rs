@@ -47,8 +47,9 @@ pub(crate) async fn recorded(session: &mut Session, meta: &Meta, job: &JobId) ->
 pub(crate) fn record_statement(meta: &Meta, job: &JobId, seq: Seq, conflict: &Conflict) -> String {
     let json = |value: serde_json::Result<String>| quote::text(&value.expect("images hold only JSON values"));
     format!(
-        "INSERT INTO {} (job, inc, seq, number, schema_name, table_name, kind, incoming, found, at, gtid, binlog_file, binlog_pos, \
-         row_key, decision, author, reason) VALUES ({}, {seq}, {}, {}, {}, '{}', {}, {}, NOW(6), {}, {}, {}, {}, '{}', {}, {})",
+        "INSERT INTO {} (job, incarnation, commit_seq, number, schema_name, table_name, kind, source_change, target_rows, recorded_at, \
+         gtid, binlog_file, binlog_pos, row_key, decision, author, reason) \
+         VALUES ({}, {seq}, {}, {}, {}, '{}', {}, {}, NOW(6), {}, {}, {}, {}, '{}', {}, {})",
         meta.table("conflict"),
         job_values(job),
         conflict.number,
@@ -100,7 +101,7 @@ pub(crate) fn mended_statement(meta: &Meta, job: &JobId, gtid: &str) -> String {
 /// Notes that the transaction at which the job paused was skipped.
 pub(crate) fn skipped_statement(meta: &Meta, job: &JobId, gtid: &str, skip: &Skip) -> String {
     format!(
-        "UPDATE {} SET decision = 'skipped', at = NOW(6), author = {}, reason = {} WHERE {} AND gtid = {} AND decision = '{PAUSED}'",
+        "UPDATE {} SET decision = 'skipped', recorded_at = NOW(6), author = {}, reason = {} WHERE {} AND gtid = {} AND decision = '{PAUSED}'",
         meta.table("conflict"),
         quote::text(&skip.author),
         quote::text(&skip.reason),
@@ -125,14 +126,11 @@ pub(crate) fn skip_record(number: u64, gtid: &Gtid, skip: &Skip) -> Conflict {
 /// The last records of a job, newest first.
 pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<ConflictList, Error> {
     let table = meta.table("conflict");
-    if !meta.has_column(session, "conflict", "decision").await? {
-        return Ok(ConflictList::default());
-    }
     type Head = (u64, String, String, String, String, String);
     type Tail = (String, String, u64, String, String, String);
     let sql = |columns: &str| {
         format!(
-            "SELECT {columns} FROM {table} WHERE {} ORDER BY seq DESC, number DESC LIMIT {CONFLICTS_KEPT}",
+            "SELECT {columns} FROM {table} WHERE {} ORDER BY commit_seq DESC, number DESC LIMIT {CONFLICTS_KEPT}",
             of_job(job)
         )
     };
@@ -142,13 +140,13 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Con
         .await?;
     let heads: Vec<Head> = session
         .rows(sql(
-            "number, DATE_FORMAT(at, '%Y-%m-%dT%H:%i:%s.%fZ'), schema_name, table_name, kind, row_key",
+            "number, DATE_FORMAT(recorded_at, '%Y-%m-%dT%H:%i:%s.%fZ'), schema_name, table_name, kind, row_key",
         ))
         .await?;
     let tails: Vec<Tail> = session
         .rows(sql("gtid, binlog_file, binlog_pos, decision, author, reason"))
         .await?;
-    let images: Vec<(String, String)> = session.rows(sql("incoming, found")).await?;
+    let images: Vec<(String, String)> = session.rows(sql("source_change, target_rows")).await?;
     session.execute("COMMIT").await?;
     let mut list = ConflictList::default();
     for ((head, tail), (incoming, found)) in heads.into_iter().zip(tails).zip(images) {
@@ -179,15 +177,3 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Con
 fn parse<T: serde::de::DeserializeOwned>(session: &Session, text: &str) -> Result<T, Error> {
     serde_json::from_str(text).map_err(|error| session.unexpected(error.to_string(), "an image as JSON in conflict"))
 }
-
-/// What the first version of the table did not have.
-pub(crate) const COLUMNS: [&str; 8] = [
-    "at TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)",
-    "gtid VARCHAR(255) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT ''",
-    "binlog_file VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL DEFAULT ''",
-    "binlog_pos BIGINT UNSIGNED NOT NULL DEFAULT 0",
-    "row_key VARCHAR(1000) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL DEFAULT ''",
-    "decision VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL DEFAULT ''",
-    "author VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL DEFAULT ''",
-    "reason VARCHAR(1000) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL DEFAULT ''",
-];

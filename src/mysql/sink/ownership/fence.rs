@@ -24,9 +24,6 @@ const BUMP_TRIES: u32 = 5;
 const CONTROL_SETTINGS: &str = "SET SESSION autocommit = 1, transaction_isolation = 'READ-COMMITTED', innodb_lock_wait_timeout = 2, \
     lock_wait_timeout = 10, sql_mode = 'STRICT_ALL_TABLES', time_zone = '+00:00', wait_timeout = 3600, foreign_key_checks = 0";
 
-/// How many owners in a row ended right after they took the job: column of `fence`, which tables of earlier versions lack.
-pub(crate) const DEATHS_COLUMN: &str = "deaths INT UNSIGNED NOT NULL DEFAULT 0";
-
 /// Sets up a session for the meta tables.
 pub(crate) async fn prepare_control(session: &mut Session) -> Result<(), Error> {
     session.execute(CONTROL_SETTINGS).await.map(drop)
@@ -53,8 +50,8 @@ async fn ensure_row(session: &mut Session, meta: &Meta, request: &AcquireRequest
         Some(found) => found,
         None => {
             let sql = format!(
-                "INSERT IGNORE INTO {} (job, inc, cluster_id, life, epoch, owner, owner_name, boot, src_epoch, src_owner) \
-                 VALUES ({}, {}, {}, 0, '', '', 0, 0, '')",
+                "INSERT IGNORE INTO {} (job, incarnation, cluster_id, job_instance_id, epoch, owner_id, owner_name, owner_generation, \
+                 source_epoch, source_peer_id) VALUES ({}, {}, {}, 0, '', '', 0, 0, '')",
                 meta.table("fence"),
                 job_values(&request.job),
                 quote::text(&request.cluster_id.0),
@@ -100,20 +97,27 @@ async fn not_taken(session: &mut Session, meta: &Meta, request: &AcquireRequest)
 
 /// Returns how many owners before this one ended right after they took the job, one after the other.
 pub(crate) async fn deaths(session: &mut Session, meta: &Meta, job: &JobId) -> Result<u32, Error> {
-    let sql = format!("SELECT deaths FROM {} WHERE {}", meta.table("fence"), of_job(job));
+    let sql = format!(
+        "SELECT consecutive_crashes FROM {} WHERE {}",
+        meta.table("fence"),
+        of_job(job)
+    );
     Ok(session.first(sql).await?.unwrap_or_default())
 }
 
-/// Returns the SQL for the new value of `deaths`, computed from the row that the previous owner left. That owner counts as a
+/// Returns the SQL for the new value of `consecutive_crashes`, computed from the row that the previous owner left. That owner counts as a
 /// death if it held the job only briefly and neither released it, committed nor sent a heartbeat. The count stays as it is when
 /// this same process reconnects.
 fn deaths_after_this_owner(meta: &Meta, request: &AcquireRequest) -> String {
     format!(
-        "CASE WHEN owner = '' OR EXISTS (SELECT 1 FROM {} p WHERE p.job = fence.job AND p.inc = fence.inc AND p.seq > 0 AND p.at > fence.since) \
-         OR EXISTS (SELECT 1 FROM {} b WHERE b.job = fence.job AND b.inc = fence.inc AND b.at > fence.since) THEN 0 WHEN owner = {} AND boot = {} \
-         THEN deaths WHEN since < NOW(6) - INTERVAL {} SECOND THEN 0 ELSE deaths + 1 END",
+        "CASE WHEN owner_id = '' \
+         OR EXISTS (SELECT 1 FROM {} p WHERE p.job = fence.job AND p.incarnation = fence.incarnation AND p.commit_seq > 0 \
+         AND p.updated_at > fence.acquired_at) \
+         OR EXISTS (SELECT 1 FROM {} b WHERE b.job = fence.job AND b.incarnation = fence.incarnation AND b.sent_at > fence.acquired_at) THEN 0 \
+         WHEN owner_id = {} AND owner_generation = {} THEN consecutive_crashes \
+         WHEN acquired_at < NOW(6) - INTERVAL {} SECOND THEN 0 ELSE consecutive_crashes + 1 END",
         meta.table("progress"),
-        meta.table("beat"),
+        meta.table("heartbeat"),
         quote::text(&request.owner.0),
         request.generation,
         DEATH_AFTER_MAX.as_secs(),
@@ -122,15 +126,16 @@ fn deaths_after_this_owner(meta: &Meta, request: &AcquireRequest) -> String {
 
 async fn bump(session: &mut Session, meta: &Meta, request: &AcquireRequest) -> Result<Option<Epoch>, Error> {
     let (seen, owner) = (request.epoch_seen, quote::text(&request.owner.0));
-    let is_shut = "owner = '' AND owner_name <> ''";
+    let is_shut = "owner_id = '' AND owner_name <> ''";
     let is_protected = format!(
-        "owner NOT IN ('', {owner}) AND ABS(TIMESTAMPDIFF(MICROSECOND, since, NOW(6))) < {}",
+        "owner_id NOT IN ('', {owner}) AND ABS(TIMESTAMPDIFF(MICROSECOND, acquired_at, NOW(6))) < {}",
         request.protection.as_micros()
     );
-    // MySQL sets the columns from left to right: `deaths` still sees the owner before.
+    // MySQL sets the columns from left to right: `consecutive_crashes` still sees the owner before.
     let sql = format!(
-        "UPDATE {} SET deaths = {}, epoch = LAST_INSERT_ID(GREATEST(epoch, {seen}) + 1), owner = {owner}, owner_name = {}, boot = {}, since = NOW(6) \
-         WHERE {} AND cluster_id = {} AND life = {} AND (epoch <= {seen} OR NOT ({is_shut} OR {is_protected}))",
+        "UPDATE {} SET consecutive_crashes = {}, epoch = LAST_INSERT_ID(GREATEST(epoch, {seen}) + 1), owner_id = {owner}, \
+         owner_name = {}, owner_generation = {}, acquired_at = NOW(6) \
+         WHERE {} AND cluster_id = {} AND job_instance_id = {} AND (epoch <= {seen} OR NOT ({is_shut} OR {is_protected}))",
         meta.table("fence"),
         deaths_after_this_owner(meta, request),
         quote::text(&request.owner_name),
@@ -189,11 +194,12 @@ pub(crate) async fn lost(control: &mut Session, meta: &Meta, job: &JobId, held: 
 pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<FenceRow>, Error> {
     type Columns = (String, String, u64, String, String, u64, u64, String, String, Option<i64>);
     let sql = format!(
-        "SELECT f.cluster_id, f.life, f.epoch, f.owner, f.owner_name, f.boot, f.src_epoch, f.src_owner, \
-         DATE_FORMAT(f.since, '%Y-%m-%d %H:%i:%s'), TIMESTAMPDIFF(MICROSECOND, GREATEST(f.since, COALESCE((SELECT b.at FROM {} b WHERE \
-         b.job = f.job AND b.inc = f.inc), f.since), COALESCE((SELECT p.at FROM {} p WHERE p.job = f.job AND p.inc = f.inc), f.since)), \
-         NOW(6)) FROM {} f WHERE f.job = {} AND f.inc = {}",
-        meta.table("beat"),
+        "SELECT f.cluster_id, f.job_instance_id, f.epoch, f.owner_id, f.owner_name, f.owner_generation, f.source_epoch, f.source_peer_id, \
+         DATE_FORMAT(f.acquired_at, '%Y-%m-%d %H:%i:%s'), TIMESTAMPDIFF(MICROSECOND, GREATEST(f.acquired_at, \
+         COALESCE((SELECT b.sent_at FROM {} b WHERE b.job = f.job AND b.incarnation = f.incarnation), f.acquired_at), \
+         COALESCE((SELECT p.updated_at FROM {} p WHERE p.job = f.job AND p.incarnation = f.incarnation), f.acquired_at)), \
+         NOW(6)) FROM {} f WHERE f.job = {} AND f.incarnation = {}",
+        meta.table("heartbeat"),
         meta.table("progress"),
         meta.table("fence"),
         quote::text(&job.name.0),
@@ -227,13 +233,13 @@ pub(crate) async fn release(
     ending: Option<u32>,
 ) -> Result<bool, Error> {
     let sql = format!(
-        "UPDATE {} SET owner = '', owner_name = '' WHERE {} AND epoch = {epoch}",
+        "UPDATE {} SET owner_id = '', owner_name = '' WHERE {} AND epoch = {epoch}",
         meta.table("fence"),
         of_job(job)
     );
     let is_ours = session.execute(sql).await? == 1;
     let sql = format!(
-        "DELETE FROM {} WHERE {} AND epoch = {epoch} AND conn_id <> {}",
+        "DELETE FROM {} WHERE {} AND epoch = {epoch} AND connection_id <> {}",
         meta.table("session"),
         of_job(job),
         ending.unwrap_or_default()
@@ -247,7 +253,7 @@ pub(crate) async fn end_owner(session: &mut Session, meta: &Meta, job: &JobId) -
     if read(session, meta, job).await?.is_none() {
         return Ok(false);
     }
-    replace_owner(session, meta, job, "owner = '', owner_name = ''", &of_job(job)).await?;
+    replace_owner(session, meta, job, "owner_id = '', owner_name = ''", &of_job(job)).await?;
     Ok(true)
 }
 
@@ -260,7 +266,7 @@ pub(crate) async fn replace_owner(
     rows: &str,
 ) -> Result<Epoch, Error> {
     let sql = format!(
-        "UPDATE {} SET epoch = LAST_INSERT_ID(epoch + 1), {values}, since = NOW(6) WHERE {rows}",
+        "UPDATE {} SET epoch = LAST_INSERT_ID(epoch + 1), {values}, acquired_at = NOW(6) WHERE {rows}",
         meta.table("fence")
     );
     let bumped = bump_with(session, meta, job, &sql).await?;

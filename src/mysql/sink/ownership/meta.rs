@@ -1,7 +1,7 @@
-//! The schema that peer keeps in every target: its name, its tables, their version (docs/algorithms/fenced-commit.md).
+//! The meta schema that peer keeps in every target: its tables and its version check (docs/algorithms/fenced-commit.md).
 //!
-//! `fence` goes through here before it touches a row. A schema that holds a table `fence` with the comment `peer-meta v1`, or one
-//! that marks a schema beside it, is never replicated, whatever its name. All tables are InnoDB: they must commit and roll back with the rows.
+//! The comment of the table `fence` identifies a meta schema and carries its version. Such a schema is never replicated, whatever its name.
+//! All tables are InnoDB, because they must commit and roll back with the rows.
 
 use crate::core::ids::JobId;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
@@ -9,39 +9,167 @@ use crate::mysql::error::Error;
 use crate::mysql::meta_schema::{FENCE_COMMENT, MARKS};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::sink::ownership::conflict_store;
-use crate::mysql::sink::ownership::fence;
 
-/// Content of the table `version`.
-const VERSION: u32 = 2;
-
-/// Columns that begin every table but `version`; a job's name is ASCII, `config` checked it.
-const JOB: &str = "job VARCHAR(64) CHARACTER SET ascii COLLATE ascii_bin NOT NULL, inc BIGINT UNSIGNED NOT NULL";
+/// The first columns of every table. `config` accepts only ASCII job names.
+const JOB: &str = "job VARCHAR(64) CHARACTER SET ascii COLLATE ascii_bin NOT NULL, incarnation BIGINT UNSIGNED NOT NULL";
 const NAME: &str = "VARCHAR(64) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
 const WORD: &str = "VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
+const SENTENCE: &str = "VARCHAR(1000) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
+const KEYWORD: &str = "VARCHAR(32) CHARACTER SET ascii COLLATE ascii_bin NOT NULL";
+const NUMBER: &str = "BIGINT UNSIGNED NOT NULL";
+const TIME: &str = "TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6)";
+const ASCII: &str = "MEDIUMTEXT CHARACTER SET ascii NOT NULL";
+const TEXT: &str = "MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL";
+const NULLABLE_TEXT: &str = "MEDIUMTEXT CHARACTER SET utf8mb4";
 
-/// A sentinel row in `progress`. A commit updates its job's row; if that is missing, the commit would insert one, and collides
-/// with the sentinel on `is_made`, which is NULL in all other rows.
-const ROW_OF_NO_JOB: &str = "(job, inc, is_made, seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, commit_us) \
-    VALUES ('', 0, 1, 18446744073709551615, 0, '', '', '', 0, '', 0)";
+/// The sentinel row in `progress`. A commit updates its job's row. If that row is missing, the commit tries to insert one, and collides
+/// with the sentinel on `sentinel_key`, which is NULL in all other rows.
+const SENTINEL_ROW: &str = "(job, incarnation, sentinel_key, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, \
+    source_commit_us) VALUES ('', 0, 1, 18446744073709551615, 0, '', '', '', 0, '', 0)";
 
-/// The column that holds the report of the continuous verification.
-pub(crate) const CONTINUOUS: &str = "continuous";
-const CONTINUOUS_COLUMN: &str = "continuous MEDIUMTEXT CHARACTER SET utf8mb4";
+struct MetaTable {
+    name: &'static str,
+    comment: &'static str,
+    /// The names and types of the columns after `JOB`.
+    columns: &'static [(&'static str, &'static str)],
+    key: &'static str,
+}
 
-/// The tables with a row per job, in the order in which a purge empties them: the fence goes last.
-pub const JOB_TABLES: [&str; 11] = [
-    "progress",
-    "acknowledged",
-    "session",
-    "copy",
-    "shape",
-    "ddl",
-    "conflict",
-    "verification",
-    "scope",
-    "beat",
-    "fence",
+/// Tables are created, and emptied by a purge, in this order: the fence goes last. `source::binlog::origin_mark` decodes `progress` by the
+/// position and type of its columns.
+const TABLES: [MetaTable; 11] = [
+    MetaTable {
+        name: "progress",
+        comment: "The source position that each job has committed",
+        columns: &[
+            ("sentinel_key", "TINYINT UNSIGNED UNIQUE"),
+            ("commit_seq", NUMBER),
+            ("epoch", NUMBER),
+            ("gtid_set", ASCII),
+            ("source_uuid", WORD),
+            ("binlog_file", WORD),
+            ("binlog_pos", NUMBER),
+            ("origin", "VARCHAR(1024) CHARACTER SET ascii NOT NULL"),
+            ("source_commit_us", NUMBER),
+            ("updated_at", TIME),
+        ],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "session",
+        comment: "The connections of each owner, which the next owner kills",
+        columns: &[
+            ("epoch", NUMBER),
+            ("connection_id", NUMBER),
+            ("lock_name", NAME),
+            ("connected_at", TIME),
+        ],
+        key: "job, incarnation, epoch, lock_name",
+    },
+    MetaTable {
+        name: "copy",
+        comment: "The progress of the initial copy of each table",
+        columns: &[
+            ("schema_name", NAME),
+            ("table_name", NAME),
+            ("state", KEYWORD),
+            ("existing_rows", KEYWORD),
+            ("start_gtid_set", ASCII),
+            ("last_key", ASCII),
+            ("rows_copied", NUMBER),
+            ("rows_estimate", "BIGINT UNSIGNED"),
+            ("ordinal", "INT UNSIGNED NOT NULL"),
+        ],
+        key: "job, incarnation, schema_name, table_name",
+    },
+    MetaTable {
+        name: "table_definition",
+        comment: "The definitions of the source tables at the committed position",
+        columns: &[
+            ("schema_name", NAME),
+            ("table_name", NAME),
+            ("commit_seq", NUMBER),
+            ("definition", TEXT),
+            ("ordinal", "INT UNSIGNED NOT NULL"),
+        ],
+        key: "job, incarnation, schema_name, table_name, commit_seq",
+    },
+    MetaTable {
+        name: "ddl_journal",
+        comment: "The last schema change of each job",
+        columns: &[
+            ("commit_seq", NUMBER),
+            ("gtid", WORD),
+            ("statement", TEXT),
+            ("state", "ENUM('intent','done') NOT NULL"),
+            ("before_hash", NAME),
+            ("after_hash", NAME),
+        ],
+        key: "job, incarnation, commit_seq",
+    },
+    MetaTable {
+        name: "conflict",
+        comment: "Conflicting rows and skipped transactions",
+        columns: &[
+            ("commit_seq", NUMBER),
+            ("number", "INT UNSIGNED NOT NULL"),
+            ("recorded_at", TIME),
+            ("schema_name", NAME),
+            ("table_name", NAME),
+            ("kind", KEYWORD),
+            ("row_key", SENTENCE),
+            ("source_change", TEXT),
+            ("target_rows", TEXT),
+            ("gtid", "VARCHAR(255) CHARACTER SET ascii COLLATE ascii_bin NOT NULL"),
+            ("binlog_file", WORD),
+            ("binlog_pos", NUMBER),
+            ("decision", KEYWORD),
+            ("author", WORD),
+            ("reason", SENTENCE),
+        ],
+        key: "job, incarnation, commit_seq, number",
+    },
+    MetaTable {
+        name: "verification",
+        comment: "The last reports of peer verify",
+        columns: &[("requested_report", NULLABLE_TEXT), ("continuous_report", NULLABLE_TEXT)],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "scope",
+        comment: "The tables, columns and filters that each job replicates",
+        columns: &[("definition", TEXT)],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "acknowledged",
+        comment: "Transactions of this server that the other site of a two-way pair has applied",
+        columns: &[("gtid_set", ASCII)],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "heartbeat",
+        comment: "The last heartbeat of an idle owner",
+        columns: &[("epoch", NUMBER), ("sent_at", TIME)],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "fence",
+        comment: FENCE_COMMENT,
+        columns: &[
+            ("cluster_id", NAME),
+            ("job_instance_id", NAME),
+            ("epoch", NUMBER),
+            ("owner_id", WORD),
+            ("owner_name", WORD),
+            ("owner_generation", NUMBER),
+            ("source_epoch", NUMBER),
+            ("source_peer_id", WORD),
+            ("acquired_at", TIME),
+            ("consecutive_crashes", "INT UNSIGNED NOT NULL DEFAULT 0"),
+        ],
+        key: "job, incarnation",
+    },
 ];
 
 /// Names the tables of one meta schema.
@@ -69,7 +197,10 @@ impl Meta {
         &self.schema
     }
 
-    /// The schema and its fence exist and are ours.
+    /// Returns whether the meta schema exists.
+    ///
+    /// # Errors
+    /// `Unsuitable` if its table `fence` belongs to an application, or to another version of the meta schema.
     pub async fn exists(&self, session: &mut Session) -> Result<bool, Error> {
         let comment: Option<String> = session
             .first(format!(
@@ -84,7 +215,9 @@ impl Meta {
                 object: format!("schema {} of the target", self.schema),
                 found: format!("a table `fence` with the comment `{comment}`"),
                 expected: format!("the comment `{FENCE_COMMENT}`, or no such table"),
-                fix: "set meta_schema of the sink to a schema that peer may have for itself".into(),
+                fix: "set meta_schema of the sink to a schema that only peer uses; if another version of peer created this one, run that \
+                      version, or purge its jobs with `peer purge JOB --target` and drop the schema"
+                    .into(),
             }),
         }
     }
@@ -96,66 +229,21 @@ impl Meta {
         Ok(ProtectedSchemas::of_job(&self.schema).with(found))
     }
 
-    /// Makes what is missing and checks the version. Needs no right to create when all is there.
+    /// Creates the schema unless it exists, in which case no CREATE privilege is needed.
     pub async fn ensure(&self, session: &mut Session) -> Result<(), Error> {
-        if !self.exists(session).await? {
-            self.create(session).await?;
-        }
-        let found: Option<u32> = session
-            .first(format!("SELECT version FROM {}", self.table("version")))
-            .await?;
-        if found == Some(VERSION) {
-            return self.upgrade(session).await;
-        }
-        Err(Error::Unsuitable {
-            object: format!("schema {} of the target", self.schema),
-            found: found.map_or("no version".into(), |version| format!("version {version}")),
-            expected: format!("version {VERSION}"),
-            fix: "run the peer version that made it, or `peer purge JOB --target` every job on this target and drop the schema"
-                .into(),
-        })
-    }
-
-    /// Tells a table of this version from one that an earlier version made.
-    pub async fn has_column(&self, session: &mut Session, table: &str, column: &str) -> Result<bool, Error> {
-        let sql = format!(
-            "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = {} AND table_name = '{table}' AND column_name = '{column}'",
-            quote::text(&self.schema)
-        );
-        Ok(session.first::<u64>(sql).await? == Some(1))
-    }
-
-    /// Gives what an earlier version made the columns and the table that it lacks.
-    async fn upgrade(&self, session: &mut Session) -> Result<(), Error> {
-        // These were added last: if they exist, the schema is up to date.
-        if self.has_column(session, "acknowledged", "gtid_set").await?
-            && self.has_column(session, "verification", CONTINUOUS).await?
-        {
+        if self.exists(session).await? {
             return Ok(());
         }
-        self.create_tables(session).await?;
-        let added: [(&str, &[&str]); 3] = [
-            ("conflict", &conflict_store::COLUMNS),
-            ("fence", &[fence::DEATHS_COLUMN]),
-            ("verification", &[CONTINUOUS_COLUMN]),
-        ];
-        for (table, columns) in added {
-            let last = columns.last().and_then(|column| column.split(' ').next()).unwrap_or_default();
-            if self.has_column(session, table, last).await? {
-                continue;
-            }
-            let columns: Vec<String> = columns.iter().map(|column| format!("ADD COLUMN {column}")).collect();
-            let sql = format!("ALTER TABLE {} {}", self.table(table), columns.join(", "));
-            match session.execute(sql).await {
-                // Another owner was faster.
-                Err(error) if error.server_code() == Some(1060) => {}
-                outcome => drop(outcome?),
-            }
-        }
-        Ok(())
+        self.create(session).await
     }
 
-    /// `fence` is made last: while it is missing, the next owner makes the rest again.
+    /// Returns the transaction that deletes all rows of a job.
+    pub(super) fn purge_statement(&self, job: &JobId) -> String {
+        let deletes = TABLES.map(|table| format!("DELETE FROM {} WHERE {}", self.table(table.name), of_job(job)));
+        format!("BEGIN; {}; COMMIT", deletes.join("; "))
+    }
+
+    /// `fence` is created last, so the next owner completes an interrupted attempt.
     async fn create(&self, session: &mut Session) -> Result<(), Error> {
         let exists: Option<String> = session
             .first(format!(
@@ -167,120 +255,37 @@ impl Meta {
             let sql = format!("CREATE SCHEMA IF NOT EXISTS {}", quote::identifier(&self.schema));
             session.execute(sql).await?;
         }
-        self.create_tables(session).await
-    }
-
-    async fn create_tables(&self, session: &mut Session) -> Result<(), Error> {
-        for (table, columns) in definitions() {
-            let comment = if table == "fence" { FENCE_COMMENT } else { "" };
+        for MetaTable {
+            name: table,
+            comment,
+            columns,
+            key,
+        } in TABLES
+        {
+            let columns = Vec::from_iter(columns.iter().map(|(name, kind)| format!("{name} {kind}"))).join(", ");
             let sql = format!(
-                "CREATE TABLE IF NOT EXISTS {} ({columns}) ENGINE=InnoDB COMMENT='{comment}'",
+                "CREATE TABLE IF NOT EXISTS {} ({JOB}, {columns}, PRIMARY KEY ({key})) ENGINE=InnoDB COMMENT='{comment}'",
                 self.table(table)
             );
             session.execute(sql).await?;
-            let first_row = match table {
-                "version" => format!("VALUES (1, {VERSION})"),
-                "progress" => ROW_OF_NO_JOB.to_owned(),
-                _ => continue,
-            };
-            session
-                .execute(format!("INSERT IGNORE INTO {} {first_row}", self.table(table)))
-                .await?;
+            if table == "progress" {
+                session
+                    .execute(format!("INSERT IGNORE INTO {} {SENTINEL_ROW}", self.table(table)))
+                    .await?;
+            }
         }
         Ok(())
     }
 }
 
-/// `job = … AND inc = …`.
+/// `job = … AND incarnation = …`.
 #[must_use]
 pub fn of_job(job: &JobId) -> String {
-    format!("job = {} AND inc = {}", quote::text(&job.name.0), job.incarnation)
+    format!("job = {} AND incarnation = {}", quote::text(&job.name.0), job.incarnation)
 }
 
 /// `'…', …`: the first two values of every row.
 #[must_use]
 pub fn job_values(job: &JobId) -> String {
     format!("{}, {}", quote::text(&job.name.0), job.incarnation)
-}
-
-fn definitions() -> Vec<(&'static str, String)> {
-    let key = "PRIMARY KEY (job, inc";
-    vec![
-        (
-            "version",
-            "one TINYINT UNSIGNED NOT NULL PRIMARY KEY, version INT UNSIGNED NOT NULL".into(),
-        ),
-        (
-            "progress",
-            format!(
-                "{JOB}, is_made TINYINT UNSIGNED UNIQUE, seq BIGINT UNSIGNED NOT NULL, epoch BIGINT UNSIGNED NOT NULL, gtid_set MEDIUMTEXT CHARACTER SET ascii NOT NULL, \
-                 source_uuid {WORD}, binlog_file {WORD}, binlog_pos BIGINT UNSIGNED NOT NULL, origin VARCHAR(1024) CHARACTER SET ascii \
-                 NOT NULL, commit_us BIGINT UNSIGNED NOT NULL, at TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6), {key})"
-            ),
-        ),
-        (
-            "session",
-            format!(
-                "{JOB}, epoch BIGINT UNSIGNED NOT NULL, conn_id BIGINT UNSIGNED NOT NULL, lock_name {NAME}, \
-                 connected_at TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6), {key}, epoch, lock_name)"
-            ),
-        ),
-        (
-            "copy",
-            format!(
-                "{JOB}, schema_name {NAME}, table_name {NAME}, range_no INT UNSIGNED NOT NULL, low MEDIUMTEXT CHARACTER SET ascii NOT NULL, \
-                 high MEDIUMTEXT CHARACTER SET ascii NOT NULL, cursor_key MEDIUMTEXT CHARACTER SET ascii NOT NULL, `rows` BIGINT UNSIGNED \
-                 NOT NULL, rows_estimate BIGINT UNSIGNED, state VARCHAR(16) CHARACTER SET ascii NOT NULL, ordinal INT UNSIGNED NOT NULL, \
-                 {key}, schema_name, table_name, range_no)"
-            ),
-        ),
-        (
-            "shape",
-            format!(
-                "{JOB}, schema_name {NAME}, table_name {NAME}, version BIGINT UNSIGNED NOT NULL, definition MEDIUMTEXT CHARACTER SET \
-                 utf8mb4 NOT NULL, ordinal INT UNSIGNED NOT NULL, {key}, schema_name, table_name, version)"
-            ),
-        ),
-        (
-            "ddl",
-            format!(
-                "{JOB}, seq BIGINT UNSIGNED NOT NULL, gtid {WORD}, statement MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL, \
-                 state ENUM('intent','done') NOT NULL, before_hash {NAME}, after_hash {NAME}, {key}, seq)"
-            ),
-        ),
-        (
-            "conflict",
-            format!(
-                "{JOB}, seq BIGINT UNSIGNED NOT NULL, number INT UNSIGNED NOT NULL, schema_name {NAME}, table_name {NAME}, \
-                 kind VARCHAR(32) CHARACTER SET ascii NOT NULL, incoming MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL, found MEDIUMTEXT \
-                 CHARACTER SET utf8mb4 NOT NULL, {}, {key}, seq, number)",
-                conflict_store::COLUMNS.join(", ")
-            ),
-        ),
-        (
-            "verification",
-            format!("{JOB}, report MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL, {CONTINUOUS_COLUMN}, {key})"),
-        ),
-        (
-            "scope",
-            format!("{JOB}, definition MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL, {key})"),
-        ),
-        (
-            "acknowledged",
-            format!("{JOB}, gtid_set MEDIUMTEXT CHARACTER SET ascii NOT NULL, {key})"),
-        ),
-        (
-            "beat",
-            format!("{JOB}, epoch BIGINT UNSIGNED NOT NULL, at TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6), {key})"),
-        ),
-        (
-            "fence",
-            format!(
-                "{JOB}, cluster_id {NAME}, life {NAME}, epoch BIGINT UNSIGNED NOT NULL, owner {WORD}, owner_name {WORD}, \
-                 boot BIGINT UNSIGNED NOT NULL, src_epoch BIGINT UNSIGNED NOT NULL, src_owner {WORD}, \
-                 since TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6), {}, {key})",
-                fence::DEATHS_COLUMN
-            ),
-        ),
-    ]
 }

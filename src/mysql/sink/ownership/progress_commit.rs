@@ -49,15 +49,17 @@ pub(crate) struct ProgressCommit {
 pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &ProgressCommit) -> String {
     let (seq, before) = (commit.seq, commit.seq.0 - 1);
     let seq_after = if IS_FENCED {
-        format!("IF(seq = {before} AND epoch = {epoch}, {seq}, {NO_NUMBER} + seq)")
+        format!("IF(commit_seq = {before} AND epoch = {epoch}, {seq}, {NO_NUMBER} + commit_seq)")
     } else {
         seq.to_string()
     };
     format!(
-        "INSERT INTO {} (job, inc, is_made, seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, commit_us, at) VALUES \
-         ({}, 1, {seq}, {epoch}, {}, {}, {}, {}, '{}', {}, NOW(6)) ON DUPLICATE KEY UPDATE seq = {seq_after}, epoch = VALUES(epoch), \
+        "INSERT INTO {} (job, incarnation, sentinel_key, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, \
+         source_commit_us, updated_at) VALUES ({}, 1, {seq}, {epoch}, {}, {}, {}, {}, '{}', {}, NOW(6)) \
+         ON DUPLICATE KEY UPDATE commit_seq = {seq_after}, epoch = VALUES(epoch), \
          gtid_set = VALUES(gtid_set), source_uuid = VALUES(source_uuid), binlog_file = VALUES(binlog_file), \
-         binlog_pos = VALUES(binlog_pos), origin = VALUES(origin), commit_us = VALUES(commit_us), at = VALUES(at)",
+         binlog_pos = VALUES(binlog_pos), origin = VALUES(origin), source_commit_us = VALUES(source_commit_us), \
+         updated_at = VALUES(updated_at)",
         meta.table("progress"),
         job_values(job),
         quote::text(&commit.executed),
@@ -72,7 +74,7 @@ pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit:
 /// The same statement, which also fails when the one before it did not affect `expected` rows.
 #[must_use]
 pub(crate) fn expecting(progress_statement: &str, expected: u64) -> String {
-    format!("{progress_statement}, inc = IF(ROW_COUNT() = {expected}, VALUES(inc), {NO_DOCUMENT})")
+    format!("{progress_statement}, incarnation = IF(ROW_COUNT() = {expected}, VALUES(incarnation), {NO_DOCUMENT})")
 }
 
 /// Returns statements that put the origin of a transaction into the binary log before its rows (docs/algorithms/two-way.md#rows). They insert a
@@ -82,8 +84,8 @@ pub(crate) fn front_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
     const NUMBER: &str = "(1 << 63 | CONNECTION_ID())";
     let (table, name) = (meta.table("progress"), quote::text(&job.name.0));
     format!(
-        "INSERT INTO {table} (job, inc, seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, commit_us) \
-         VALUES ({name}, {NUMBER}, 0, 0, '', '', '', 0, '{origin}', 0); DELETE FROM {table} WHERE job = {name} AND inc = {NUMBER}"
+        "INSERT INTO {table} (job, incarnation, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, source_commit_us) \
+         VALUES ({name}, {NUMBER}, 0, 0, '', '', '', 0, '{origin}', 0); DELETE FROM {table} WHERE job = {name} AND incarnation = {NUMBER}"
     )
 }
 

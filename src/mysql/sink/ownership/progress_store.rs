@@ -26,14 +26,14 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
     type Columns = (u64, String, String, String, u64);
     // Two owners may make the first one at once: the newer epoch stays, and the other's commits are refused.
     let sql = format!(
-        "INSERT INTO {} (job, inc, seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, commit_us) \
+        "INSERT INTO {} (job, incarnation, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, source_commit_us) \
          VALUES ({}, 0, {epoch}, '', '', '', 0, '', 0) ON DUPLICATE KEY UPDATE epoch = GREATEST(epoch, VALUES(epoch))",
         meta.table("progress"),
         job_values(job)
     );
     session.execute(sql).await?;
     let sql = format!(
-        "SELECT seq, gtid_set, source_uuid, binlog_file, binlog_pos FROM {} WHERE {} FOR UPDATE",
+        "SELECT commit_seq, gtid_set, source_uuid, binlog_file, binlog_pos FROM {} WHERE {} FOR UPDATE",
         meta.table("progress"),
         of_job(job)
     );
@@ -78,7 +78,7 @@ pub(crate) fn acknowledged_statement(meta: &Meta, job: &JobId, acknowledged: Opt
     }
 }
 
-/// What the tables and the copy were made with. `None` if nothing was made, or an earlier version did it.
+/// What the tables and the copy were made with. `None` if nothing was created yet.
 async fn read_scope(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<JobScope>, Error> {
     let sql = format!("SELECT definition FROM {} WHERE {}", meta.table("scope"), of_job(job));
     let Some(text) = session.first::<String>(sql).await? else {
@@ -90,24 +90,27 @@ async fn read_scope(session: &mut Session, meta: &Meta, job: &JobId) -> Result<O
 
 pub(crate) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
     let sql = format!(
-        "SELECT schema_name, table_name, cursor_key, `rows`, rows_estimate, state, low FROM {} WHERE {} ORDER BY ordinal",
+        "SELECT schema_name, table_name, last_key, rows_copied, rows_estimate, state, existing_rows, start_gtid_set FROM {} WHERE {} \
+         ORDER BY ordinal",
         meta.table("copy"),
         of_job(job)
     );
-    type Columns = (String, String, String, u64, Option<u64>, String, String);
+    type Columns = (String, String, String, u64, Option<u64>, String, String, String);
     let rows: Vec<Columns> = session.rows(sql).await?;
     rows.into_iter()
-        .map(|(schema, table, cursor, rows, rows_estimate, state, since)| {
-            let (known, cursor) = parse_cursor(&cursor).map_err(|found| session.unexpected(found, "a key in copy.cursor_key"))?;
+        .map(|(schema, table, cursor, rows, rows_estimate, state, old_rows, since)| {
+            let cursor = parse_key(&cursor).map_err(|found| session.unexpected(found, "a key in copy.last_key"))?;
             Ok(CopyRow {
                 table: TableName { schema, table },
                 cursor,
                 rows,
                 rows_estimate,
                 is_done: is_copied(&state),
-                lacks_indexes: matches!(state.as_str(), "bare" | "indexing"),
-                since: GtidSet::parse(&since).map_err(|error| session.unexpected(error.to_string(), "a GTID set in copy.low"))?,
-                old_rows: known.unwrap_or_else(|| old_rows(&state)),
+                lacks_indexes: matches!(state.as_str(), "copying_unindexed" | "indexing"),
+                since: GtidSet::parse(&since)
+                    .map_err(|error| session.unexpected(error.to_string(), "a GTID set in copy.start_gtid_set"))?,
+                old_rows: parse_old_rows(&old_rows)
+                    .ok_or_else(|| session.unexpected(old_rows, "a known value in copy.existing_rows"))?,
             })
         })
         .collect()
@@ -134,7 +137,7 @@ pub(crate) async fn lock_copied(session: &mut Session, meta: &Meta, job: &JobId,
 pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<TableSchema>, Error> {
     let sql = format!(
         "SELECT definition FROM {} WHERE {} ORDER BY ordinal",
-        meta.table("shape"),
+        meta.table("table_definition"),
         of_job(job)
     );
     let definitions: Vec<String> = session.rows_up_to(DEFINITIONS_BYTES_MAX, sql).await?;
@@ -146,21 +149,26 @@ pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId)
         .collect()
 }
 
-/// The state of a table that is being copied, or will be.
-fn open_state(old_rows: OldRows) -> &'static str {
+/// The value of `copy.existing_rows`.
+fn format_old_rows(old_rows: OldRows) -> &'static str {
     match old_rows {
-        OldRows::None => "open",
-        OldRows::Replaced => "replacing",
-        OldRows::Emptied => "emptying",
-        OldRows::Dropped => "dropping",
-        OldRows::Merged | OldRows::Published => "merging",
+        OldRows::None => "none",
+        OldRows::Replaced => "replace",
+        OldRows::Emptied => "truncate",
+        OldRows::Dropped => "drop",
+        OldRows::Merged | OldRows::Published => "merge",
     }
 }
 
-fn old_rows(state: &str) -> OldRows {
-    let all = [OldRows::Replaced, OldRows::Emptied, OldRows::Dropped, OldRows::Merged];
-    let found = all.into_iter().find(|old_rows| open_state(*old_rows) == state);
-    found.unwrap_or_default()
+fn parse_old_rows(text: &str) -> Option<OldRows> {
+    let all = [
+        OldRows::None,
+        OldRows::Replaced,
+        OldRows::Emptied,
+        OldRows::Dropped,
+        OldRows::Merged,
+    ];
+    all.into_iter().find(|old_rows| format_old_rows(*old_rows) == text)
 }
 
 /// Keeps what the tables and the copy are made with.
@@ -168,33 +176,34 @@ fn old_rows(state: &str) -> OldRows {
 pub(crate) fn scope_statement(meta: &Meta, job: &JobId, scope: &JobScope) -> String {
     let definition = serde_json::to_string(scope).expect("a scope has only text keys");
     format!(
-        "INSERT INTO {} (job, inc, definition) VALUES ({}, {}) ON DUPLICATE KEY UPDATE definition = VALUES(definition)",
+        "INSERT INTO {} (job, incarnation, definition) VALUES ({}, {}) ON DUPLICATE KEY UPDATE definition = VALUES(definition)",
         meta.table("scope"),
         job_values(job),
         quote::text(&definition)
     )
 }
 
-/// Puts a copy row in its place (`low` holds what it is copied since); affects 1 row when new, 2 when changed.
+/// Puts a copy row in its place; affects 1 row when new, 2 when changed.
 #[must_use]
 pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &CopyRow) -> String {
     let estimate = row.rows_estimate.map_or_else(|| "NULL".to_owned(), |rows| rows.to_string());
     let state = match (row.is_done, row.lacks_indexes) {
-        (false, false) => open_state(row.old_rows),
-        (false, true) => "bare",
+        (false, false) => "copying",
+        (false, true) => "copying_unindexed",
         (true, true) => "indexing",
         (true, false) => "done",
     };
     format!(
-        "INSERT INTO {} (job, inc, schema_name, table_name, range_no, low, high, cursor_key, `rows`, rows_estimate, state, ordinal) \
-         VALUES ({}, {}, {}, 0, {}, '', {}, {}, {estimate}, '{state}', {ordinal}) ON DUPLICATE KEY UPDATE cursor_key = VALUES(cursor_key), \
-         `rows` = VALUES(`rows`), state = VALUES(state)",
+        "INSERT INTO {} (job, incarnation, schema_name, table_name, state, existing_rows, start_gtid_set, last_key, rows_copied, \
+         rows_estimate, ordinal) VALUES ({}, {}, {}, '{state}', '{}', {}, {}, {}, {estimate}, {ordinal}) ON DUPLICATE KEY UPDATE \
+         state = VALUES(state), existing_rows = VALUES(existing_rows), last_key = VALUES(last_key), rows_copied = VALUES(rows_copied)",
         meta.table("copy"),
         job_values(job),
         quote::text(&row.table.schema),
         quote::text(&row.table.table),
+        format_old_rows(row.old_rows),
         quote::text(&row.since.to_string()),
-        quote::text(&format_cursor(row.old_rows, row.cursor.as_ref())),
+        quote::text(&format_key(row.cursor.as_ref())),
         row.rows
     )
 }
@@ -204,9 +213,9 @@ pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &Cop
 pub(crate) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, table: &TableSchema) -> String {
     let definition = serde_json::to_string(table).expect("a definition has only text keys");
     format!(
-        "INSERT INTO {} (job, inc, schema_name, table_name, version, definition, ordinal) VALUES ({}, {}, {}, {version}, {}, {ordinal}) \
-         ON DUPLICATE KEY UPDATE definition = VALUES(definition), ordinal = VALUES(ordinal)",
-        meta.table("shape"),
+        "INSERT INTO {} (job, incarnation, schema_name, table_name, commit_seq, definition, ordinal) \
+         VALUES ({}, {}, {}, {version}, {}, {ordinal}) ON DUPLICATE KEY UPDATE definition = VALUES(definition), ordinal = VALUES(ordinal)",
+        meta.table("table_definition"),
         job_values(job),
         quote::text(&table.name.schema),
         quote::text(&table.name.table),
@@ -222,7 +231,7 @@ pub(crate) fn replace_statements(meta: &Meta, job: &JobId, before: &Progress, af
     statements.extend(delete_statement(
         meta,
         job,
-        "shape",
+        "table_definition",
         tables.gone.iter().map(|table| &table.name),
     ));
     let copy = changed(&before.copy, &after.copy);
@@ -272,31 +281,11 @@ fn delete_statement<'a>(meta: &Meta, job: &JobId, of: &str, tables: impl Iterato
 #[must_use]
 pub(crate) fn heartbeat_statement(meta: &Meta, job: &JobId, epoch: Epoch) -> String {
     format!(
-        "INSERT INTO {} (job, inc, epoch, at) VALUES ({}, {epoch}, NOW(6)) ON DUPLICATE KEY UPDATE \
-         at = IF(VALUES(epoch) >= epoch, VALUES(at), at), epoch = GREATEST(epoch, VALUES(epoch))",
-        meta.table("beat"),
+        "INSERT INTO {} (job, incarnation, epoch, sent_at) VALUES ({}, {epoch}, NOW(6)) ON DUPLICATE KEY UPDATE \
+         sent_at = IF(VALUES(epoch) >= epoch, VALUES(sent_at), sent_at), epoch = GREATEST(epoch, VALUES(epoch))",
+        meta.table("heartbeat"),
         job_values(job)
     )
-}
-
-/// Formats a copy cursor, with the treatment of old rows before the key: `replacing:k68`. An older version cannot parse that and
-/// leaves the job to other peers. This is intended: it would keep rows that the source no longer has.
-fn format_cursor(old_rows: OldRows, key: Option<&Key>) -> String {
-    match old_rows {
-        OldRows::None => format_key(key),
-        old_rows => format!("{}:{}", open_state(old_rows), format_key(key)),
-    }
-}
-
-/// The key, and what becomes of old rows; `None` if the state alone tells that.
-fn parse_cursor(text: &str) -> Result<(Option<OldRows>, Option<Key>), String> {
-    let Some((state, key)) = text.split_once(':') else {
-        return Ok((None, parse_key(text)?));
-    };
-    match old_rows(state) {
-        OldRows::None => Err(format!("`{text}`")),
-        known => Ok((Some(known), parse_key(key)?)),
-    }
 }
 
 /// `68690a,ff`: hex per value, so that any bytes fit an ASCII column; empty: no key.
@@ -332,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_becomes_of_old_rows_comes_back_from_its_state() {
+    fn what_becomes_of_old_rows_comes_back_from_its_column() {
         for known in [
             OldRows::None,
             OldRows::Replaced,
@@ -340,19 +329,14 @@ mod tests {
             OldRows::Dropped,
             OldRows::Merged,
         ] {
-            assert_eq!(old_rows(open_state(known)), known);
-            let key = Some(Key(vec![b"h".to_vec()]));
-            let text = format_cursor(known, key.as_ref());
-            assert_eq!(parse_cursor(&text), Ok(((!known.is_none()).then_some(known), key)));
-            // What earlier versions read.
-            assert_eq!(parse_key(&text).is_ok(), known.is_none(), "{text}");
+            assert_eq!(parse_old_rows(format_old_rows(known)), Some(known));
         }
-        assert_eq!(old_rows("bare"), OldRows::None);
+        assert_eq!(parse_old_rows("other"), None);
     }
 
     #[test]
     fn a_cursor_that_is_not_a_key_is_refused() {
-        assert!(parse_key("12").is_err() && parse_key("kxy").is_err() && parse_cursor("other:k00").is_err());
+        assert!(parse_key("12").is_err() && parse_key("kxy").is_err());
     }
 
     proptest! {

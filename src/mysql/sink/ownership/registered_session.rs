@@ -39,7 +39,7 @@ pub(crate) async fn register(
         ));
     }
     let sql = format!(
-        "INSERT INTO {} (job, inc, epoch, conn_id, lock_name) VALUES ({}, (SELECT f.epoch FROM {} f WHERE {} AND f.epoch = {epoch} \
+        "INSERT INTO {} (job, incarnation, epoch, connection_id, lock_name) VALUES ({}, (SELECT f.epoch FROM {} f WHERE {} AND f.epoch = {epoch} \
          FOR SHARE), {}, {})",
         meta.table("session"),
         job_values(job),
@@ -58,7 +58,7 @@ pub(crate) async fn register(
 /// Forgets a session that was registered and is gone.
 pub(crate) async fn unregister(control: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch, conn_id: u32) -> Result<(), Error> {
     let sql = format!(
-        "DELETE FROM {} WHERE {} AND epoch = {epoch} AND conn_id = {conn_id}",
+        "DELETE FROM {} WHERE {} AND epoch = {epoch} AND connection_id = {conn_id}",
         meta.table("session"),
         of_job(job)
     );
@@ -120,7 +120,7 @@ pub(crate) async fn clear_older(
 
 async fn older_sessions(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Vec<u64>, Error> {
     let sql = format!(
-        "SELECT conn_id FROM {} WHERE {} AND epoch < {epoch} AND IS_USED_LOCK(lock_name) = conn_id",
+        "SELECT connection_id FROM {} WHERE {} AND epoch < {epoch} AND IS_USED_LOCK(lock_name) = connection_id",
         meta.table("session"),
         of_job(job)
     );

@@ -17,14 +17,12 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::conflict_store;
 use crate::mysql::sink::ownership::fence::{self, refuse_foreign, replace_owner};
-use crate::mysql::sink::ownership::meta::{CONTINUOUS, JOB_TABLES, Meta, of_job};
+use crate::mysql::sink::ownership::meta::{Meta, of_job};
 use crate::mysql::sink::ownership::progress_store;
 
 /// The server has no such table, or no such schema.
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
-
-/// The server has no table or no column for it: no version that keeps such reports was here.
-const NO_SUCH_REPORT: [u16; 3] = [1146, 1049, 1054];
+const NO_SUCH_COLUMN: u16 = 1054;
 
 /// Whose report of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +36,8 @@ pub enum ReportKind {
 impl ReportKind {
     fn column(self) -> &'static str {
         match self {
-            Self::Asked => "report",
-            Self::Continuous => CONTINUOUS,
+            Self::Asked => "requested_report",
+            Self::Continuous => "continuous_report",
         }
     }
 }
@@ -131,12 +129,9 @@ impl Ownership {
             self.meta.table("verification"),
             of_job(job)
         );
-        let report = match session.first::<Option<String>>(sql).await {
-            Err(error) if error.server_code().is_some_and(|code| NO_SUCH_REPORT.contains(&code)) => None,
-            report => report?,
-        };
+        let report = session.first::<Option<String>>(sql).await?;
         session.close().await;
-        Ok(report.flatten().filter(|report| !report.is_empty()))
+        Ok(report.flatten())
     }
 
     /// Keeps the report of a comparison, so that another peer can go on with it.
@@ -148,14 +143,9 @@ impl Ownership {
         fence::prepare_control(&mut session).await?;
         self.meta.ensure(&mut session).await?;
         let (column, text) = (kind.column(), quote::text(report));
-        // The other report may not be there yet.
-        let values = match kind {
-            ReportKind::Asked => format!("{text}, NULL"),
-            ReportKind::Continuous => format!("'', {text}"),
-        };
         let sql = format!(
             // Of a job that was purged meanwhile nothing is kept.
-            "INSERT INTO {} (job, inc, report, continuous) SELECT job, inc, {values} FROM {} WHERE {} ON DUPLICATE KEY UPDATE {column} = \
+            "INSERT INTO {} (job, incarnation, {column}) SELECT job, incarnation, {text} FROM {} WHERE {} ON DUPLICATE KEY UPDATE {column} = \
              VALUES({column})",
             self.meta.table("verification"),
             self.meta.table("fence"),
@@ -172,7 +162,7 @@ impl Ownership {
         };
         refuse_foreign(&found, &request.job, &request.cluster_id, &request.instance)?;
         let values = format!(
-            "owner = '', owner_name = {}",
+            "owner_id = '', owner_name = {}",
             quote::text(&format!("stop --fence on {}", request.owner_name))
         );
         let epoch = replace_owner(session, &self.meta, &request.job, &values, &rows_of(&found, &request.job)).await?;
@@ -187,7 +177,7 @@ impl Ownership {
             return Ok(None);
         }
         let values = format!(
-            "owner = '', owner_name = '', cluster_id = {}, life = {}",
+            "owner_id = '', owner_name = '', cluster_id = {}, job_instance_id = {}",
             quote::text(&request.cluster_id.0),
             quote::text(&request.instance.0)
         );
@@ -205,6 +195,10 @@ impl OwnershipStore for Ownership {
         // gone, and the owner would seem to have lost the fence.
         let row = match fence::read(&mut session, &self.meta, job).await {
             Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => None,
+            // The version check names the cause if the table belongs to another version of the meta schema.
+            Err(error) if error.server_code() == Some(NO_SUCH_COLUMN) => {
+                return self.meta.exists(&mut session).await.and(Err(error));
+            }
             read => read?,
         };
         session.close().await;
@@ -229,7 +223,7 @@ impl OwnershipStore for Ownership {
             return Ok(Vec::new());
         };
         let sql = format!(
-            "SELECT inc, life FROM {} WHERE job = {} AND inc < {} AND cluster_id = {} ORDER BY inc",
+            "SELECT incarnation, job_instance_id FROM {} WHERE job = {} AND incarnation < {} AND cluster_id = {} ORDER BY incarnation",
             self.meta.table("fence"),
             quote::text(&request.job.name.0),
             request.job.incarnation,
@@ -273,8 +267,7 @@ impl OwnershipStore for Ownership {
         self.meta.ensure(&mut session).await?;
         let is_there = fence::end_owner(&mut session, &self.meta, job).await?;
         if is_there {
-            let deletes = JOB_TABLES.map(|table| format!("DELETE FROM {} WHERE {}", self.meta.table(table), of_job(job)));
-            session.execute(format!("BEGIN; {}; COMMIT", deletes.join("; "))).await?;
+            session.execute(self.meta.purge_statement(job)).await?;
         }
         session.close().await;
         Ok(is_there)
@@ -296,7 +289,7 @@ pub async fn retire(session: &mut Session, meta_schema: &str, job: &JobId, insta
             session,
             &meta,
             job,
-            "owner = '', owner_name = 'peer switch'",
+            "owner_id = '', owner_name = 'peer switch'",
             &rows_of(&found, job),
         )
         .await?;
@@ -307,7 +300,7 @@ pub async fn retire(session: &mut Session, meta_schema: &str, job: &JobId, insta
 /// Returns a condition that matches the job's rows only as they were read, because somebody may have adopted them since.
 fn rows_of(found: &FenceRow, job: &JobId) -> String {
     format!(
-        "{} AND cluster_id = {} AND life = {}",
+        "{} AND cluster_id = {} AND job_instance_id = {}",
         of_job(job),
         quote::text(&found.cluster_id.0),
         quote::text(&found.instance.0)

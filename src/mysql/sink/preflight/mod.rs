@@ -140,7 +140,7 @@ async fn target_details(
 async fn tables_begun(session: &mut Session, spec: &JobSpec) -> BTreeSet<String> {
     let sql = format!(
         "SELECT LOWER(CONCAT(schema_name, '.', table_name, ' ', {TARGET_NAME})) FROM {} WHERE job = {}",
-        quote::qualified(spec.sink.meta_schema(), "shape"),
+        quote::qualified(spec.sink.meta_schema(), "table_definition"),
         quote::text(&spec.name.0)
     );
     // Without peer's own tables there is none.

@@ -40,7 +40,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants
 /// Registered sessions that still are there, and are another account's.
 async fn foreign(session: &mut Session, spec: &JobSpec) -> Result<Vec<String>, Error> {
     let sql = format!(
-        "SELECT conn_id FROM {} WHERE job = {} AND IS_USED_LOCK(lock_name) = conn_id",
+        "SELECT connection_id FROM {} WHERE job = {} AND IS_USED_LOCK(lock_name) = connection_id",
         quote::qualified(spec.sink.meta_schema(), "session"),
         quote::text(&spec.name.0)
     );

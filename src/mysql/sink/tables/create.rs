@@ -193,7 +193,7 @@ pub(crate) async fn drop_table(session: &mut Session, meta: &Meta, name: &TableN
     let mut names = vec![quote::table(name)];
     for marker in session.origin().marker_tables(session.connection_id()) {
         let marker = meta.table(&marker);
-        let sql = format!("CREATE TABLE IF NOT EXISTS {marker} (one INT PRIMARY KEY) ENGINE=InnoDB");
+        let sql = format!("CREATE TABLE IF NOT EXISTS {marker} (id INT PRIMARY KEY) ENGINE=InnoDB");
         session.execute(sql).await?;
         names.push(marker);
     }

@@ -1,7 +1,7 @@
 //! Target tables that several source tables write into, whether of one job or of several jobs with the same meta schema.
 //!
 //! `writer` asks when a job starts, and before anything that would remove all rows of a table. The answer relies on
-//! `peer_meta.shape`. Jobs with another meta schema and applications are not visible there; the job must declare them with
+//! `peer_meta.table_definition`. Jobs with another meta schema and applications are not visible there; the job must declare them with
 //! `merge = true`.
 
 use crate::core::ids::JobId;
@@ -72,7 +72,7 @@ pub(crate) async fn others(
         .collect();
     let sql = format!(
         "SELECT job, definition FROM {} WHERE job <> {} AND LOWER({TARGET_NAME}) = {} ORDER BY job, ordinal",
-        meta.table("shape"),
+        meta.table("table_definition"),
         quote::text(&job.name.0),
         quote::text(&target)
     );

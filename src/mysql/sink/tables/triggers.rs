@@ -64,7 +64,7 @@ pub(crate) async fn check(owner: &mut Owner, tables: &[TableName], are_dropped: 
         return Err(refused(&first.table, &triggers));
     }
     let sql = format!(
-        "CREATE TABLE IF NOT EXISTS {} (number BIGINT UNSIGNED NOT NULL AUTO_INCREMENT PRIMARY KEY, job VARCHAR(64) NOT NULL, at \
+        "CREATE TABLE IF NOT EXISTS {} (id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT PRIMARY KEY, job VARCHAR(64) NOT NULL, dropped_at \
          TIMESTAMP(6) NOT NULL DEFAULT CURRENT_TIMESTAMP(6), schema_name VARCHAR(64) NOT NULL, table_name VARCHAR(64) NOT NULL, \
          trigger_name VARCHAR(64) NOT NULL, sql_mode TEXT NOT NULL, definition MEDIUMTEXT NOT NULL) ENGINE=InnoDB CHARACTER SET utf8mb4 \
          COLLATE utf8mb4_bin",

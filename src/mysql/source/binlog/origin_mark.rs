@@ -32,17 +32,17 @@ pub(crate) static PROGRESS_TABLE: LazyLock<Arc<ScopeTable>> = LazyLock::new(|| {
     let text = |bytes_max| ColumnKind::VarChar { bytes_max };
     let columns = [
         ("job", text(64)),
-        ("inc", int(8)),
-        ("is_made", int(1)),
-        ("seq", int(8)),
+        ("incarnation", int(8)),
+        ("sentinel_key", int(1)),
+        ("commit_seq", int(8)),
         ("epoch", int(8)),
         ("gtid_set", ColumnKind::Text { length_bytes: 3 }),
         ("source_uuid", text(1020)),
         ("binlog_file", text(1020)),
         ("binlog_pos", int(8)),
         ("origin", text(1024)),
-        ("commit_us", int(8)),
-        ("at", ColumnKind::Timestamp { fsp: 6 }),
+        ("source_commit_us", int(8)),
+        ("updated_at", ColumnKind::Timestamp { fsp: 6 }),
     ];
     let columns = columns.into_iter().map(|(name, kind)| Column::new(name, kind)).collect();
     let schema = TableSchema::new(TableName::new("peer_meta", "progress"), columns, 2);
@@ -69,7 +69,7 @@ pub(crate) async fn read_progress(session: &mut Session, meta_schema: &str, job:
     let (table, job) = (quote::qualified(meta_schema, "progress"), quote::text(&job.0));
     match session
         .first::<String>(format!(
-            "SELECT gtid_set FROM {table} WHERE job = {job} AND seq > 0 ORDER BY inc DESC"
+            "SELECT gtid_set FROM {table} WHERE job = {job} AND commit_seq > 0 ORDER BY incarnation DESC"
         ))
         .await
     {
