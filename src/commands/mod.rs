@@ -10,6 +10,8 @@ pub mod cluster;
 pub mod error;
 pub(crate) mod help;
 pub(crate) mod http_request;
+#[cfg(test)]
+mod http_request_tests;
 pub mod inspect;
 pub mod job;
 pub mod job_change;
