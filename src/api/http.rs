@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use axum::body::{Bytes, to_bytes};
 use axum::extract::{ConnectInfo, DefaultBodyLimit, Extension, RawPathParams, RawQuery, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, get, on, post};
@@ -33,7 +33,7 @@ use crate::commands::arguments::{JOB_TEXT_BYTES_MAX, JobText};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::cluster::snapshot::RESTORE;
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::{HttpMethod, HttpRequest};
+use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::inspect::jobs::Jobs;
 use crate::commands::inspect::members::{MemberStanding, Members};
 use crate::commands::job_summary::JobPhase;
@@ -63,8 +63,8 @@ const OPEN: [&str; 2] = ["/v1/health", "/v1/ready"];
 
 const _: () = assert!(REQUESTS_MAX < CONNECTIONS_MAX);
 /// Paths of what is done with a job, and with a peer.
-const JOB_ACTION: &str = "/v1/jobs/{name}/{action}";
-const PEER_ACTION: &str = "/v1/members/{name}/{action}";
+const JOB_ACTION: &str = "/v1/jobs/{job}/{action}";
+const PEER_ACTION: &str = "/v1/members/{peer}/{action}";
 /// Where a connection becomes one with the shell, and the protocol that it asks for then.
 pub const SHELL_PATH: &str = "/v1/shell";
 /// See [`SHELL_PATH`]. No page of a browser can ask for it.
@@ -149,7 +149,8 @@ fn router(served: Served) -> Router {
             };
             run(&served, asking, place, read(&request)).await
         };
-        router = router.route(route.path, on(filter(route.method), handler));
+        let method = MethodFilter::try_from(route.method.clone()).expect("routes have standard methods");
+        router = router.route(route.path, on(method, handler));
     }
     let whole_requests = from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), serve_whole_requests);
     router
@@ -162,14 +163,6 @@ fn router(served: Served) -> Router {
         .with_state(served)
         // A link in a chat must open the page, and the page must load before anybody can sign in.
         .merge(page::routes().layer(whole_requests))
-}
-
-fn filter(method: HttpMethod) -> MethodFilter {
-    match method {
-        HttpMethod::Get => MethodFilter::GET,
-        HttpMethod::Post => MethodFilter::POST,
-        HttpMethod::Delete => MethodFilter::DELETE,
-    }
 }
 
 async fn run(served: &Served, asking: Asking, place: RequestPlace, command: Result<Command, CommandError>) -> Response {
@@ -317,11 +310,7 @@ impl ClusterGauges {
 async fn no_such_page(request: Request) -> Response {
     let path: String = request.uri().path().chars().take(PATH_CHARS_MAX).collect();
     let mut paths: Vec<String> = VITAL.iter().map(ToString::to_string).collect();
-    paths.extend(
-        Command::routes()
-            .iter()
-            .map(|(route, _)| route.path.replace("{name}", "NAME")),
-    );
+    paths.extend(Command::routes().iter().map(|(route, _)| route.path_with("NAME")));
     paths.sort();
     paths.dedup();
     refused(&CommandError::new(
@@ -347,7 +336,7 @@ async fn no_such_method(request: Request) -> Response {
     (StatusCode::METHOD_NOT_ALLOWED, Json(error)).into_response()
 }
 
-/// What can be done with a job or a peer has a path of its own; this is anything else.
+/// Fallback for unknown job and peer actions.
 async fn no_such_action(request: Request) -> Response {
     let path: String = request.uri().path().chars().take(PATH_CHARS_MAX).collect();
     let prefix = if path.starts_with("/v1/jobs") {
@@ -357,16 +346,14 @@ async fn no_such_action(request: Request) -> Response {
     }
     .replace("{action}", "");
     let routes = Command::routes();
-    let actions = routes.iter().filter(|(route, _)| route.method == HttpMethod::Post);
-    let actions: Vec<&str> = actions
-        .filter_map(|(route, _)| route.path.strip_prefix(prefix.as_str()))
-        .collect();
-    let example = format!("POST {}{}", prefix.replace("{name}", "NAME"), actions[0]);
+    let actions = routes.iter().filter(|(route, _)| route.method == Method::POST);
+    let actions = actions.filter_map(|(route, _)| Some((route, route.path.strip_prefix(prefix.as_str())?)));
+    let (routes, actions): (Vec<&Route>, Vec<&str>) = actions.unzip();
     refused(&CommandError::usage(
         &format!("path `{path}`"),
         "no such action",
         &actions.join(", "),
-        &example,
+        &routes[0].to_string(),
     ))
 }
 

@@ -21,7 +21,7 @@ use crate::cli::connection::{Duplex, Trust, connect, no_peer};
 use crate::cli::runtime::command_runtime;
 use crate::commands::PeerCommand;
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::{HttpMethod, HttpRequest};
+use crate::commands::http_request::HttpRequest;
 use crate::core::fault::Fault;
 use crate::core::printable::one_line;
 
@@ -87,11 +87,7 @@ impl Client {
     /// No peer answered (exit 3), or it refused (exit 1).
     pub fn ask(&self, request: &HttpRequest, time_max: Duration) -> Result<String, CommandError> {
         let limit = time_max + ANSWER_MARGIN;
-        let method = match request.route.method {
-            HttpMethod::Get => Method::GET,
-            HttpMethod::Post => Method::POST,
-            HttpMethod::Delete => Method::DELETE,
-        };
+        let method = request.route.method.clone();
         let asked = async {
             let (address, response) = self.send(method, &request.target(), &request.body, None).await?;
             let status = response.status();
@@ -112,7 +108,7 @@ impl Client {
     /// # Errors
     /// As [`Client::ask`].
     pub fn run<C: PeerCommand>(&self, command: &C) -> Result<C::Answer, CommandError> {
-        let json = self.ask(&command.to_request(), C::TIME_MAX)?;
+        let json = self.ask(&HttpRequest::of(command), C::TIME_MAX)?;
         serde_json::from_str(&json).map_err(|error| self.not_a_peer(&error.to_string()))
     }
 

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::cli::client::Client;
 use crate::cli::output::print_view;
 use crate::commands::AnswerText;
-use crate::commands::cluster::snapshot::{SnapshotAction, SnapshotAnswer, SnapshotCommand};
+use crate::commands::cluster::snapshot::{SaveSnapshot, SnapshotAction, SnapshotAnswer, SnapshotCommand};
 use crate::commands::error::CommandError;
 use crate::commands::text::{put, put_names};
 use crate::core::job::record::JobRecord;
@@ -30,7 +30,7 @@ pub(crate) fn run(client: &Client, command: &SnapshotCommand, is_json: bool) -> 
         SnapshotAction::Inspect { file } => print_view(&Contents::of(&decode(&read(file)?)?), is_json),
         SnapshotAction::Save(save) => {
             require_replaceable(&save.path)?;
-            let (text, snapshot) = fetch(client, command)?;
+            let (text, snapshot) = fetch(client, save)?;
             write(&save.path, &text).map_err(|error| unusable(&save.path, &error))?;
             print_view(&Contents::of(&snapshot), is_json);
         }
@@ -42,7 +42,7 @@ pub(crate) fn run(client: &Client, command: &SnapshotCommand, is_json: bool) -> 
             print_view(&client.run(&SnapshotCommand { action })?, is_json);
         }
         SnapshotAction::Agent { save, interval, retain } => loop {
-            let pause = match save_into(client, command, &save.path, retain.get()) {
+            let pause = match save_into(client, save, retain.get()) {
                 Ok(()) => *interval,
                 Err(error) if error.kind.may_pass() => {
                     terminal::talk_line(&error.to_string());
@@ -69,8 +69,9 @@ fn require_replaceable(path: &Path) -> Result<(), CommandError> {
     ))
 }
 
-fn save_into(client: &Client, command: &SnapshotCommand, folder: &Path, retain: usize) -> Result<(), CommandError> {
-    let (text, snapshot) = fetch(client, command)?;
+fn save_into(client: &Client, save: &SaveSnapshot, retain: usize) -> Result<(), CommandError> {
+    let folder = &save.path;
+    let (text, snapshot) = fetch(client, save)?;
     if snapshot.records().is_empty() {
         terminal::talk_line("nothing was saved: the cluster has no jobs");
         return Ok(());
@@ -106,8 +107,9 @@ fn prune(folder: &Path, prefix: &str, retain: usize) -> io::Result<()> {
 }
 
 /// Returns a new snapshot with the text that the peer sent, which keeps the fields of a newer version.
-fn fetch(client: &Client, command: &SnapshotCommand) -> Result<(String, ClusterSnapshot), CommandError> {
-    let SnapshotAnswer::Saved { snapshot: text } = client.run(command)? else {
+fn fetch(client: &Client, save: &SaveSnapshot) -> Result<(String, ClusterSnapshot), CommandError> {
+    let action = SnapshotAction::Save(save.clone());
+    let SnapshotAnswer::Saved { snapshot: text } = client.run(&SnapshotCommand { action })? else {
         return Err(client.not_a_peer("no snapshot"));
     };
     decode(&text).map(|snapshot| (text, snapshot))

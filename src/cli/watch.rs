@@ -12,6 +12,7 @@ use crate::cli::progress::ProgressDisplay;
 use crate::cli::runtime::command_runtime;
 use crate::commands::PeerCommand;
 use crate::commands::error::{CommandError, CommandErrorKind};
+use crate::commands::http_request::HttpRequest;
 use crate::commands::inspect::status::{Status, StatusView};
 use crate::commands::job::submit::SubmitView;
 use crate::commands::job_summary::JobPhase;
@@ -126,7 +127,7 @@ impl Watch<'_> {
         let client = self.client.clone();
         let job = JobName(self.submitted.name.clone());
         let asked = tokio::task::spawn_blocking(move || {
-            let json = client.ask(&Status { job }.to_request(), Status::TIME_MAX)?;
+            let json = client.ask(&HttpRequest::of(&Status { job }), Status::TIME_MAX)?;
             let view = serde_json::from_str(&json).map_err(|error| client.not_a_peer(&error.to_string()))?;
             Ok(HeardStatus { json, view })
         });

@@ -13,6 +13,7 @@ use crate::cli::client::Client;
 use crate::cli::runtime::command_runtime;
 use crate::commands::PeerCommand;
 use crate::commands::error::CommandError;
+use crate::commands::http_request::HttpRequest;
 use crate::commands::inspect::status::{Status, StatusView};
 use crate::commands::moment::span;
 use crate::commands::text::{UNKNOWN, WIDTH_DEFAULT, bytes, count, duration_ms, rate, table, wrapped};
@@ -76,7 +77,7 @@ async fn watch(client: &Client, job: &JobName, is_json: bool) -> Result<u8, Comm
 async fn ask(client: &Client, job: &JobName) -> Result<(String, StatusView), CommandError> {
     let (client, job) = (client.clone(), job.clone());
     let asked = tokio::task::spawn_blocking(move || {
-        let json = client.ask(&Status { job }.to_request(), Status::TIME_MAX)?;
+        let json = client.ask(&HttpRequest::of(&Status { job }), Status::TIME_MAX)?;
         let view = serde_json::from_str(&json).map_err(|error| client.not_a_peer(&error.to_string()))?;
         Ok((json, view))
     });

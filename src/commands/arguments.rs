@@ -1,10 +1,12 @@
 //! Arguments that several commands have: the name of a job, of a peer, of a table, and the text of a job.
 //!
-//! Read by clap and by `http_request` with the same functions, so that a wrong name is refused in the same words everywhere.
+//! clap and serde read them with the same functions, so that the command line, the shell and HTTP refuse the same values.
 
 use std::time::Duration;
 
 use clap::Args;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::commands::error::CommandError;
 use crate::config::cluster_rules::{LABEL_FORM, is_label};
@@ -20,6 +22,17 @@ pub const JOB_TEXT_BYTES_MAX: usize = 256 * 1024;
 
 /// Longest part of a wrong name that an error repeats.
 const SHOWN_CHARS_MAX: usize = 80;
+
+/// Reads a field of an HTTP request with the value parser of its command-line argument, for `#[serde(deserialize_with)]`.
+pub(crate) fn parse_field<'de, D: Deserializer<'de>, T>(
+    deserializer: D,
+    parse: fn(&str) -> Result<T, CommandError>,
+) -> Result<T, D::Error> {
+    parse(&String::deserialize(deserializer)?).map_err(|error| {
+        let describe = |fault: &Fault| format!("invalid {}: {}, expected {}", fault.object, fault.found, fault.expected);
+        D::Error::custom(String::from_iter(error.faults.0.first().map(describe)))
+    })
+}
 
 /// Reads the name of a job.
 ///
@@ -73,16 +86,19 @@ pub fn table_name(text: &str) -> Result<TableName, CommandError> {
 }
 
 /// The text of a job.toml, and where it comes from.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct JobText {
     /// The job.toml; - reads standard input. In the shell <<EOF, then the text and a line EOF
     #[arg(value_name = "FILE")]
+    #[serde(skip)]
     pub from: String,
     /// The text; empty until whoever read the arguments has read it too.
     #[arg(skip)]
     pub text: String,
     /// Source and target that count instead of those in the text, see `known_databases`.
     #[arg(skip)]
+    #[serde(skip)]
     databases: Option<Box<(DatabaseSpec, DatabaseSpec)>>,
 }
 

@@ -1,231 +1,394 @@
-//! A command as an HTTP request. The command line writes it, a peer reads it, and each command's file has both ways side by side.
+//! Converts any command to an HTTP request and back. `cli::client` sends the request, and `api::http` receives it.
 //!
-//! Knows paths, queries and bodies. Sending is left to `cli::client`, receiving to `listeners::http`.
+//! Serde turns a command's arguments into named fields, and its [`Route`] says where each field travels. HTTP callers can set every
+//! field that serde knows, so an option that only the command line handles needs `#[serde(skip)]`.
 
-use std::fmt::{Display, Write};
+use std::fmt::{self, Display};
 
-use axum::extract::Query;
-use axum::http::Uri;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use axum::http::Method;
+use serde::de::value::{MapAccessDeserializer, MapDeserializer};
+use serde::de::{Deserializer, Error, IntoDeserializer, MapAccess, Visitor};
+use serde_json::{Map, Value};
+use url::form_urlencoded;
 
+use crate::commands::PeerCommand;
 use crate::commands::arguments::{JobText, job_name, peer_name};
 use crate::commands::error::CommandError;
-use crate::core::ids::JobName;
 
-/// What a request does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HttpMethod {
-    /// Reads.
-    Get,
-    /// Acts.
-    Post,
-    /// Purges.
-    Delete,
-}
-
-/// Method and path of a request; `{name}` in the path stands for a job or a peer.
+/// One HTTP request that stands for a command. By default it takes no query and no body.
+///
+/// `{field}` in the path is that field of the command. `{job}` and `{peer}` must be valid names of a job and a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// What it does.
-    pub method: HttpMethod,
-    /// Where.
+    pub method: &'static Method,
     pub path: &'static str,
+    query: QueryUse,
+    body: BodyUse,
+    variant: Option<&'static str>,
+    flag: Option<&'static str>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum QueryUse {
+    Refused,
+    Ignored,
+    Fields,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BodyUse {
+    Ignored,
+    Text(&'static str),
+    Json(&'static str),
+    Fields { is_optional: bool },
 }
 
 impl Route {
-    /// `GET path`.
-    #[must_use]
-    pub const fn get(path: &'static str) -> Self {
+    const fn new(method: &'static Method, path: &'static str) -> Self {
         Self {
-            method: HttpMethod::Get,
+            method,
             path,
+            query: QueryUse::Refused,
+            body: BodyUse::Ignored,
+            variant: None,
+            flag: None,
         }
     }
 
-    /// `POST path`.
-    #[must_use]
-    pub const fn post(path: &'static str) -> Self {
-        Self {
-            method: HttpMethod::Post,
-            path,
+    pub(crate) const fn get(path: &'static str) -> Self {
+        Self::new(&Method::GET, path)
+    }
+
+    pub(crate) const fn post(path: &'static str) -> Self {
+        Self::new(&Method::POST, path)
+    }
+
+    pub(crate) const fn delete(path: &'static str) -> Self {
+        Self::new(&Method::DELETE, path)
+    }
+
+    /// The remaining fields are the query. Those that are `false` or `None` are not sent.
+    pub(crate) const fn query(mut self) -> Self {
+        self.query = QueryUse::Fields;
+        self
+    }
+
+    /// A query is ignored instead of refused.
+    pub(crate) const fn lenient(mut self) -> Self {
+        self.query = QueryUse::Ignored;
+        self
+    }
+
+    /// The remaining fields are a JSON object in the body.
+    pub(crate) const fn json(mut self) -> Self {
+        self.body = BodyUse::Fields { is_optional: false };
+        self
+    }
+
+    /// Like [`Self::json`], but an empty body counts as `{}`.
+    pub(crate) const fn optional_json(mut self) -> Self {
+        self.body = BodyUse::Fields { is_optional: true };
+        self
+    }
+
+    /// The body is this field, as plain text.
+    pub(crate) const fn text_body(mut self, field: &'static str) -> Self {
+        self.body = BodyUse::Text(field);
+        self
+    }
+
+    /// The body is this field, as JSON.
+    pub(crate) const fn json_body(mut self, field: &'static str) -> Self {
+        self.body = BodyUse::Json(field);
+        self
+    }
+
+    /// The route stands for this subcommand, and the fields are those of the subcommand.
+    pub(crate) const fn variant(mut self, name: &'static str) -> Self {
+        self.variant = Some(name);
+        self
+    }
+
+    /// The route stands for the command with this boolean field set.
+    pub(crate) const fn flag(mut self, field: &'static str) -> Self {
+        self.flag = Some(field);
+        self
+    }
+
+    fn path_field(&self) -> Option<&'static str> {
+        Some(self.path.split_once('{')?.1.split_once('}')?.0)
+    }
+
+    fn body_field(&self) -> Option<&'static str> {
+        match self.body {
+            BodyUse::Text(field) | BodyUse::Json(field) => Some(field),
+            BodyUse::Ignored | BodyUse::Fields { .. } => None,
         }
     }
 
-    /// `DELETE path`.
-    #[must_use]
-    pub const fn delete(path: &'static str) -> Self {
-        Self {
-            method: HttpMethod::Delete,
-            path,
+    /// The path with `name` in place of its parameter.
+    pub(crate) fn path_with(&self, name: &str) -> String {
+        match self.path_field() {
+            Some(field) => self.path.replace(&format!("{{{field}}}"), name),
+            None => self.path.to_owned(),
         }
+    }
+
+    /// The request for a serialized command; `None` if the route does not stand for it.
+    fn request(self, command: &Value) -> Option<HttpRequest> {
+        let arguments = match self.variant {
+            Some(variant) if command == variant => &Value::Null,
+            Some(variant) => command.get(variant)?,
+            None => command,
+        };
+        if self.flag.is_some_and(|flag| arguments[flag] != true) {
+            return None;
+        }
+        let mut fields = arguments.as_object().cloned().unwrap_or_default();
+        let mut take = |field| fields.remove(field).filter(|value| !value.is_null());
+        let name = self
+            .path_field()
+            .map_or(Some(String::new()), |field| take(field).map(plain))?;
+        let body = match self.body {
+            BodyUse::Ignored => String::new(),
+            BodyUse::Text(field) => plain(take(field)?),
+            BodyUse::Json(field) => take(field)?.to_string(),
+            BodyUse::Fields { .. } => Value::from(std::mem::take(&mut fields)).to_string(),
+        };
+        let query = if self.flag.is_some() {
+            String::new()
+        } else {
+            query_of(fields)
+        };
+        debug_assert!(
+            query.is_empty() || self.query == QueryUse::Fields,
+            "{self} cannot carry {query}"
+        );
+        Some(HttpRequest {
+            route: self,
+            name,
+            query,
+            body: body.into(),
+        })
     }
 }
 
 impl Display for Route {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let method = match self.method {
-            HttpMethod::Get => "GET",
-            HttpMethod::Post => "POST",
-            HttpMethod::Delete => "DELETE",
-        };
-        write!(f, "{method} {}", self.path.replace("{name}", "NAME"))
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.method, self.path_with("NAME"))
     }
 }
 
-/// One request.
+/// A value as text, without the quotes of a JSON string.
+fn plain(value: Value) -> String {
+    match value {
+        Value::String(text) => text,
+        other => other.to_string(),
+    }
+}
+
+fn query_of(fields: Map<String, Value>) -> String {
+    let set = fields
+        .into_iter()
+        .filter(|(_, value)| !matches!(value, Value::Null | Value::Bool(false)));
+    let pairs = set.map(|(field, value)| (field, plain(value)));
+    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpRequest {
-    /// Method and path.
     pub route: Route,
-    /// What stands for `{name}`; empty if the path has none.
+    /// The parameter of the path; empty if the path has none.
     pub name: String,
     /// What follows `?`.
     pub query: String,
-    /// The body; empty if there is none.
     pub body: Vec<u8>,
 }
 
-/// Writing one.
 impl HttpRequest {
-    /// A request without a query and a body.
-    #[must_use]
-    pub fn new(route: Route, name: &str) -> Self {
-        Self {
-            route,
-            name: name.to_owned(),
-            query: String::new(),
-            body: Vec::new(),
+    /// The request on the first route that stands for the command.
+    pub(crate) fn of<C: PeerCommand>(command: &C) -> Self {
+        let fields = serde_json::to_value(command).expect("the arguments of a command that is sent serialize");
+        let request = C::ROUTES.iter().find_map(|route| route.request(&fields));
+        request.expect("every form of a command has a route")
+    }
+
+    /// The path and the query.
+    pub(crate) fn target(&self) -> String {
+        let separator = if self.query.is_empty() { "" } else { "?" };
+        format!("{}{separator}{}", self.route.path_with(&self.name), self.query)
+    }
+
+    /// The command for which the request stands.
+    ///
+    /// # Errors
+    /// A parameter is unknown, missing, repeated or invalid.
+    pub(crate) fn command<C: PeerCommand>(&self) -> Result<C, CommandError> {
+        C::deserialize(self.arguments(C::ROUTES)?).map_err(|error| self.refusal(error))
+    }
+
+    fn arguments(&self, routes: &[Route]) -> Result<Input, CommandError> {
+        let route = self.route;
+        let mut fields = self.parameters()?;
+        // Otherwise `POST /v1/leave?peer=…` would be a second, unchecked form of `POST /v1/members/…/leave`.
+        let siblings = routes.iter().filter(|other| other.variant == route.variant);
+        let mut reserved = siblings.flat_map(|other| [other.path_field(), other.body_field()]).flatten();
+        if let Some(field) = reserved.find(|field| fields.iter().any(|(name, _)| name == field)) {
+            return Err(self.refusal(format!("unknown field `{field}`")));
         }
-    }
-
-    /// The same with `key=value` in the query. Neither may hold a character that a query must escape.
-    #[must_use]
-    pub fn with(mut self, key: &str, value: impl Display) -> Self {
-        let separator = if self.query.is_empty() { "" } else { "&" };
-        let _ = write!(self.query, "{separator}{key}={value}");
-        self
-    }
-
-    /// The same with `key=true` in the query, if it is true.
-    #[must_use]
-    pub fn with_flag(self, key: &str, is_set: bool) -> Self {
-        if is_set { self.with(key, true) } else { self }
-    }
-
-    /// The same with this body.
-    #[must_use]
-    pub fn with_body(self, body: &str) -> Self {
-        Self {
-            body: body.as_bytes().to_vec(),
-            ..self
+        match route.path_field() {
+            Some("job") => drop(job_name(&self.name)?),
+            Some("peer") => drop(peer_name(&self.name)?),
+            _ => {}
         }
+        let placed = [
+            route.path_field().map(|field| (field, Input::Text(self.name.clone()))),
+            route.flag.map(|field| (field, Input::Json(true.into()))),
+            self.body_field()?,
+        ];
+        fields.extend(placed.into_iter().flatten().map(|(field, value)| (field.to_owned(), value)));
+        Ok(Input::Fields(match route.variant {
+            Some(variant) => vec![(variant.to_owned(), Input::Fields(fields))],
+            None => fields,
+        }))
     }
 
-    /// The same with this value as a JSON body.
-    #[must_use]
-    pub fn with_json(self, body: &impl Serialize) -> Self {
-        self.with_body(&serde_json::to_string(body).expect("arguments have only text keys"))
+    /// The fields that the caller names: those in the query, and those of a JSON object in the body.
+    fn parameters(&self) -> Result<Vec<(String, Input)>, CommandError> {
+        let pairs = form_urlencoded::parse(self.query.as_bytes()).into_owned();
+        let mut fields = match self.route.query {
+            QueryUse::Refused if !self.query.is_empty() => return Err(self.refusal(format!("the query `?{}`", self.query))),
+            QueryUse::Refused | QueryUse::Ignored => Vec::new(),
+            QueryUse::Fields => pairs.map(|(field, value)| (field, Input::Text(value))).collect(),
+        };
+        if let BodyUse::Fields { is_optional } = self.route.body
+            && !(is_optional && self.body.is_empty())
+        {
+            let mut json = serde_json::Deserializer::from_slice(&self.body);
+            let read = json.deserialize_map(JsonFields(&mut fields)).and_then(|()| json.end());
+            read.map_err(|error| self.refusal(format!("an invalid JSON body: {error}")))?;
+        }
+        Ok(fields)
     }
 
-    /// The path and the query, as they stand in the request.
-    #[must_use]
-    pub fn target(&self) -> String {
-        let path = self.route.path.replace("{name}", &self.name);
-        if self.query.is_empty() {
-            path
-        } else {
-            format!("{path}?{}", self.query)
+    fn body_field(&self) -> Result<Option<(&'static str, Input)>, CommandError> {
+        Ok(match self.route.body {
+            BodyUse::Text(field) => {
+                let text = std::str::from_utf8(&self.body).map_err(|error| JobText::unfit("body", error.to_string()))?;
+                Some((field, Input::Text(text.to_owned())))
+            }
+            BodyUse::Json(field) => {
+                let json = serde_json::from_slice(&self.body);
+                let json = json.map_err(|error| self.refusal(format!("an invalid JSON body: {error}")))?;
+                Some((field, Input::Json(json)))
+            }
+            BodyUse::Ignored | BodyUse::Fields { .. } => None,
+        })
+    }
+
+    fn refusal(&self, found: impl Display) -> CommandError {
+        let expected = match (self.route.query, self.route.body) {
+            (QueryUse::Fields, _) => "the arguments of the command in the query",
+            (_, BodyUse::Ignored) => "a valid path and no query",
+            (_, BodyUse::Text(_)) => "the arguments of the command as text in the body",
+            (_, BodyUse::Json(_) | BodyUse::Fields { .. }) => "the arguments of the command as JSON in the body",
+        };
+        let fix = "see docs/http.md for the request, and `peer help COMMAND` for its arguments";
+        CommandError::usage(&self.route.to_string(), &found.to_string(), expected, fix)
+    }
+}
+
+/// Collects the fields of a JSON object. Unlike a `Value`, it keeps a repeated field, which the command then refuses.
+struct JsonFields<'a>(&'a mut Vec<(String, Input)>);
+
+impl<'de> Visitor<'de> for JsonFields<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        while let Some((field, value)) = map.next_entry()? {
+            self.0.push((field, Input::Json(value)));
+        }
+        Ok(())
+    }
+}
+
+/// The parts of a request as one input for serde. `serde_urlencoded` and `serde_json` each read only one part.
+enum Input {
+    /// From the path, the query or a plain body. Only the field's type tells whether `123` is a number or a name.
+    Text(String),
+    Json(Value),
+    Fields(Vec<(String, Input)>),
+}
+
+impl Input {
+    fn deserialize_scalar<'de, V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
+        match self {
+            Self::Text(text) => match serde_json::from_str(&text) {
+                Ok(value @ (Value::Bool(_) | Value::Number(_))) => value.deserialize_any(visitor),
+                _ => Err(Error::invalid_value(serde::de::Unexpected::Str(&text), &visitor)),
+            },
+            other => other.deserialize_any(visitor),
         }
     }
 }
 
-/// Reading one.
-impl HttpRequest {
-    /// The job in the path.
-    ///
-    /// # Errors
-    /// No job can be called so.
-    pub fn job(&self) -> Result<JobName, CommandError> {
-        job_name(&self.name)
-    }
+impl<'de> Deserializer<'de> for Input {
+    type Error = serde_json::Error;
 
-    /// The peer in the path.
-    ///
-    /// # Errors
-    /// No peer can be called so.
-    pub fn peer(&self) -> Result<String, CommandError> {
-        peer_name(&self.name)
-    }
-
-    /// The job in the path of a command that has no other argument.
-    ///
-    /// # Errors
-    /// No job can be called so, or there is a query.
-    pub fn only_job(&self) -> Result<JobName, CommandError> {
-        self.no_query()?;
-        self.job()
-    }
-
-    /// The peer in the path of a command that has no other argument.
-    ///
-    /// # Errors
-    /// No peer can be called so, or there is a query.
-    pub fn only_peer(&self) -> Result<String, CommandError> {
-        self.no_query()?;
-        self.peer()
-    }
-
-    /// The query; `example` shows one, for the error.
-    ///
-    /// # Errors
-    /// The query has another key, lacks one or has a value that does not fit.
-    pub fn query<T: DeserializeOwned>(&self, example: &str) -> Result<T, CommandError> {
-        let refused = |found: String| {
-            let fix = format!("{}{example}", self.route);
-            CommandError::usage("query", &found, &format!("a query such as `{example}`"), &fix)
-        };
-        let uri: Uri = format!("/?{}", self.query)
-            .parse()
-            .map_err(|error: axum::http::uri::InvalidUri| refused(error.to_string()))?;
-        let Query(query) = Query::try_from_uri(&uri).map_err(|error| refused(error.body_text()))?;
-        Ok(query)
-    }
-
-    /// Refuses a query, for a command that has none.
-    fn no_query(&self) -> Result<(), CommandError> {
-        if self.query.is_empty() {
-            return Ok(());
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
+        match self {
+            Self::Text(text) => visitor.visit_string(text),
+            Self::Json(value) => value.deserialize_any(visitor),
+            Self::Fields(fields) => visitor.visit_map(MapDeserializer::new(fields.into_iter())),
         }
-        Err(CommandError::usage(
-            "query",
-            &format!("`?{}`", self.query),
-            "none",
-            &self.route.to_string(),
-        ))
     }
 
-    /// The body as the text of a job.
-    ///
-    /// # Errors
-    /// It is not UTF-8.
-    pub fn job_text(&self) -> Result<JobText, CommandError> {
-        let text = String::from_utf8(self.body.clone()).map_err(|error| JobText::unfit("body", error.to_string()))?;
-        Ok(JobText::of(text))
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
+        self.deserialize_scalar(visitor)
     }
 
-    /// The body as JSON; `example` shows one, for the error.
-    ///
-    /// # Errors
-    /// The body does not fit, or there is a query.
-    pub fn json<T: DeserializeOwned>(&self, example: &str) -> Result<T, CommandError> {
-        self.no_query()?;
-        serde_json::from_slice(&self.body).map_err(|error| self.unfit_body(&error.to_string(), example))
+    fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
+        self.deserialize_scalar(visitor)
     }
 
-    /// An error about the body.
-    #[must_use]
-    pub fn unfit_body(&self, found: &str, expected: &str) -> CommandError {
-        CommandError::usage("body", found, expected, &format!("{} with such a body", self.route))
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
+        match self {
+            Self::Json(Value::Null) => visitor.visit_none(),
+            Self::Fields(fields) if fields.is_empty() => visitor.visit_none(),
+            other => visitor.visit_some(other),
+        }
+    }
+
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> serde_json::Result<V::Value> {
+        visitor.visit_unit()
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> serde_json::Result<V::Value> {
+        match self {
+            Self::Text(text) => visitor.visit_enum(text.into_deserializer()),
+            Self::Json(value) => value.deserialize_enum("", &[], visitor),
+            Self::Fields(fields) => visitor.visit_enum(MapAccessDeserializer::new(MapDeserializer::new(fields.into_iter()))),
+        }
+    }
+
+    serde::forward_to_deserialize_any! {
+        i8 i16 i32 i64 u8 u16 u32 f32 f64 char str string bytes byte_buf newtype_struct seq tuple tuple_struct map struct
+        identifier ignored_any
+    }
+}
+
+impl IntoDeserializer<'_, serde_json::Error> for Input {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
     }
 }

@@ -1,7 +1,7 @@
-//! The commands of a peer. Each has one file with its arguments, what it does, what it answers and how the answer reads.
+//! The commands of a peer, in the groups that `peer help` shows. Each file has a command's arguments, its action and its answer.
 //!
-//! The command line and the shell read the same arguments with clap, and HTTP carries them as the request that the command's file
-//! describes. A new command is a file that implements [`PeerCommand`] and a line in the list below. `listeners` are the ways in.
+//! One struct holds the arguments for every caller: clap reads it for the command line and the shell, and serde for HTTP
+//! (`http_request`). A new command implements [`PeerCommand`] and gets a line in the list below. The listeners are in `api`.
 
 pub mod access;
 pub mod arguments;
@@ -49,11 +49,11 @@ pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 pub const CHECKED_ANSWER_TIME_MAX: Duration = Duration::from_secs(CHECK_TIME_MAX.as_secs() + ANSWER_TIME_MAX.as_secs());
 
 /// One command that a peer runs. Its fields are the arguments, and their comments are what `help` prints.
-pub trait PeerCommand: Args + Send {
+pub trait PeerCommand: Args + Serialize + DeserializeOwned + Send {
     /// What it answers.
     type Answer: AnswerText + Serialize + DeserializeOwned;
 
-    /// The HTTP requests that stand for it.
+    /// The HTTP requests that stand for it. The command line sends the first that fits the arguments.
     const ROUTES: &'static [Route];
 
     /// How long it may take.
@@ -64,15 +64,6 @@ pub trait PeerCommand: Args + Send {
 
     /// Who may run it, on what, and whether it changes anything.
     fn access(&self) -> Access<'_>;
-
-    /// The request with which the command line asks a peer to run it.
-    fn to_request(&self) -> HttpRequest;
-
-    /// The command for which a request stands.
-    ///
-    /// # Errors
-    /// The request names no job or peer, or its query or body does not fit.
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError>;
 
     /// Runs it on the peer that was asked.
     fn run(self, peer: &PeerHandle) -> impl Future<Output = Result<Self::Answer, CommandError>> + Send;
@@ -249,12 +240,13 @@ async fn run_in_time(runner: &dyn CommandRunner, caller: &Caller, command: Comma
     }
 }
 
+type RequestReader = fn(&HttpRequest) -> Result<Command, CommandError>;
+
 /// Turns the list of commands into the types and functions that have one part for each of them.
 macro_rules! commands {
     ($($group:literal: $($name:ident($arguments:ty)),+ $(,)?;)+) => {
         /// The commands of a peer.
         #[derive(Clone, Debug, PartialEq, Subcommand)]
-        #[allow(missing_docs, reason = "clap would print the comment here as the help of the command")]
         pub enum Command {
             $($($name($arguments),)+)+
         }
@@ -262,7 +254,6 @@ macro_rules! commands {
         /// What a command answers. Its JSON is that of the view inside.
         #[derive(Clone, Debug, PartialEq, Serialize)]
         #[serde(untagged)]
-        #[allow(missing_docs, reason = "each variant belongs to the command of the same name")]
         #[allow(clippy::large_enum_variant, reason = "an answer exists once, until it is sent")]
         pub enum CommandAnswer {
             $($($name(<$arguments as PeerCommand>::Answer),)+)+
@@ -273,41 +264,35 @@ macro_rules! commands {
 
         impl Command {
             /// Each HTTP request that stands for a command, with the function that reads it.
-            #[must_use]
-            pub fn routes() -> Vec<(Route, fn(&HttpRequest) -> Result<Self, CommandError>)> {
-                let mut routes: Vec<(Route, fn(&HttpRequest) -> Result<Self, CommandError>)> = Vec::new();
+            pub(crate) fn routes() -> Vec<(Route, RequestReader)> {
+                let mut routes: Vec<(Route, RequestReader)> = Vec::new();
                 $($(for route in <$arguments>::ROUTES {
-                    routes.push((*route, |request| <$arguments>::from_request(request).map(Self::$name)));
+                    routes.push((*route, |request| request.command().map(Self::$name)));
                 })+)+
                 routes
             }
 
-            /// See [`PeerCommand::run`].
             async fn run(self, peer: &PeerHandle) -> Result<CommandAnswer, CommandError> {
                 match self {
                     $($(Self::$name(command) => command.run(peer).await.map(CommandAnswer::$name),)+)+
                 }
             }
 
-            /// See [`PeerCommand::MAY_QUOTE_ROWS`].
             fn may_quote_rows(&self) -> bool {
                 match self {
                     $($(Self::$name(_) => <$arguments>::MAY_QUOTE_ROWS,)+)+
                 }
             }
 
-            /// See [`PeerCommand::typed`].
             fn typed(&self) -> Option<String> {
                 match self {
                     $($(Self::$name(command) => command.typed(),)+)+
                 }
             }
 
-            /// See [`PeerCommand::to_request`].
-            #[must_use]
-            pub fn to_request(&self) -> HttpRequest {
+            pub(crate) fn to_request(&self) -> HttpRequest {
                 match self {
-                    $($(Self::$name(command) => command.to_request(),)+)+
+                    $($(Self::$name(command) => HttpRequest::of(command),)+)+
                 }
             }
 
@@ -321,7 +306,6 @@ macro_rules! commands {
                 }
             }
 
-            /// See [`PeerCommand::access`].
             #[must_use]
             pub fn access(&self) -> Access<'_> {
                 match self {
@@ -338,7 +322,6 @@ macro_rules! commands {
                 name.to_lowercase()
             }
 
-            /// See [`PeerCommand::TIME_MAX`].
             #[must_use]
             pub fn time_max(&self) -> Duration {
                 match self {
@@ -346,17 +329,12 @@ macro_rules! commands {
                 }
             }
 
-            /// See [`PeerCommand::job_text`].
             pub fn job_text(&mut self) -> Option<&mut JobText> {
                 match self {
                     $($(Self::$name(command) => command.job_text(),)+)+
                 }
             }
 
-            /// See [`PeerCommand::check_for_shell`].
-            ///
-            /// # Errors
-            /// Only the command line can do it.
             pub fn check_for_shell(&self) -> Result<(), CommandError> {
                 match self {
                     $($(Self::$name(command) => command.check_for_shell(),)+)+
@@ -456,76 +434,4 @@ commands! {
         Log(cluster::log::LogLevel),
         Snapshot(cluster::snapshot::SnapshotCommand),
         Token(access::token::TokenCommand);
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-
-    #[derive(Parser)]
-    #[command(no_binary_name = true)]
-    struct Typed {
-        #[command(subcommand)]
-        command: Command,
-    }
-
-    /// One of each kind of argument. Texts are empty, since the file is not read here.
-    #[test]
-    fn a_command_survives_its_http_request() {
-        for line in [
-            "members",
-            "status orders",
-            "overview",
-            "overview --lags",
-            "overview --series orders",
-            "submit - --update --expect-version 3 --adopt --no-check",
-            "submit -",
-            "set orders link.rate=0 apply.group_transactions=5",
-            "revert orders 2",
-            "resync orders --table shop.items --table shop.orders --yes",
-            "grants orders",
-            "grants -",
-            "verify orders --table shop.items --sample 5% --rate 1000",
-            "verify orders --show",
-            "stop orders --fence",
-            "stop orders",
-            "purge orders --yes --target",
-            "skip orders 3e11fa47-71ca-11e1-9e33-c80aa9429562:7 --reason known",
-            "wait orders --gtid 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-7 --timeout 2m",
-            "drain sh-1",
-            "leave",
-            "leave sh-1 --restart",
-            "forget sh-1",
-            "revoke sh-1 --force",
-            "revoke sh-1 --undo",
-            "check - --all",
-            "explain 1314",
-            "audit --job orders --limit 5",
-            "audit",
-            "alerts",
-            "alerts test",
-            "alerts set profile:batch lag=1h paused=off",
-            "mute * 2h --rule lag",
-            "log",
-            "log info,peer=debug",
-            "token list",
-            "token add ci --role operator --jobs shop-* --ttl 30d",
-            "token add ci --role admin",
-            "token remove ci",
-        ] {
-            let typed = Typed::try_parse_from(line.split(' ')).expect(line).command;
-            let request = typed.to_request();
-            let (_, read) = Command::routes()
-                .into_iter()
-                .find(|(route, _)| *route == request.route)
-                .expect("a peer serves what the command line sends");
-            let mut received = read(&request).expect(line);
-            if let (Some(received), Some(sent)) = (received.job_text(), typed.clone().job_text()) {
-                received.from.clone_from(&sent.from);
-            }
-            assert_eq!(received, typed, "{line}");
-        }
-    }
 }

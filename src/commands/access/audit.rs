@@ -9,7 +9,7 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::audit::AuditEntry;
 use crate::core::access::role::Role;
@@ -21,7 +21,7 @@ const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
 
 /// Who changed what, from where and why
-#[derive(Clone, Debug, PartialEq, Args, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer audit --job orders --limit 10")]
 #[serde(deny_unknown_fields)]
 pub struct Audit {
@@ -41,23 +41,11 @@ fn limit_default() -> usize {
 impl PeerCommand for Audit {
     type Answer = AuditView;
 
-    const ROUTES: &'static [Route] = &[Route::get("/v1/audit")];
+    const ROUTES: &'static [Route] = &[Route::get("/v1/audit").query()];
 
     fn access(&self) -> Access<'_> {
         let scope = self.job.as_ref().map_or(AccessScope::Jobs, AccessScope::Job);
         Access::to_view(Role::Viewer, scope)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        let request = HttpRequest::new(Self::ROUTES[0], "").with("limit", self.limit);
-        match &self.job {
-            Some(job) => request.with("job", job),
-            None => request,
-        }
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        request.query("?job=NAME&limit=50")
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<AuditView, CommandError> {

@@ -9,7 +9,7 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::arguments::peer_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::fault::Fault;
@@ -19,13 +19,12 @@ use crate::core::member::Member;
 ///
 /// All peers close their connections to it and refuse new ones. That keeps a thief out only if the machine had a key of its own
 /// (`peer keygen --peer`) and never the cluster key.
-#[derive(Clone, Debug, PartialEq, Args, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer revoke bj-3 --reason \"its disk was stolen\"")]
 #[serde(deny_unknown_fields)]
 pub struct RevokePeer {
     /// Name of the peer
     #[arg(value_parser = peer_name)]
-    #[serde(skip)]
     pub peer: String,
     /// Revoke a name that `members` does not list, such as that of a key which was lost before it was used
     #[arg(long, conflicts_with = "undo")]
@@ -40,23 +39,10 @@ pub struct RevokePeer {
 impl PeerCommand for RevokePeer {
     type Answer = RevocationView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/members/{name}/revoke")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/members/{peer}/revoke").query()];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Admin, AccessScope::Cluster)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.peer)
-            .with_flag("force", self.force)
-            .with_flag("undo", self.undo)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            peer: request.peer()?,
-            ..request.query("?undo=true")?
-        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<RevocationView, CommandError> {

@@ -5,13 +5,14 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::access::tokens::TokenChangeError;
 use crate::actors::handle::PeerHandle;
+use crate::commands::arguments::parse_field;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::text::table;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::config::cluster_rules::{LABEL_FORM, is_label};
@@ -22,8 +23,9 @@ use crate::core::fault::Fault;
 use crate::core::size::{parse_time, show_time};
 
 /// Tokens for programs and other machines
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer token add prometheus --role viewer")]
+#[serde(transparent)]
 pub struct TokenCommand {
     /// What to do with them.
     #[command(subcommand)]
@@ -31,7 +33,8 @@ pub struct TokenCommand {
 }
 
 /// What can be done with tokens.
-#[derive(Clone, Debug, PartialEq, Subcommand)]
+#[derive(Clone, Debug, PartialEq, Subcommand, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum TokenAction {
     /// Make a token and tell it, this once
     #[command(after_help = "Example: peer token add ci --role operator --jobs 'shop-*' --ttl 30d")]
@@ -42,6 +45,7 @@ pub enum TokenAction {
     Remove {
         /// Its name
         #[arg(value_parser = token_name)]
+        #[serde(deserialize_with = "read_token_name")]
         name: String,
     },
 }
@@ -52,13 +56,14 @@ pub enum TokenAction {
 pub struct AddToken {
     /// A name for it, which the audit and the history show
     #[arg(value_parser = token_name)]
+    #[serde(deserialize_with = "read_token_name")]
     pub name: String,
     /// viewer: looks; operator: acts on jobs and reads rows; admin: everything
     #[arg(long, value_parser = role)]
     pub role: Role,
     /// Only for these jobs: names with * and ?, commas between
     #[arg(long, value_parser = jobs, value_name = "PATTERN", default_value = "*")]
-    #[serde(default)]
+    #[serde(default, deserialize_with = "read_jobs")]
     pub jobs: JobPattern,
     /// It ends after this time; without it, it stays until it is removed
     #[arg(long, value_parser = seconds, value_name = "TIME")]
@@ -82,6 +87,11 @@ fn jobs(text: &str) -> Result<JobPattern, CommandError> {
     JobPattern::parse(text).ok_or_else(unfit)
 }
 
+/// The pattern that covers every job is serialized as an empty string.
+fn read_jobs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<JobPattern, D::Error> {
+    parse_field(deserializer, |text| jobs(if text.is_empty() { "*" } else { text }))
+}
+
 fn seconds(text: &str) -> Result<u64, CommandError> {
     let time = parse_time(text).filter(|time| time.as_secs() > 0);
     let unfit = || CommandError::usage("ttl", &format!("`{text}`"), "a time of at least a second", "--ttl 30d");
@@ -101,13 +111,17 @@ fn token_name(name: &str) -> Result<String, CommandError> {
     ))
 }
 
+fn read_token_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    parse_field(deserializer, token_name)
+}
+
 impl PeerCommand for TokenCommand {
     type Answer = TokensView;
 
     const ROUTES: &'static [Route] = &[
-        Route::get("/v1/tokens"),
-        Route::post("/v1/tokens"),
-        Route::delete("/v1/tokens/{name}"),
+        Route::get("/v1/tokens").variant("list").lenient(),
+        Route::post("/v1/tokens").variant("add").json().lenient(),
+        Route::delete("/v1/tokens/{name}").variant("remove").lenient(),
     ];
 
     fn access(&self) -> Access<'_> {
@@ -129,35 +143,6 @@ impl PeerCommand for TokenCommand {
             }
             TokenAction::Remove { name } => format!("remove {name}"),
         })
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        match &self.action {
-            TokenAction::List => HttpRequest::new(Self::ROUTES[0], ""),
-            TokenAction::Add(new) => {
-                let json = serde_json::to_string(new).expect("texts and a number always serialize");
-                HttpRequest::new(Self::ROUTES[1], "").with_body(&json)
-            }
-            TokenAction::Remove { name } => HttpRequest::new(Self::ROUTES[2], name),
-        }
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let action = if request.route == Self::ROUTES[0] {
-            TokenAction::List
-        } else if request.route == Self::ROUTES[1] {
-            let new: AddToken = serde_json::from_slice(&request.body)
-                .map_err(|error| request.unfit_body(&error.to_string(), "{\"name\": \"prometheus\", \"role\": \"viewer\"}"))?;
-            token_name(&new.name)?;
-            // What JSON holds was not read by `parse`.
-            let jobs = jobs(&new.jobs.to_string())?;
-            TokenAction::Add(AddToken { jobs, ..new })
-        } else {
-            TokenAction::Remove {
-                name: token_name(&request.name)?,
-            }
-        };
-        Ok(Self { action })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<TokensView, CommandError> {

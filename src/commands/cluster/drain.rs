@@ -7,7 +7,7 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::arguments::peer_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::fault::Fault;
@@ -17,7 +17,7 @@ use crate::core::member::Member;
 /// Move a peer's tasks away; it takes no new ones
 ///
 /// They move to other peers. The peer takes tasks again after undrain.
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer drain sh-1")]
 pub struct DrainPeer {
     /// Name or id of the peer
@@ -28,18 +28,10 @@ pub struct DrainPeer {
 impl PeerCommand for DrainPeer {
     type Answer = PeerChangeView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/members/{name}/drain")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/members/{peer}/drain")];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Admin, AccessScope::Cluster)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.peer)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        request.only_peer().map(|peer| Self { peer })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<PeerChangeView, CommandError> {
@@ -48,7 +40,7 @@ impl PeerCommand for DrainPeer {
 }
 
 /// Let a drained peer take tasks again
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 pub struct UndrainPeer {
     /// Name or id of the peer
     #[arg(value_parser = peer_name)]
@@ -58,18 +50,10 @@ pub struct UndrainPeer {
 impl PeerCommand for UndrainPeer {
     type Answer = PeerChangeView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/members/{name}/undrain")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/members/{peer}/undrain")];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Admin, AccessScope::Cluster)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.peer)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        request.only_peer().map(|peer| Self { peer })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<PeerChangeView, CommandError> {
@@ -85,13 +69,12 @@ async fn set_draining(peer: &PeerHandle, name: &str, is_draining: bool) -> Resul
 }
 
 /// End a peer; its tasks move away first
-#[derive(Clone, Debug, PartialEq, Args, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer leave sh-1 --restart")]
 #[serde(deny_unknown_fields)]
 pub struct LeaveCluster {
     /// Name or id of the peer; without one it is the peer that is asked
     #[arg(value_parser = peer_name)]
-    #[serde(skip)]
     pub peer: Option<String>,
     /// It ends to start again: its sinks are not moved, they wait 90 s for it to come back
     #[arg(long)]
@@ -102,26 +85,13 @@ pub struct LeaveCluster {
 impl PeerCommand for LeaveCluster {
     type Answer = PeerChangeView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/leave"), Route::post("/v1/members/{name}/leave")];
+    const ROUTES: &'static [Route] = &[
+        Route::post("/v1/members/{peer}/leave").query(),
+        Route::post("/v1/leave").query(),
+    ];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Admin, AccessScope::Cluster)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        let request = match &self.peer {
-            None => HttpRequest::new(Self::ROUTES[0], ""),
-            Some(peer) => HttpRequest::new(Self::ROUTES[1], peer),
-        };
-        request.with_flag("restart", self.restart)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let is_named = request.route == Self::ROUTES[1];
-        Ok(Self {
-            peer: is_named.then(|| request.peer()).transpose()?,
-            ..request.query("?restart=true")?
-        })
     }
 
     /// Answers before the peer ends.

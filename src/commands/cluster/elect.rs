@@ -5,13 +5,14 @@
 use std::time::Duration;
 
 use clap::Args;
+use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::commands::arguments::duration;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::text::table;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
@@ -28,29 +29,36 @@ const TTL_MS: std::ops::RangeInclusive<u64> = 3_000..=600_000;
 ///
 /// The oldest live candidate leads. COMMAND gets PEER_FENCING_TOKEN, which grows with each leader. It is ended when the lead cannot be renewed,
 /// and the exit code is 1 then; otherwise it is that of COMMAND. Without COMMAND, the candidates are listed.
-#[derive(Clone, Debug, Default, PartialEq, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer elect billing -- ./send-invoices")]
 pub struct Elect {
     /// Name of the election, written like that of a job
     #[arg(value_parser = job_name)]
+    #[serde(rename = "job")]
     pub name: JobName,
     /// Print a line for each change of the leader, until Ctrl-C
     #[arg(long, conflicts_with = "command")]
+    #[serde(skip)]
     pub observe: bool,
     /// What observers see of this candidate [default: host name and process id]
     #[arg(long, value_name = "TEXT")]
+    #[serde(skip)]
     pub value: Option<String>,
     /// How long a candidate may be silent before the next one takes its place
     #[arg(long, default_value = "15s", value_parser = duration, value_name = "TIME")]
+    #[serde(skip)]
     pub ttl: Duration,
     /// Keep the election in this database instead of the peers; PEER_ELECT_PASSWORD has the password
     #[arg(long, value_name = "USER@HOST:PORT/SCHEMA")]
+    #[serde(skip)]
     pub database: Option<String>,
     /// The certificate of that database
     #[arg(long, requires = "database", value_name = "sha256:…")]
+    #[serde(skip)]
     pub certificate: Option<String>,
     /// The program and its arguments
     #[arg(last = true)]
+    #[serde(skip)]
     pub command: Vec<String>,
     /// What the peer is to do.
     #[arg(skip)]
@@ -81,23 +89,11 @@ pub(crate) fn check_candidate(candidate: &ElectionCandidate) -> Result<(), Comma
 impl PeerCommand for Elect {
     type Answer = ElectionQueue;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/elections/{name}")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/elections/{job}").json_body("step")];
 
     /// The pattern of a token's jobs applies to elections too. Renewals would flood the audit. Observing is a vote like any other.
     fn access(&self) -> Access<'_> {
         Access::to_ask(Role::Operator, AccessScope::Job(&self.name))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.name.0).with_json(&self.step)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            name: request.job()?,
-            step: request.json("\"observe\"")?,
-            ..Self::default()
-        })
     }
 
     fn check_for_shell(&self) -> Result<(), CommandError> {

@@ -3,6 +3,7 @@
 //! The order spreads by gossip. A peer that was only cut off is on the list again when it answers.
 
 use clap::Args;
+use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::commands::PeerCommand;
@@ -10,7 +11,7 @@ use crate::commands::arguments::peer_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::cluster::drain::PeerChangeView;
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job_change::table_error;
 use crate::core::access::role::Role;
 use crate::core::alert::incident::IncidentDismissal;
@@ -24,7 +25,7 @@ use crate::core::member::Member;
 /// Take a dead peer off the list, on all peers
 ///
 /// If it is alive after all, it is back when it answers.
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer forget bj-3")]
 pub struct ForgetPeer {
     /// Name or id of the peer
@@ -35,18 +36,10 @@ pub struct ForgetPeer {
 impl PeerCommand for ForgetPeer {
     type Answer = PeerChangeView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/members/{name}/forget")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/members/{peer}/forget")];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Admin, AccessScope::Cluster)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.peer)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        request.only_peer().map(|peer| Self { peer })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<PeerChangeView, CommandError> {

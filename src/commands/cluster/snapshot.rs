@@ -16,7 +16,7 @@ use crate::actors::job_table::writer::JobTableChange;
 use crate::commands::arguments::duration;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job_change::table_error;
 use crate::commands::text::{put_names, put_wrapped, table};
 use crate::commands::{AnswerText, PeerCommand};
@@ -24,13 +24,16 @@ use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 use crate::core::snapshot::{ClusterSnapshot, RestoreOutcome, SnapshotOrigin};
 
-const SAVE: Route = Route::post("/v1/snapshot");
 /// The one request whose body may be larger than a job.
-pub(crate) const RESTORE: Route = Route::post("/v1/snapshot/restore");
+pub(crate) const RESTORE: Route = Route::post("/v1/snapshot/restore")
+    .variant("restore")
+    .text_body("text")
+    .query();
 
 /// Back up or restore the cluster's jobs and tokens
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer snapshot save cluster.snap")]
+#[serde(transparent)]
 pub struct SnapshotCommand {
     /// What to do.
     #[command(subcommand)]
@@ -38,11 +41,13 @@ pub struct SnapshotCommand {
 }
 
 /// The subcommands of `snapshot`.
-#[derive(Clone, Debug, PartialEq, Subcommand)]
+#[derive(Clone, Debug, PartialEq, Subcommand, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum SnapshotAction {
     /// Write a snapshot to a file
     Save(SaveSnapshot),
     /// Check a file and list what is in it; needs no peer
+    #[serde(skip)]
     Inspect {
         /// The snapshot
         file: PathBuf,
@@ -50,6 +55,7 @@ pub enum SnapshotAction {
     /// Add what the cluster has lost; jobs come back paused
     Restore(RestoreSnapshot),
     /// Save into a folder again and again, in the foreground
+    #[serde(skip)]
     Agent {
         /// The folder, and what is saved.
         #[command(flatten)]
@@ -64,7 +70,7 @@ pub enum SnapshotAction {
 }
 
 /// The arguments of `snapshot save`.
-#[derive(Clone, Debug, Default, PartialEq, Args, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SaveSnapshot {
     /// Where to write
@@ -76,7 +82,7 @@ pub struct SaveSnapshot {
 }
 
 /// The arguments of `snapshot restore`.
-#[derive(Clone, Debug, Default, PartialEq, Args, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RestoreSnapshot {
     /// The snapshot
@@ -84,7 +90,6 @@ pub struct RestoreSnapshot {
     pub file: PathBuf,
     /// Its text; empty until the file was read.
     #[arg(skip)]
-    #[serde(skip)]
     pub text: String,
     /// If all peers were lost, restore the tokens too, even those that were removed after the snapshot
     #[arg(long)]
@@ -93,40 +98,20 @@ pub struct RestoreSnapshot {
 
 impl SnapshotCommand {
     fn has_passwords(&self) -> bool {
-        matches!(&self.action, SnapshotAction::Save(save) | SnapshotAction::Agent { save, .. } if save.with_passwords)
+        matches!(&self.action, SnapshotAction::Save(save) if save.with_passwords)
     }
 }
 
 impl PeerCommand for SnapshotCommand {
     type Answer = SnapshotAnswer;
 
-    const ROUTES: &'static [Route] = &[SAVE, RESTORE];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/snapshot").variant("save").query(), RESTORE];
     /// Each restored record is one durable write of some milliseconds.
     const TIME_MAX: Duration = Duration::from_secs(120);
 
     fn access(&self) -> Access<'_> {
         // Saving changes nothing, but the audit must tell who took a copy.
         Access::to_change(Role::Admin, AccessScope::Cluster)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        match &self.action {
-            SnapshotAction::Restore(restore) => HttpRequest::new(RESTORE, "")
-                .with_flag("tokens", restore.tokens)
-                .with_body(&restore.text),
-            _ => HttpRequest::new(SAVE, "").with_flag("with_passwords", self.has_passwords()),
-        }
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let action = match request.route {
-            RESTORE => SnapshotAction::Restore(RestoreSnapshot {
-                text: String::from_utf8_lossy(&request.body).into_owned(),
-                ..request.query("?tokens=true")?
-            }),
-            _ => SnapshotAction::Save(request.query("?with_passwords=true")?),
-        };
-        Ok(Self { action })
     }
 
     fn typed(&self) -> Option<String> {

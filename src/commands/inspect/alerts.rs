@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::health;
 use crate::alerting::monitor;
-use crate::commands::arguments::job_name;
+use crate::commands::arguments::{job_name, parse_field};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job_change::{living_job, table_error};
 use crate::commands::moment::since;
 use crate::commands::text::{duration_ms, put_wrapped};
@@ -30,21 +30,20 @@ use crate::core::wall_time::rfc3339;
 /// The longest mute. What should be quiet for longer is a rule to turn off.
 const MUTE_MS_MAX: u64 = 30 * 86_400_000;
 
-const LIST: Route = Route::get("/v1/alerts");
 /// The audit keeps 300 characters of a command, and must show each setting beside the subject.
 const SETTINGS_BYTES_MAX: usize = 200;
-const SET: Route = Route::post("/v1/alerts/settings");
-const TEST: Route = Route::post("/v1/alerts/test");
 
 /// Incidents of the last day, thresholds and receivers
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer alerts set orders lag=30s paused=off")]
+#[serde(transparent)]
 pub struct Alerts {
     #[command(subcommand)]
     action: Option<Action>,
 }
 
-#[derive(Clone, Debug, PartialEq, Subcommand)]
+#[derive(Clone, Debug, PartialEq, Subcommand, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 enum Action {
     /// Change thresholds, or choose a profile
     Set(Assignments),
@@ -57,6 +56,7 @@ enum Action {
 struct Assignments {
     /// A job, peer:NAME, token:NAME, profile:NAME, or * for everything
     #[arg(value_parser = subject)]
+    #[serde(deserialize_with = "read_subject")]
     subject: AlertSubject,
     /// RULE=TIME, RULE=off or profile=NAME; the value `default` takes a setting back
     #[arg(required = true, value_name = "KEY=VALUE")]
@@ -65,7 +65,11 @@ struct Assignments {
 
 impl PeerCommand for Alerts {
     type Answer = AlertsView;
-    const ROUTES: &'static [Route] = &[LIST, SET, TEST];
+    const ROUTES: &'static [Route] = &[
+        Route::post("/v1/alerts/settings").variant("set").json(),
+        Route::post("/v1/alerts/test").variant("test").lenient(),
+        Route::get("/v1/alerts").lenient(),
+    ];
 
     fn access(&self) -> Access<'_> {
         match &self.action {
@@ -73,28 +77,6 @@ impl PeerCommand for Alerts {
             Some(Action::Set(set)) => access_to(&set.subject),
             Some(Action::Test) => access_to(&AlertSubject::Cluster),
         }
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        match &self.action {
-            None => HttpRequest::new(LIST, ""),
-            Some(Action::Set(set)) => HttpRequest::new(SET, "").with_json(set),
-            Some(Action::Test) => HttpRequest::new(TEST, ""),
-        }
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let action = match request.route {
-            SET => Some(Action::Set(
-                request.json(r#"{"subject": "orders", "settings": ["lag=30s"]}"#)?,
-            )),
-            TEST => Some(Action::Test),
-            _ => None,
-        };
-        if let Some(Action::Set(set)) = &action {
-            check_name(&set.subject)?;
-        }
-        Ok(Self { action })
     }
 
     fn typed(&self) -> Option<String> {
@@ -139,6 +121,7 @@ impl PeerCommand for Alerts {
 pub struct MuteAlerts {
     /// A job, peer:NAME, token:NAME, profile:NAME, or * for everything
     #[arg(value_parser = subject)]
+    #[serde(deserialize_with = "read_subject")]
     subject: AlertSubject,
     /// For how long, at most 30d; 0 ends the mute
     time: String,
@@ -149,19 +132,10 @@ pub struct MuteAlerts {
 
 impl PeerCommand for MuteAlerts {
     type Answer = AlertsView;
-    const ROUTES: &'static [Route] = &[Route::post("/v1/alerts/mute")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/alerts/mute").json()];
 
     fn access(&self) -> Access<'_> {
         access_to(&self.subject)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], "").with_json(self)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let mute: Self = request.json(r#"{"subject": "orders", "time": "2h", "rule": "lag"}"#)?;
-        check_name(&mute.subject).map(|()| mute)
     }
 
     fn typed(&self) -> Option<String> {
@@ -198,18 +172,17 @@ fn unfit(what: &str, found: &str, expected: &str, fix: &str) -> CommandError {
 }
 
 fn subject(text: &str) -> Result<AlertSubject, CommandError> {
-    let subject = text.to_owned().into();
-    check_name(&subject).map(|()| subject)
+    match text.to_owned().into() {
+        AlertSubject::Job(job) => job_name(&job.0).map(AlertSubject::Job),
+        AlertSubject::Peer(name) | AlertSubject::Token(name) | AlertSubject::Profile(name) if !is_label(&name) => {
+            Err(unfit("name", &name, LABEL_FORM, "write it as peer:bj-1 or profile:batch"))
+        }
+        subject => Ok(subject),
+    }
 }
 
-fn check_name(subject: &AlertSubject) -> Result<(), CommandError> {
-    match subject {
-        AlertSubject::Job(job) => job_name(&job.0).map(drop),
-        AlertSubject::Peer(name) | AlertSubject::Token(name) | AlertSubject::Profile(name) if !is_label(name) => {
-            Err(unfit("name", name, LABEL_FORM, "write it as peer:bj-1 or profile:batch"))
-        }
-        _ => Ok(()),
-    }
+fn read_subject<'de, D: Deserializer<'de>>(deserializer: D) -> Result<AlertSubject, D::Error> {
+    parse_field(deserializer, subject)
 }
 
 /// Refuses a profile that was never set.

@@ -13,7 +13,7 @@ use crate::actors::requests::target_state;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job_change::living_job;
 use crate::commands::text::{put_wrapped, table};
 use crate::commands::{AnswerText, PeerCommand};
@@ -27,7 +27,7 @@ use crate::core::job::spec::JobSpec;
 const VALUE_CHARS_MAX: usize = 40;
 
 /// Rows of the target that did not fit, with both images
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 pub struct Conflicts {
     /// Name of the job
     #[arg(value_parser = job_name)]
@@ -37,18 +37,10 @@ pub struct Conflicts {
 impl PeerCommand for Conflicts {
     type Answer = ConflictsView;
 
-    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}/conflicts")];
+    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{job}/conflicts").lenient()];
 
     fn access(&self) -> Access<'_> {
         Access::to_ask(Role::Operator, AccessScope::Job(&self.job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self { job: request.job()? })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ConflictsView, CommandError> {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::actors::handle::PeerHandle;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 
@@ -16,7 +16,7 @@ const PAGES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/error_pages.r
 /// What a code such as PEER1314 means and what to do
 ///
 /// The page is part of the program: no peer is asked.
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 pub struct Explain {
     /// The code, with or without PEER
     pub code: String,
@@ -25,22 +25,12 @@ pub struct Explain {
 impl PeerCommand for Explain {
     type Answer = ExplainView;
 
-    const ROUTES: &'static [Route] = &[Route::get("/v1/errors/{name}")];
+    const ROUTES: &'static [Route] = &[Route::get("/v1/errors/{code}").lenient()];
 
     const MAY_QUOTE_ROWS: bool = false;
 
     fn access(&self) -> Access<'_> {
         Access::to_view(Role::Viewer, AccessScope::Cluster)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.code)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            code: request.name.clone(),
-        })
     }
 
     async fn run(self, _: &PeerHandle) -> Result<ExplainView, CommandError> {

@@ -12,7 +12,7 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job_change::no_such_job;
 use crate::commands::job_summary::JobSummary;
 use crate::commands::text::{or_unknown, table};
@@ -25,7 +25,7 @@ use crate::core::job::task_report::TaskReport;
 use crate::core::job::versions::{Concurrent, ExplainedEvent, concurrent, explained};
 
 /// What happened to a job, and what each version changed
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 pub struct History {
     /// Name of the job
     #[arg(value_parser = job_name)]
@@ -35,18 +35,10 @@ pub struct History {
 impl PeerCommand for History {
     type Answer = JobHistoryView;
 
-    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}/history")];
+    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{job}/history").lenient()];
 
     fn access(&self) -> Access<'_> {
         Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self { job: request.job()? })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<JobHistoryView, CommandError> {

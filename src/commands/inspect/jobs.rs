@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::actors::handle::PeerHandle;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::inspect::headline::first_clause;
 use crate::commands::job_summary::{Desired, JobPhase, JobSummary};
 use crate::commands::text::{UNKNOWN, duration_ms, or_unknown, rate, table};
@@ -19,24 +19,16 @@ use crate::core::job::task_report::VerifyBrief;
 use crate::core::member::with_names;
 
 /// One line per job
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 pub struct Jobs;
 
 impl PeerCommand for Jobs {
     type Answer = JobsView;
 
-    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs")];
+    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs").lenient()];
 
     fn access(&self) -> Access<'_> {
         Access::to_view(Role::Viewer, AccessScope::Jobs)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], "")
-    }
-
-    fn from_request(_: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self)
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<JobsView, CommandError> {

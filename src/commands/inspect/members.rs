@@ -9,31 +9,23 @@ use serde::{Deserialize, Serialize};
 use crate::actors::handle::PeerHandle;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::text::{or_unknown, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::member::{Member, MemberState};
 
 /// Who is here, where, and what they run
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 pub struct Members;
 
 impl PeerCommand for Members {
     type Answer = MembersView;
 
-    const ROUTES: &'static [Route] = &[Route::get("/v1/members")];
+    const ROUTES: &'static [Route] = &[Route::get("/v1/members").lenient()];
 
     fn access(&self) -> Access<'_> {
         Access::to_view(Role::Viewer, AccessScope::Cluster)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], "")
-    }
-
-    fn from_request(_: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self)
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<MembersView, CommandError> {

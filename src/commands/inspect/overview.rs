@@ -17,7 +17,7 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::inspect::jobs::JobLine;
 use crate::commands::inspect::members::{MemberStanding, Members, MembersView};
 use crate::commands::inspect::series::{LagsView, SeriesView};
@@ -43,10 +43,6 @@ use crate::core::job::timeline::Timeline;
 use crate::core::member::{find, with_names};
 use crate::core::stream::retention::BinlogReport;
 
-const OVERVIEW: Route = Route::get("/v1/overview");
-const LAGS: Route = Route::get("/v1/lags");
-const SERIES: Route = Route::get("/v1/jobs/{name}/series");
-
 /// Jobs whose owners are asked for details: as many as fit on a screen.
 const DETAILED_MAX: usize = 16;
 /// Changes in one answer. `audit` has the older ones.
@@ -57,37 +53,29 @@ const CHANGES_DEPTH: usize = 200;
 const DETAIL_TIME_MAX: Duration = Duration::from_millis(600);
 
 /// Which jobs need you, since when and why
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 pub struct Overview {
     /// Show the peak lag of each job during the last hour instead
     #[arg(long, conflicts_with = "series")]
+    #[serde(default)]
     pub lags: bool,
     /// Show this job's lag and speed during the last hour instead
     #[arg(long, value_parser = job_name, value_name = "JOB")]
+    #[serde(rename = "job")]
     pub series: Option<JobName>,
 }
 
 impl PeerCommand for Overview {
     type Answer = OverviewAnswer;
 
-    const ROUTES: &'static [Route] = &[OVERVIEW, LAGS, SERIES];
+    const ROUTES: &'static [Route] = &[
+        Route::get("/v1/jobs/{job}/series"),
+        Route::get("/v1/lags").flag("lags").lenient(),
+        Route::get("/v1/overview").lenient(),
+    ];
 
     fn access(&self) -> Access<'_> {
         Access::to_view(Role::Viewer, self.series.as_ref().map_or(AccessScope::Jobs, AccessScope::Job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        match &self.series {
-            Some(job) => HttpRequest::new(SERIES, &job.0),
-            None => HttpRequest::new(if self.lags { LAGS } else { OVERVIEW }, ""),
-        }
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            lags: request.route == LAGS,
-            series: (request.route == SERIES).then(|| request.only_job()).transpose()?,
-        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<OverviewAnswer, CommandError> {

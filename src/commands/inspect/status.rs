@@ -14,7 +14,7 @@ use crate::commands::PeerCommand;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::inspect::headline::headline;
 use crate::commands::inspect::history::ConcurrentView;
 use crate::commands::job_change::living_job;
@@ -46,7 +46,7 @@ use crate::core::verify::continuous::ContinuousReport;
 const SOLVED_AFTER_MS: u64 = 60_000;
 
 /// One screen about a job
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 pub struct Status {
     /// Name of the job
     #[arg(value_parser = job_name)]
@@ -56,18 +56,10 @@ pub struct Status {
 impl PeerCommand for Status {
     type Answer = StatusView;
 
-    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}")];
+    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{job}").lenient()];
 
     fn access(&self) -> Access<'_> {
         Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self { job: request.job()? })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<StatusView, CommandError> {

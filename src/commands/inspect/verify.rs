@@ -5,14 +5,14 @@
 use std::fmt::Write;
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::actors::handle::PeerHandle;
 use crate::commands::arguments::{job_name, table_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::value_text;
 use crate::commands::job_change::living_job;
 use crate::commands::job_summary::{JobPhase, JobSummary};
@@ -38,8 +38,9 @@ nothing is written to the tables. Exit code 1 says that rows differ. After an
 interruption the same command goes on where it was.";
 
 /// Compare the rows of both sides while they change
-#[derive(Clone, Debug, Default, PartialEq, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = HELP)]
+#[serde(default, deny_unknown_fields)]
 pub struct Verify {
     /// Name of the job
     #[arg(value_parser = job_name)]
@@ -49,21 +50,26 @@ pub struct Verify {
     pub tables: Vec<TableName>,
     /// Read only a part of each table, such as 5%
     #[arg(long, value_name = "PERCENT", value_parser = one_of, default_value = "100%")]
+    #[serde(rename = "one_of", default = "whole_table", deserialize_with = "read_sample")]
     pub sample: u64,
     /// Most rows per second that are read on each side; 0 for no limit
     #[arg(long, value_name = "ROWS", default_value_t = 0)]
+    #[serde(rename = "rows_per_s")]
     pub rate: u64,
     /// Name the statements for rows that differ (dry), or make those rows right (apply)
     #[arg(long, value_name = "dry|apply", value_parser = repair, default_value = "no", hide_default_value = true)]
     pub repair: Repair,
-    /// Rows that differ to name of each table, up to 10000; all are counted
-    #[arg(long, value_name = "ROWS", default_value_t = NAMED, value_parser = limit)]
-    pub limit: usize,
+    /// Rows that differ to name of each table, up to 10000; all are counted [default: 20]
+    #[arg(long, value_name = "ROWS", value_parser = limit)]
+    #[serde(deserialize_with = "read_limit", skip_serializing_if = "Option::is_none")]
+    pub limit: Option<usize>,
     /// End the comparison that runs
     #[arg(long, conflicts_with_all = ["tables", "sample", "rate", "repair", "limit", "show"])]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stop: bool,
     /// Start nothing, show what is known
     #[arg(long, conflicts_with_all = ["tables", "sample", "rate", "repair", "limit"])]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub show: bool,
 }
 
@@ -75,7 +81,7 @@ impl Verify {
             one_of: self.sample,
             rows_per_s: self.rate,
             repair: self.repair,
-            limit: (self.limit != NAMED).then_some(self.limit),
+            limit: self.limit.filter(|limit| *limit != NAMED),
             stop: self.stop,
         }
     }
@@ -105,8 +111,8 @@ impl PeerCommand for Verify {
     type Answer = VerifyView;
 
     const ROUTES: &'static [Route] = &[
-        Route::post("/v1/jobs/{name}/verification"),
-        Route::get("/v1/jobs/{name}/verification"),
+        Route::get("/v1/jobs/{job}/verification").flag("show").lenient(),
+        Route::post("/v1/jobs/{job}/verification").optional_json().lenient(),
     ];
 
     fn access(&self) -> Access<'_> {
@@ -117,40 +123,6 @@ impl PeerCommand for Verify {
         } else {
             Access::to_ask(Role::Operator, scope)
         }
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        if self.show {
-            return HttpRequest::new(Self::ROUTES[1], &self.job.0);
-        }
-        let json = serde_json::to_string(&self.order()).expect("strings and numbers always serialize");
-        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_body(&json)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let job = request.job()?;
-        if request.route == Self::ROUTES[1] {
-            return Ok(Self {
-                job,
-                sample: 1,
-                limit: NAMED,
-                show: true,
-                ..Self::default()
-            });
-        }
-        let body: &[u8] = if request.body.is_empty() { b"{}" } else { &request.body };
-        let order: VerifyOrder = serde_json::from_slice(body)
-            .map_err(|error| request.unfit_body(&error.to_string(), "{\"tables\": [], \"one_of\": 1, \"rows_per_s\": 0}"))?;
-        Ok(Self {
-            job,
-            tables: order.tables,
-            sample: order.one_of.max(1),
-            rate: order.rows_per_s,
-            repair: order.repair,
-            limit: order.limit.map_or(NAMED, |limit| limit.min(NAMED_MAX)),
-            stop: order.stop,
-            show: false,
-        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<VerifyView, CommandError> {
@@ -405,6 +377,19 @@ fn limit(text: &str) -> Result<usize, CommandError> {
             "where more rows differ, `--repair apply` or a new copy of the table helps more than their names",
         )),
     }
+}
+
+/// An HTTP caller's limit is capped instead of refused.
+fn read_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<usize>, D::Error> {
+    Ok(Option::<usize>::deserialize(deserializer)?.map(|limit| limit.min(NAMED_MAX)))
+}
+
+fn whole_table() -> u64 {
+    1
+}
+
+fn read_sample<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
+    Ok(u64::deserialize(deserializer)?.max(whole_table()))
 }
 
 /// `5%` as one of so many.

@@ -5,15 +5,15 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::time::{Instant, sleep};
 
 use crate::actors::handle::PeerHandle;
-use crate::commands::arguments::duration;
-use crate::commands::arguments::job_name;
+use crate::commands::arguments::{duration, job_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::inspect::status::{Status, StatusView};
 use crate::commands::job_summary::JobPhase;
 use crate::commands::{AnswerText, PeerCommand};
@@ -30,17 +30,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Wait until the target has these transactions
 ///
 /// It also waits for the end of a copy. The exit code is 1 when the time is up, or when the job is paused, stopped or failed.
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer wait orders --gtid 3e11fa47-71ca-11e1-9e33-c80aa9429562:1-140 --timeout 30s")]
+#[serde(deny_unknown_fields)]
 pub struct WaitForGtids {
     /// Name of the job
     #[arg(value_parser = job_name)]
     pub job: JobName,
     /// GTIDs of the source, as `SELECT @@gtid_executed` prints them
     #[arg(long, value_name = "SET", value_parser = gtid_set)]
+    #[serde(deserialize_with = "read_gtid_set")]
     pub gtid: GtidSet,
     /// Longest wait; in the shell and over HTTP it is 5 s at most
     #[arg(long, default_value = "10m", value_parser = duration, value_name = "TIME")]
+    #[serde(default, rename = "timeout_ms", serialize_with = "write_ms", deserialize_with = "read_ms")]
     pub timeout: Duration,
 }
 
@@ -54,40 +57,25 @@ fn gtid_set(text: &str) -> Result<GtidSet, String> {
     }
 }
 
-/// The body of the request.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct WaitBody {
-    gtid: String,
-    #[serde(default)]
-    timeout_ms: u64,
+fn read_gtid_set<'de, D: Deserializer<'de>>(deserializer: D) -> Result<GtidSet, D::Error> {
+    gtid_set(&String::deserialize(deserializer)?).map_err(D::Error::custom)
+}
+
+fn write_ms<S: Serializer>(time: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_u64(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+}
+
+fn read_ms<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+    u64::deserialize(deserializer).map(Duration::from_millis)
 }
 
 impl PeerCommand for WaitForGtids {
     type Answer = WaitView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/wait")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/wait").json()];
 
     fn access(&self) -> Access<'_> {
         Access::to_view(Role::Viewer, AccessScope::Job(&self.job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        let body = WaitBody {
-            gtid: self.gtid.to_string(),
-            timeout_ms: u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX),
-        };
-        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_json(&body)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let unfit = |found: String| request.unfit_body(&found, "{\"gtid\": \"SET\", \"timeout_ms\": 5000}");
-        let body: WaitBody = serde_json::from_slice(&request.body).map_err(|error| unfit(error.to_string()))?;
-        Ok(Self {
-            job: request.only_job()?,
-            gtid: gtid_set(&body.gtid).map_err(unfit)?,
-            timeout: Duration::from_millis(body.timeout_ms),
-        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<WaitView, CommandError> {

@@ -13,7 +13,7 @@ use crate::actors::requests::check::check_job;
 use crate::commands::arguments::JobText;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job::plan::update_recheck;
 use crate::commands::job::submit::json_of;
 use crate::commands::job_change::living_job;
@@ -46,46 +46,27 @@ const DEEP_MARGIN: usize = 26;
 /// Every prerequisite of a job, each with its fix
 ///
 /// Both databases and the cluster are looked at, and nothing is changed.
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = HELP)]
+#[serde(deny_unknown_fields)]
 pub struct Check {
     /// The job.
     #[command(flatten)]
     pub file: JobText,
     /// List what is as it should be, too
     #[arg(long)]
-    pub all: bool,
-}
-
-/// What the request says beside the job's text.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Query {
     #[serde(default)]
-    all: bool,
+    pub all: bool,
 }
 
 impl PeerCommand for Check {
     type Answer = CheckView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/check")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/check").text_body("file").query()];
     const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
 
     fn access(&self) -> Access<'_> {
         Access::to_ask(Role::Operator, AccessScope::Text)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], "")
-            .with_flag("all", self.all)
-            .with_body(&self.file.text)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            file: request.job_text()?,
-            all: request.query::<Query>("?all=true")?.all,
-        })
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {

@@ -9,7 +9,7 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::arguments::{JobText, job_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job_change::living_job;
 use crate::commands::target::readable_spec;
 use crate::commands::{AnswerText, PeerCommand};
@@ -28,31 +28,28 @@ run each part on its database. What stands behind -- is not always needed.";
 /// The SQL for a job's two accounts
 ///
 /// They get the least rights that they need. No database is asked.
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = HELP)]
+#[serde(deny_unknown_fields)]
 pub struct PrintGrants {
     /// Name of a job, or its job.toml; - reads standard input. In the shell <<EOF, then the text and a line EOF
     #[arg(value_name = "JOB|FILE", value_parser = JobOrText::from_argument)]
+    #[serde(flatten)]
     pub job: JobOrText,
     /// Print what `peer switch` needs on top of that instead
     #[arg(long)]
+    #[serde(default)]
     pub switch: bool,
 }
 
-/// The query of the request.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct GrantsQuery {
-    #[serde(default)]
-    switch: bool,
-}
-
 /// A job of the job table, or a text that need not be there.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobOrText {
     /// Its name.
+    #[serde(rename = "job")]
     Name(JobName),
     /// The text of a job.toml.
+    #[serde(rename = "text")]
     Text(JobText),
 }
 
@@ -69,7 +66,10 @@ impl JobOrText {
 impl PeerCommand for PrintGrants {
     type Answer = GrantsView;
 
-    const ROUTES: &'static [Route] = &[Route::get("/v1/jobs/{name}/grants"), Route::post("/v1/grants")];
+    const ROUTES: &'static [Route] = &[
+        Route::get("/v1/jobs/{job}/grants").query(),
+        Route::post("/v1/grants").text_body("text").query(),
+    ];
 
     const MAY_QUOTE_ROWS: bool = false;
 
@@ -79,24 +79,6 @@ impl PeerCommand for PrintGrants {
             // Nothing is asked of the databases that the text names.
             JobOrText::Text(_) => Access::to_view(Role::Viewer, AccessScope::Jobs),
         }
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        let request = match &self.job {
-            JobOrText::Name(name) => HttpRequest::new(Self::ROUTES[0], &name.0),
-            JobOrText::Text(text) => HttpRequest::new(Self::ROUTES[1], "").with_body(&text.text),
-        };
-        request.with_flag("switch", self.switch)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let job = if request.route == Self::ROUTES[0] {
-            JobOrText::Name(request.job()?)
-        } else {
-            JobOrText::Text(request.job_text()?)
-        };
-        let GrantsQuery { switch } = request.query("?switch=true")?;
-        Ok(Self { job, switch })
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {

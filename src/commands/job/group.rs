@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
+use crate::commands::arguments::parse_field;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::inspect::status::Status;
 use crate::commands::job_change::table_error;
 use crate::commands::text::table;
@@ -35,8 +36,9 @@ const MEMBERS_MAX: usize = 32;
 const OLD_PRIMARY_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Name a primary and its replicas; switch all their jobs
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer group set orders-db --members m1=db1:3306,m2=db2:3306 --primary m1")]
+#[serde(transparent)]
 pub struct GroupCommand {
     /// What to do.
     #[command(subcommand)]
@@ -44,7 +46,8 @@ pub struct GroupCommand {
 }
 
 /// What can be done with groups.
-#[derive(Clone, Debug, PartialEq, Subcommand)]
+#[derive(Clone, Debug, PartialEq, Subcommand, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum GroupAction {
     /// The groups, their members and their jobs
     List,
@@ -56,6 +59,7 @@ pub enum GroupAction {
     Remove {
         /// Name of the group
         #[arg(value_parser = label)]
+        #[serde(deserialize_with = "read_label")]
         name: String,
     },
 }
@@ -66,7 +70,7 @@ pub enum GroupAction {
 pub struct SetGroup {
     /// Name of the group; jobs say host = "group:NAME"
     #[arg(value_parser = label)]
-    #[serde(skip)]
+    #[serde(deserialize_with = "read_label")]
     name: String,
     /// All members, with commas between them
     #[arg(long, required = true, value_delimiter = ',', value_name = "NAME=HOST:PORT")]
@@ -82,7 +86,7 @@ pub struct SetGroup {
 pub struct SwitchGroup {
     /// Name of the group
     #[arg(value_parser = label)]
-    #[serde(skip)]
+    #[serde(deserialize_with = "read_label")]
     name: String,
     /// The new primary, by its name or as HOST:PORT
     member: String,
@@ -97,14 +101,18 @@ fn label(name: &str) -> Result<String, CommandError> {
     is_label(name).then(|| name.to_owned()).ok_or_else(unfit)
 }
 
+fn read_label<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    parse_field(deserializer, label)
+}
+
 impl PeerCommand for GroupCommand {
     type Answer = GroupsView;
 
     const ROUTES: &'static [Route] = &[
-        Route::get("/v1/groups"),
-        Route::post("/v1/groups/{name}"),
-        Route::post("/v1/groups/{name}/switch"),
-        Route::delete("/v1/groups/{name}"),
+        Route::get("/v1/groups").variant("list").lenient(),
+        Route::post("/v1/groups/{name}").variant("set").json(),
+        Route::post("/v1/groups/{name}/switch").variant("switch").json(),
+        Route::delete("/v1/groups/{name}").variant("remove").lenient(),
     ];
     const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
 
@@ -133,32 +141,6 @@ impl PeerCommand for GroupCommand {
             ),
             GroupAction::Remove { name } => format!("remove {name}"),
         })
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        match &self.action {
-            GroupAction::List => HttpRequest::new(Self::ROUTES[0], ""),
-            GroupAction::Set(set) => HttpRequest::new(Self::ROUTES[1], &set.name).with_json(set),
-            GroupAction::Switch(switch) => HttpRequest::new(Self::ROUTES[2], &switch.name).with_json(switch),
-            GroupAction::Remove { name } => HttpRequest::new(Self::ROUTES[3], name),
-        }
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let name = || label(&request.name);
-        let action = match Self::ROUTES.iter().position(|route| *route == request.route) {
-            Some(1) => GroupAction::Set(SetGroup {
-                name: name()?,
-                ..request.json(r#"{"members": ["m1=db1:3306"], "primary": "m1"}"#)?
-            }),
-            Some(2) => GroupAction::Switch(SwitchGroup {
-                name: name()?,
-                ..request.json(r#"{"member": "m2"}"#)?
-            }),
-            Some(3) => GroupAction::Remove { name: name()? },
-            _ => GroupAction::List,
-        };
-        Ok(Self { action })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<GroupsView, CommandError> {

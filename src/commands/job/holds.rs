@@ -3,7 +3,7 @@
 //! A job runs when nothing holds it. `pause` and `stop` put a hold on it, `resume` removes those that operators put.
 
 use clap::Args;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
@@ -12,7 +12,7 @@ use crate::commands::PeerCommand;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job_change::{ChangeView, change_job, living_job, refuse_after_switch};
 use crate::commands::job_summary::Desired;
 use crate::commands::target::{TargetView, endpoint, not_done, readable_spec};
@@ -21,7 +21,7 @@ use crate::core::ids::JobName;
 use crate::core::job::record::HoldKind;
 
 /// Interrupt a job for a while; resume goes on
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 pub struct Pause {
     /// Name of the job
     #[arg(value_parser = job_name)]
@@ -31,18 +31,10 @@ pub struct Pause {
 impl PeerCommand for Pause {
     type Answer = ChangeView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/pause")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/pause")];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        request.only_job().map(|job| Self { job })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
@@ -52,106 +44,76 @@ impl PeerCommand for Pause {
 }
 
 /// Let a paused or stopped job go on where it was
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Resume {
     /// Name of the job
     #[arg(value_parser = job_name)]
     pub job: JobName,
     #[arg(skip)]
-    precondition: Precondition,
+    #[serde(skip_serializing)]
+    expect_holds: Option<String>,
 }
 
 impl PeerCommand for Resume {
     type Answer = ChangeView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/resume")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/resume").query()];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
     }
 
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            job: request.job()?,
-            precondition: Precondition::of(request)?,
-        })
-    }
-
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
         refuse_after_switch(&*living_job(peer, &self.job)?)?;
-        let change = self.precondition.guard(JobTableChange::Release);
+        let change = if_holds(self.expect_holds, JobTableChange::Release);
         change_job(peer, &self.job, change, "resume", Some(Desired::Run)).await
     }
 }
 
 /// Start a job's tasks anew, a failed job's too
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Restart {
     /// Name of the job
     #[arg(value_parser = job_name)]
     pub job: JobName,
     #[arg(skip)]
-    precondition: Precondition,
+    #[serde(skip_serializing)]
+    expect_holds: Option<String>,
 }
 
 impl PeerCommand for Restart {
     type Answer = ChangeView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/restart")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/restart").query()];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
     }
 
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            job: request.job()?,
-            precondition: Precondition::of(request)?,
-        })
-    }
-
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
-        let change = self.precondition.guard(JobTableChange::Restart);
+        let change = if_holds(self.expect_holds, JobTableChange::Restart);
         change_job(peer, &self.job, change, "restart", None).await
     }
 }
 
-/// What an HTTP client saw when its user decided. Lifting a later hold could consent to a DROP, or undo a colleague's stop.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Precondition {
-    expect_holds: Option<String>,
-}
-
-impl Precondition {
-    fn of(request: &HttpRequest) -> Result<Self, CommandError> {
-        request.query("?expect_holds=DIGEST")
-    }
-
-    fn guard(self, change: JobTableChange) -> JobTableChange {
-        match self.expect_holds {
-            Some(seen) => JobTableChange::IfHolds(seen, Box::new(change)),
-            None => change,
-        }
+/// Makes a change depend on the holds that an HTTP client saw when its user decided. Lifting a later hold could consent to a DROP, or
+/// undo a colleague's stop.
+fn if_holds(expected: Option<String>, change: JobTableChange) -> JobTableChange {
+    match expected {
+        Some(seen) => JobTableChange::IfHolds(seen, Box::new(change)),
+        None => change,
     }
 }
 
 /// Take a job out of use until resume
-#[derive(Clone, Debug, PartialEq, Args, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer stop orders --fence")]
 #[serde(deny_unknown_fields)]
 pub struct Stop {
     /// Name of the job
     #[arg(value_parser = job_name)]
-    #[serde(skip)]
     pub job: JobName,
     /// End its owner in the target from the asked peer: it commits nothing more, also when the stop does not reach it
     #[arg(long)]
@@ -162,21 +124,10 @@ pub struct Stop {
 impl PeerCommand for Stop {
     type Answer = ChangeView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/stop")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/stop").query()];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_flag("fence", self.fence)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            job: request.job()?,
-            ..request.query("?fence=true")?
-        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {

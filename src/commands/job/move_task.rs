@@ -15,7 +15,7 @@ use crate::actors::requests::remote_server::RemoteServer;
 use crate::commands::arguments::{job_name, peer_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job::submit::next_version;
 use crate::commands::job_change::living_job;
 use crate::commands::target::readable_spec;
@@ -43,7 +43,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct MoveTask {
     /// Name of the job
     #[arg(value_parser = job_name)]
-    #[serde(skip)]
     job: JobName,
     /// The peer that shall write to the target
     #[arg(long, value_parser = peer_name, value_name = "PEER")]
@@ -58,22 +57,11 @@ pub struct MoveTask {
 impl PeerCommand for MoveTask {
     type Answer = MoveView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/move")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/move").json()];
     const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_json(self)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            job: request.job()?,
-            ..request.json(r#"{"sink": "PEER"}"#)?
-        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<MoveView, CommandError> {

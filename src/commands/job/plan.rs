@@ -17,7 +17,7 @@ use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::arguments::JobText;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job::resync::shared_copied_again;
 use crate::commands::job_summary::JobSummary;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
@@ -57,7 +57,7 @@ const TABLES_MAX: usize = 40;
 const DIGEST_DIGITS: usize = 12;
 
 /// What submit --update would do; changes nothing
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = HELP)]
 pub struct Plan {
     /// The job.
@@ -68,23 +68,13 @@ pub struct Plan {
 impl PeerCommand for Plan {
     type Answer = PlanView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/plan")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/plan").text_body("file").lenient()];
     const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
 
     const MAY_QUOTE_ROWS: bool = false;
 
     fn access(&self) -> Access<'_> {
         Access::to_ask(Role::Viewer, AccessScope::Text)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], "").with_body(&self.file.text)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            file: request.job_text()?,
-        })
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {

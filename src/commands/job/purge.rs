@@ -1,7 +1,7 @@
 //! `purge`: forget a job and its progress, in the job table and in the target.
 
 use clap::Args;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
@@ -11,7 +11,7 @@ use crate::commands::PeerCommand;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job::holds::hold_until_resume;
 use crate::commands::job_change::refuse_during_switch;
 use crate::commands::job_change::{ChangeView, change_job, living_job};
@@ -21,13 +21,12 @@ use crate::core::ids::JobName;
 use crate::core::job::pair;
 
 /// Forget a job and its progress; your tables and rows stay
-#[derive(Clone, Debug, PartialEq, Args, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer purge orders --yes")]
 #[serde(deny_unknown_fields)]
 pub struct Purge {
     /// Name of the job
     #[arg(value_parser = job_name)]
-    #[serde(skip)]
     pub job: JobName,
     /// Do not ask; the shell cannot ask and needs it
     #[arg(long)]
@@ -43,22 +42,10 @@ pub struct Purge {
 impl PeerCommand for Purge {
     type Answer = ChangeView;
 
-    const ROUTES: &'static [Route] = &[Route::delete("/v1/jobs/{name}")];
+    const ROUTES: &'static [Route] = &[Route::delete("/v1/jobs/{job}").query()];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_flag("target", self.target)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            job: request.job()?,
-            yes: true,
-            ..request.query("?target=true")?
-        })
     }
 
     fn check_for_shell(&self) -> Result<(), CommandError> {

@@ -4,17 +4,18 @@
 //! carried out (`core::scope::job_scope`).
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use serde::de::{Error, IntoDeserializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::job_overlap::writers_of_cluster;
 use crate::actors::requests::table_plan::job_tables;
 use crate::commands::PeerCommand;
-use crate::commands::arguments::{job_name, table_name};
+use crate::commands::arguments::{job_name, parse_field, table_name};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job::submit::{SubmitView, next_version};
 use crate::commands::job_change::living_job;
 use crate::commands::target::readable_spec;
@@ -37,56 +38,45 @@ second unique key, or without a key, is emptied first. `peer status` shows how
 far the copy is. All other tables stream on.";
 
 /// Copy a table again while the rest streams
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = HELP)]
+#[serde(deny_unknown_fields)]
 pub struct Resync {
     /// Name of the job
     #[arg(value_parser = job_name)]
     pub job: JobName,
     /// A table, by its name on the source; may be repeated
     #[arg(long = "table", value_name = "SCHEMA.TABLE", value_parser = table_name, required = true)]
+    #[serde(serialize_with = "write_tables", deserialize_with = "read_tables")]
     pub tables: Vec<TableName>,
     /// Do not ask; the shell cannot ask and needs it
     #[arg(long)]
+    #[serde(skip)]
     pub yes: bool,
 }
 
-/// The body of the request.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ResyncBody {
-    tables: Vec<String>,
+fn write_tables<S: Serializer>(tables: &[TableName], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(tables.iter().map(ToString::to_string))
+}
+
+fn read_tables<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<TableName>, D::Error> {
+    let names = Vec::<String>::deserialize(deserializer)?;
+    if names.is_empty() {
+        return Err(D::Error::custom("no table, expected at least one SCHEMA.TABLE"));
+    }
+    names
+        .into_iter()
+        .map(|name| parse_field(name.into_deserializer(), table_name))
+        .collect()
 }
 
 impl PeerCommand for Resync {
     type Answer = SubmitView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/resync")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/resync").json().lenient()];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        let body = ResyncBody {
-            tables: self.tables.iter().map(ToString::to_string).collect(),
-        };
-        let json = serde_json::to_string(&body).expect("strings always serialize");
-        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_body(&json)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let expected = "{\"tables\": [\"SCHEMA.TABLE\"]}";
-        let body: ResyncBody =
-            serde_json::from_slice(&request.body).map_err(|error| request.unfit_body(&error.to_string(), expected))?;
-        if body.tables.is_empty() {
-            return Err(request.unfit_body("no table", expected));
-        }
-        Ok(Self {
-            job: request.job()?,
-            tables: body.tables.iter().map(|table| table_name(table)).collect::<Result<_, _>>()?,
-            yes: true,
-        })
     }
 
     fn check_for_shell(&self) -> Result<(), CommandError> {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job::plan::check_update;
 use crate::commands::job::submit::{SubmitView, next_version, refuse_update};
 use crate::commands::job_change::living_job;
@@ -22,13 +22,12 @@ use crate::core::job::spec::JobSpec;
 use crate::core::job::versions::spec_of;
 
 /// Make the next version from an earlier one
-#[derive(Clone, Debug, PartialEq, Args, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer revert orders 2")]
 #[serde(deny_unknown_fields)]
 pub struct Revert {
     /// Name of the job
     #[arg(value_parser = job_name)]
-    #[serde(skip)]
     pub job: JobName,
     /// One of those that `peer history` shows as kept
     pub version: u64,
@@ -37,22 +36,11 @@ pub struct Revert {
 impl PeerCommand for Revert {
     type Answer = SubmitView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/revert")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/revert").query()];
     const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0).with("version", self.version)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        Ok(Self {
-            job: request.job()?,
-            ..request.query("?version=2")?
-        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {

@@ -1,6 +1,8 @@
 //! `set`: the next version of a job, with other settings.
 
 use clap::Args;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
@@ -8,7 +10,7 @@ use crate::commands::PeerCommand;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job::submit::{SubmitView, check_references, next_version};
 use crate::commands::job_change::living_job;
 use crate::commands::target::readable_spec;
@@ -17,7 +19,7 @@ use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 
 /// Change what can change while a job runs
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(
     after_help = "Example: peer set orders link.rate=\"10 MB/s\" apply.group_transactions=500\n\n\
     Keys: link.rate, link.batch_bytes, link.batch_delay, apply.group_transactions, apply.group_bytes,\n\
@@ -29,13 +31,27 @@ pub struct Set {
     pub job: JobName,
     /// What to set
     #[arg(required = true, value_name = "KEY=VALUE")]
+    #[serde(serialize_with = "write_lines", deserialize_with = "read_lines")]
     pub settings: Vec<String>,
+}
+
+fn write_lines<S: Serializer>(settings: &[String], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&settings.join("\n"))
+}
+
+fn read_lines<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    let settings: Vec<String> = text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    if settings.is_empty() {
+        return Err(D::Error::custom("nothing to set, expected one KEY=VALUE per line"));
+    }
+    Ok(settings)
 }
 
 impl PeerCommand for Set {
     type Answer = SubmitView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/set")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/set").text_body("settings").lenient()];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
@@ -50,24 +66,6 @@ impl PeerCommand for Set {
         parse_settings(&self.settings)
             .is_err()
             .then(|| Vec::from_iter(keys).join(" "))
-    }
-
-    /// The body has one setting per line.
-    fn to_request(&self) -> HttpRequest {
-        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_body(&self.settings.join("\n"))
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let unfit = |found: &str| request.unfit_body(found, "one KEY=VALUE per line, such as `link.rate=10 MB/s`");
-        let text = std::str::from_utf8(&request.body).map_err(|error| unfit(&error.to_string()))?;
-        let settings: Vec<String> = text.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();
-        if settings.is_empty() {
-            return Err(unfit("nothing to set"));
-        }
-        Ok(Self {
-            job: request.job()?,
-            settings,
-        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<SubmitView, CommandError> {

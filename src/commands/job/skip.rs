@@ -1,15 +1,15 @@
 //! `skip`: leave out one transaction of the source, which cannot or must not be applied.
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::commands::PeerCommand;
-use crate::commands::arguments::job_name;
+use crate::commands::arguments::{job_name, parse_field};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::inspect_target;
 use crate::commands::job_change::{ChangeView, change_job, living_job};
 use crate::core::access::role::Role;
@@ -28,32 +28,27 @@ could not be applied is not left out. `peer resume` or `peer restart` gets the
 job going.";
 
 /// Leave out one transaction of the source
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = HELP)]
+#[serde(deny_unknown_fields)]
 pub struct SkipTransaction {
     /// Name of the job
     #[arg(value_parser = job_name)]
     pub job: JobName,
     /// The transaction, UUID:NUMBER or UUID:TAG:NUMBER
     #[arg(value_parser = one_gtid)]
+    #[serde(deserialize_with = "read_one_gtid")]
     pub gtid: Gtid,
     /// Why, for those who read the history later
     #[arg(long, value_name = "TEXT", value_parser = reason_text)]
+    #[serde(deserialize_with = "read_reason_text")]
     pub reason: String,
-}
-
-/// The body of the request.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SkipBody {
-    gtid: String,
-    reason: String,
 }
 
 impl PeerCommand for SkipTransaction {
     type Answer = ChangeView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/skip")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{job}/skip").json().lenient()];
 
     fn access(&self) -> Access<'_> {
         Access::to_change(Role::Operator, AccessScope::Job(&self.job))
@@ -61,25 +56,6 @@ impl PeerCommand for SkipTransaction {
 
     fn typed(&self) -> Option<String> {
         Some(format!("{}, because: {}", self.gtid, self.reason))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        let body = SkipBody {
-            gtid: self.gtid.to_string(),
-            reason: self.reason.clone(),
-        };
-        let json = serde_json::to_string(&body).expect("strings always serialize");
-        HttpRequest::new(Self::ROUTES[0], &self.job.0).with_body(&json)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let body: SkipBody = serde_json::from_slice(&request.body)
-            .map_err(|error| request.unfit_body(&error.to_string(), "{\"gtid\": \"UUID:NUMBER\", \"reason\": \"TEXT\"}"))?;
-        Ok(Self {
-            job: request.job()?,
-            gtid: one_gtid(&body.gtid)?,
-            reason: reason_text(&body.reason)?,
-        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<ChangeView, CommandError> {
@@ -113,6 +89,10 @@ fn reason_text(reason: &str) -> Result<String, CommandError> {
     ))
 }
 
+fn read_reason_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    parse_field(deserializer, reason_text)
+}
+
 /// Reads exactly one transaction.
 fn one_gtid(text: &str) -> Result<Gtid, CommandError> {
     Gtid::parse(text.trim()).map_err(|error| {
@@ -123,6 +103,10 @@ fn one_gtid(text: &str) -> Result<Gtid, CommandError> {
         let fix = "peer skip orders 3e11fa47-71ca-11e1-9e33-c80aa9429562:7 --reason \"known bad\"";
         CommandError::usage("GTID", &found, "one transaction, UUID:NUMBER or UUID:TAG:NUMBER", fix)
     })
+}
+
+fn read_one_gtid<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Gtid, D::Error> {
+    parse_field(deserializer, one_gtid)
 }
 
 #[cfg(test)]

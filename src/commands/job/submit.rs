@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use crate::actors::handle::PeerHandle;
@@ -20,7 +20,7 @@ use crate::commands::arguments::JobText;
 use crate::commands::arguments::duration;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job::check;
 use crate::commands::job::plan::{check_update, spec_with_progress, update_faults, warnings_or_refusal};
 use crate::commands::job::resync::shared_copied_again;
@@ -39,81 +39,57 @@ use crate::core::job::spec::JobSpec;
 use crate::core::job::spec_diff::differences;
 
 /// Accept a job; --wait follows it until it streams
-#[derive(Clone, Debug, PartialEq, Args)]
+#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer submit orders.toml --wait")]
+#[serde(deny_unknown_fields)]
 pub struct Submit {
     /// The job.
     #[command(flatten)]
     pub file: JobText,
     /// Follow the job until it streams
     #[arg(long)]
+    #[serde(skip)]
     pub wait: bool,
     /// Longest wait; the job goes on after it
     #[arg(long, default_value = "10m", value_parser = duration, requires = "wait", value_name = "TIME")]
+    #[serde(skip)]
     pub timeout: Duration,
     /// Make the next version when the job exists with another content
     #[arg(long)]
+    #[serde(default)]
     pub update: bool,
     /// Only when the present version is this one
     #[arg(long, requires = "update", value_name = "N")]
     pub expect_version: Option<u64>,
     /// Resume from progress that another cluster or an earlier incarnation left in the target; ends its owner
     #[arg(long)]
+    #[serde(default)]
     pub adopt: bool,
     /// Take a new job without looking at its databases first
     #[arg(long)]
+    #[serde(default, rename = "check", serialize_with = "write_check", deserialize_with = "read_check")]
     pub no_check: bool,
 }
 
-/// Longest `--wait` unless another time is given.
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(600);
+/// `--no-check` is `check=false`. It is written as text, because a query omits the boolean `false`.
+fn write_check<S: Serializer>(no_check: &bool, serializer: S) -> Result<S::Ok, S::Error> {
+    no_check.then_some("false").serialize(serializer)
+}
 
-/// The query of the request.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct SubmitQuery {
-    #[serde(default)]
-    update: bool,
-    expect_version: Option<u64>,
-    #[serde(default)]
-    adopt: bool,
-    check: Option<bool>,
+fn read_check<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    bool::deserialize(deserializer).map(|check| !check)
 }
 
 impl PeerCommand for Submit {
     type Answer = SubmitView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs")];
+    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs").text_body("file").query()];
     const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
 
     fn access(&self) -> Access<'_> {
         // The check is what keeps a job off the tables of others.
         let role = if self.no_check { Role::Admin } else { Role::Operator };
         Access::to_change(role, AccessScope::Text)
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        let mut request = HttpRequest::new(Self::ROUTES[0], "").with_flag("update", self.update);
-        if let Some(version) = self.expect_version {
-            request = request.with("expect_version", version);
-        }
-        if self.no_check {
-            request = request.with("check", false);
-        }
-        request.with_flag("adopt", self.adopt).with_body(&self.file.text)
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let query: SubmitQuery = request.query("?update=true&expect_version=N&adopt=true&check=false")?;
-        Ok(Self {
-            file: request.job_text()?,
-            wait: false,
-            timeout: TIMEOUT_DEFAULT,
-            update: query.update,
-            expect_version: query.expect_version,
-            adopt: query.adopt,
-            no_check: query.check == Some(false),
-        })
     }
 
     fn job_text(&mut self) -> Option<&mut JobText> {

@@ -14,7 +14,7 @@ use crate::commands::arguments::duration;
 use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope, check_job};
 use crate::commands::error::CommandError;
-use crate::commands::http_request::{HttpRequest, Route};
+use crate::commands::http_request::Route;
 use crate::commands::job_change::{change_job, living_job};
 use crate::commands::target::readable_spec;
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
@@ -37,7 +37,6 @@ use crate::core::job::spec::StartPoint;
 pub struct Switch {
     /// Name of the job
     #[arg(value_parser = job_name)]
-    #[serde(skip)]
     job: JobName,
     /// Only say whether it can be switched, and what the target lacks
     #[arg(long, group = "instead")]
@@ -78,7 +77,10 @@ fn milliseconds(text: &str) -> Result<u64, String> {
 impl PeerCommand for Switch {
     type Answer = SwitchView;
 
-    const ROUTES: &'static [Route] = &[Route::post("/v1/jobs/{name}/switch"), Route::get("/v1/jobs/{name}/switch")];
+    const ROUTES: &'static [Route] = &[
+        Route::get("/v1/jobs/{job}/switch").flag("show"),
+        Route::post("/v1/jobs/{job}/switch").json(),
+    ];
     const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX.saturating_mul(2);
 
     /// It closes a whole server, and lets a job write where none did.
@@ -105,25 +107,6 @@ impl PeerCommand for Switch {
             .filter(|(_, is_set)| *is_set)
             .map(|(flag, _)| flag.to_owned());
         Some(Vec::from_iter(flags.chain(self.timeout_ms.map(|ms| format!("--timeout {ms}ms")))).join(" "))
-    }
-
-    fn to_request(&self) -> HttpRequest {
-        match self.show {
-            true => HttpRequest::new(Self::ROUTES[1], &self.job.0),
-            false => HttpRequest::new(Self::ROUTES[0], &self.job.0).with_json(self),
-        }
-    }
-
-    fn from_request(request: &HttpRequest) -> Result<Self, CommandError> {
-        let flags = if request.route == Self::ROUTES[1] {
-            Self::default().shown()
-        } else {
-            request.json(r#"{"check": true}, or {} to switch"#)?
-        };
-        Ok(Self {
-            job: request.only_job()?,
-            ..flags
-        })
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<SwitchView, CommandError> {
