@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::actors::peer_context::PeerContext;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
 use crate::gossip::keys::{Fact, Leaving};
@@ -128,7 +129,7 @@ impl Drain {
         let silent = |found: &str| {
             let fix = "look at `peer members` before you repeat it; repeating is safe";
             Fault::new(
-                "PEER1709",
+                ErrorCode::DrainUnanswered,
                 format!("peer {peer}"),
                 found,
                 "an answer to drain, undrain or leave",

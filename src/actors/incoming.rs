@@ -18,6 +18,7 @@ use crate::actors::requests::{check, health, remote_server, table_plan, target_s
 use crate::actors::tasks::better_placed::can_serve;
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::core::check::circular::guarded_jobs;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, NodeId};
 use crate::core::job::status::SourceStatus;
@@ -163,7 +164,7 @@ async fn control(mut stream: Stream, own: &PeerHandle) {
 /// The answer to a question that only a newer version can read. Its frame was whole, so the stream goes on with the next question.
 fn unreadable(peer: &str, reason: &str) -> Response {
     let fault = Fault::new(
-        "PEER1712",
+        ErrorCode::UnknownPeerRequest,
         format!("peer {peer}"),
         format!("a question that it cannot read: {reason}"),
         "a question that its version knows",

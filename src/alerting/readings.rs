@@ -14,8 +14,8 @@ use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
 use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::cutover::state::Cutover;
+use crate::core::error_code::ErrorCode;
 use crate::core::ids::NodeId;
-use crate::core::job::failure::CONFLICT;
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
 use crate::core::job::task_report::TaskBrief;
@@ -109,10 +109,10 @@ fn of_job(seen: &JobSummary<'_>, health: &ClusterHealth, now_ms: u64) -> Vec<(Al
         .holds
         .values()
         .rev()
-        .find_map(|hold| Some(hold.cause.as_ref()?.error.code.clone()));
-    if let Some(cause) = standstill(phase, seen.running(), code.as_deref()) {
+        .find_map(|hold| Some(hold.cause.as_ref()?.error.code));
+    if let Some(cause) = standstill(phase, seen.running(), code) {
         // A job that now stands still for another reason has not recovered.
-        readings.extend(STANDSTILLS.map(|rule| (rule, Some(if rule == cause { Present(code.clone()) } else { Unknown }))));
+        readings.extend(STANDSTILLS.map(|rule| (rule, Some(if rule == cause { Present(code) } else { Unknown }))));
     }
     readings
 }
@@ -157,11 +157,11 @@ fn health_of<'a>(peer: &NodeId, seen: &JobSummary<'_>, health: &'a ClusterHealth
 }
 
 /// Returns the one rule that says why a job makes no progress; `None` if it does, or need not. `code` is that of the error that holds it.
-fn standstill(phase: JobPhase, brief: Option<&TaskBrief>, code: Option<&str>) -> Option<AlertRule> {
+fn standstill(phase: JobPhase, brief: Option<&TaskBrief>, code: Option<ErrorCode>) -> Option<AlertRule> {
     match (phase, code) {
         (JobPhase::Stopped | JobPhase::Done, _) => None,
         (JobPhase::Failed, _) => Some(AlertRule::Failed),
-        (JobPhase::Paused, Some(CONFLICT)) => Some(AlertRule::Conflict),
+        (JobPhase::Paused, Some(ErrorCode::RowConflict)) => Some(AlertRule::Conflict),
         (JobPhase::Paused, None) => Some(AlertRule::Paused),
         (JobPhase::Paused | JobPhase::Held, _) => Some(AlertRule::Held),
         (JobPhase::Unplaced, _) => Some(AlertRule::Unplaced),
@@ -188,7 +188,6 @@ mod tests {
     use super::*;
     use crate::actors::cluster_view::ClusterView;
     use crate::core::ids::{Incarnation, JobName};
-    use crate::core::job::failure::SCHEMA_CHANGE;
     use crate::core::job::record::{Claim, Dot, SpecEntry};
     use crate::core::member::MemberState;
     use crate::gossip::view::PeerFacts;
@@ -219,7 +218,8 @@ mod tests {
 
     #[test]
     fn a_pause_is_judged_by_its_cause() {
-        let rules = [None, Some(CONFLICT), Some(SCHEMA_CHANGE)].map(|code| standstill(JobPhase::Paused, None, code));
+        let rules =
+            [None, Some(ErrorCode::RowConflict), Some(ErrorCode::DdlPaused)].map(|code| standstill(JobPhase::Paused, None, code));
         assert_eq!(rules, [AlertRule::Paused, AlertRule::Conflict, AlertRule::Held].map(Some));
     }
 

@@ -40,6 +40,7 @@ use crate::commands::job_summary::JobPhase;
 use crate::commands::{Asking, Command, CommandAnswer, CommandRunner, answer, caller_of_token};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::snapshot::SNAPSHOT_BYTES_MAX;
@@ -316,7 +317,7 @@ async fn no_such_page(request: Request) -> Response {
     refused(&CommandError::new(
         CommandErrorKind::Unknown,
         Fault::new(
-            "PEER1056",
+            ErrorCode::UnknownPath,
             format!("path `{path}`"),
             "nothing there",
             "a path of this version",
@@ -440,7 +441,7 @@ async fn turn_away_foreigners(ConnectInfo(connection): ConnectInfo<Connection>, 
         Some(found) => {
             let fix = "ask by address, for example http://127.0.0.1:7422, and not from a page of another site";
             let fault = Fault::new(
-                "PEER1057",
+                ErrorCode::ForeignRequest,
                 "request",
                 found,
                 "a request to this peer by its address or as localhost",

@@ -28,6 +28,7 @@ use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{AnswerText, Asking, Command, CommandAnswer, CommandRunner, answer, caller_of_token};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::printable::printable;
 
@@ -191,7 +192,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
             "shell session closed: its client sent what is no command, another program may have been tricked into connecting"
         );
         let fault = Fault::new(
-            "PEER2101",
+            ErrorCode::ShellForeignProtocol,
             "line",
             "bytes with which no command begins; the connection is closed",
             "a command in lower case letters, as UTF-8",
@@ -240,7 +241,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
 
     fn unproven(&self) -> CommandError {
         let fault = Fault::new(
-            "PEER2102",
+            ErrorCode::ShellGreetingRequired,
             "this session",
             "a command that does more than look, from a client that may not read what it is told",
             "the word of the greeting before it",
@@ -346,7 +347,13 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
     async fn too_long(&mut self) -> io::Result<()> {
         let found = format!("more than {LINE_BYTES_MAX} bytes; the connection is closed");
         let expected = format!("at most {LINE_BYTES_MAX} bytes in a line");
-        let fault = Fault::new("PEER1058", "line", found, expected, "submit a job with `peer submit FILE`");
+        let fault = Fault::new(
+            ErrorCode::ShellLineTooLong,
+            "line",
+            found,
+            expected,
+            "submit a job with `peer submit FILE`",
+        );
         self.say(&format!("{}\n", CommandError::invalid(fault))).await
     }
 

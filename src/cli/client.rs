@@ -22,6 +22,7 @@ use crate::cli::runtime::command_runtime;
 use crate::commands::PeerCommand;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::HttpRequest;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::printable::one_line;
 
@@ -223,7 +224,13 @@ impl Client {
         let what = format!("answer of {}", self.addresses[0]);
         CommandError::new(
             CommandErrorKind::NoPeer,
-            Fault::new("PEER1059", what, found, "the JSON of a peer of this version", fix),
+            Fault::new(
+                ErrorCode::NoPeerAnswers,
+                what,
+                found,
+                "the JSON of a peer of this version",
+                fix,
+            ),
         )
     }
 }
@@ -241,7 +248,7 @@ fn check_secrecy(address: &PeerAddress) -> Result<(), CommandError> {
 /// The error when a port does not answer in clear.
 fn speaks_tls(address: &PeerAddress, error: &hyper::Error) -> CommandError {
     let fault = Fault::new(
-        "PEER1059",
+        ErrorCode::NoPeerAnswers,
         format!("peer at {address}"),
         format!("the port does not answer in clear: {error}"),
         "a port of loopback, which speaks plain HTTP",

@@ -20,6 +20,7 @@ use crate::api::socket_owner::{self, OwnSocket};
 use crate::cli::address::{PACKAGE_FOLDER, PeerAddress};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::config::secrets::fingerprint;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::node;
 use crate::node::flags::NodeFlags;
@@ -159,7 +160,7 @@ fn check_owner(address: &PeerAddress, owner: u32, folder: Option<&Path>, trust: 
     let user = User::from_uid(Uid::from_raw(owner)).ok().flatten();
     let found = format!("user {} answers", user.map_or_else(|| owner.to_string(), |user| user.name));
     let fault = Fault::new(
-        "PEER2207",
+        ErrorCode::ForeignLocalListener,
         format!("peer at {address}"),
         found,
         "a peer run by root or by you: any user may take the port of a peer that is down, and would read passwords and tokens",
@@ -177,7 +178,7 @@ fn unproven(address: &PeerAddress, error: &io::Error, proof: &Proof) -> CommandE
     let fix = "name what proves it: --ca FILE with the cluster's certificate (`peer keygen --certificates` on a peer prints it), or \
                --ca sha256:… with its fingerprint";
     let fault = Fault::new(
-        "PEER2208",
+        ErrorCode::UnprovenPeer,
         format!("certificate of {address}"),
         error.to_string(),
         believed,
@@ -192,6 +193,6 @@ pub(crate) fn no_peer(address: &PeerAddress, found: &str) -> CommandError {
     let what = format!("peer at {address}");
     CommandError::new(
         CommandErrorKind::NoPeer,
-        Fault::new("PEER1059", what, found, "a peer that answers", fix),
+        Fault::new(ErrorCode::NoPeerAnswers, what, found, "a peer that answers", fix),
     )
 }

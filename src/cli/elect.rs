@@ -23,6 +23,7 @@ use crate::config::job_endpoint::host_and_port;
 use crate::config::secrets::fingerprint;
 use crate::core::disposition::Disposition;
 use crate::core::election::queue::{CandidateStep, ElectionCandidate, ElectionQueue, SilenceWatch};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode};
 use crate::core::printable::one_line;
@@ -229,7 +230,7 @@ impl Election<'_> {
         let found = "the lead was not renewed in time, and the program was ended";
         ended.map_err(|_| {
             CommandError::failed(Fault::new(
-                "PEER2213",
+                ErrorCode::LeadershipLost,
                 format!("election {}", self.elect.name),
                 found,
                 "a renewal within the time to live",

@@ -21,6 +21,7 @@ use crate::cli::client::Client;
 use crate::cli::connection::Duplex;
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::telemetry::terminal;
 
@@ -52,7 +53,13 @@ impl ShellOfPeer {
                 .admin
                 .as_ref()
                 .map_or_else(|| "shell".to_owned(), |admin| format!("shell at {admin}"));
-            CommandError::failed(Fault::new("PEER1059", what, error.to_string(), "an open connection", fix))
+            CommandError::failed(Fault::new(
+                ErrorCode::NoPeerAnswers,
+                what,
+                error.to_string(),
+                "an open connection",
+                fix,
+            ))
         })
     }
 }

@@ -18,6 +18,7 @@ use crate::commands::job::submit::SubmitView;
 use crate::commands::job_summary::JobPhase;
 use crate::commands::placement::placement_text;
 use crate::commands::text::{WIDTH_DEFAULT, count, duration_ms};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::telemetry::terminal;
@@ -149,7 +150,7 @@ impl Watch<'_> {
         let what = format!("wait for job `{}`", self.submitted.name);
         CommandError::new(
             CommandErrorKind::Interrupted,
-            Fault::new("PEER1061", what, "Ctrl-C; the job goes on", "streaming", fix),
+            Fault::new(ErrorCode::JobNotStreaming, what, "Ctrl-C; the job goes on", "streaming", fix),
         )
     }
 
@@ -164,7 +165,7 @@ impl Watch<'_> {
         );
         let fix = format!("`peer status {}` shows why; wait longer with --timeout", self.submitted.name);
         let what = format!("wait for job `{}`", self.submitted.name);
-        CommandError::failed(Fault::new("PEER1061", what, found, "streaming", fix))
+        CommandError::failed(Fault::new(ErrorCode::JobNotStreaming, what, found, "streaming", fix))
     }
 }
 
@@ -193,7 +194,7 @@ fn stuck(view: &StatusView) -> Faults {
             return Faults(error.faults.clone());
         }
         return Faults::from(Fault {
-            code: error.code.clone(),
+            code: error.code,
             object: what,
             found: format!("{state}: {}", error.text),
             expected: match view.state {
@@ -211,7 +212,7 @@ fn stuck(view: &StatusView) -> Faults {
         JobPhase::Failed => format!("`peer status {0}` shows more; `peer restart {0}` tries again", view.name),
         _ => format!("`peer resume {}` lets it go on", view.name),
     };
-    Fault::new("PEER1061", what, format!("{state}{reason}"), "streaming", fix).into()
+    Fault::new(ErrorCode::JobNotStreaming, what, format!("{state}{reason}"), "streaming", fix).into()
 }
 
 fn arrived(view: &StatusView) -> String {
@@ -273,21 +274,27 @@ mod tests {
     #[test]
     fn a_failed_job_is_reported_with_its_newest_error() {
         let mut view = status(JobPhase::Failed);
-        let error = |code: &str| ErrorReport {
+        let error = |code: ErrorCode| ErrorReport {
             at: String::new(),
             class: Disposition::Fatal,
-            code: code.into(),
+            code,
             text: "no binlog".into(),
             fix: "turn it on".into(),
             faults: Vec::new(),
             repeated: None,
         };
-        view.errors = vec![error("PEER1302"), error("PEER1301")];
+        view.errors = vec![
+            error(ErrorCode::DatabaseConnectionLost),
+            error(ErrorCode::DatabaseUnreachable),
+        ];
         let Verdict::Stuck(faults) = verdict(&view, &submitted()) else {
             panic!("not stuck")
         };
         let fault = &faults.0[0];
-        assert_eq!((fault.code.as_str(), fault.fix.as_str()), ("PEER1302", "turn it on"));
+        assert_eq!(
+            (fault.code, fault.fix.as_str()),
+            (ErrorCode::DatabaseConnectionLost, "turn it on")
+        );
         assert!(fault.found.contains("no binlog"));
     }
 

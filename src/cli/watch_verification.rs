@@ -11,6 +11,7 @@ use crate::cli::client::Client;
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::inspect::verify::{Verify, VerifyView};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::verify::report::Repair;
 use crate::telemetry::terminal;
@@ -80,6 +81,12 @@ async fn interrupted(client: &Client, verify: &Verify) -> CommandError {
             format!("`peer verify {job} --show` tells how far it is, `--stop` ends it"),
         )
     };
-    let fault = Fault::new("PEER1064", format!("comparison of job {job}"), found, "its end", fix);
+    let fault = Fault::new(
+        ErrorCode::VerifyWaitAborted,
+        format!("comparison of job {job}"),
+        found,
+        "its end",
+        fix,
+    );
     CommandError::new(CommandErrorKind::Interrupted, fault)
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::commands::error::CommandError;
 use crate::config::cluster_rules::{LABEL_FORM, is_label};
 use crate::config::job::parse_job;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::spec::{DatabaseSpec, JobSpec};
@@ -156,7 +157,13 @@ impl JobText {
     #[must_use]
     pub fn unfit(what: &str, found: String) -> CommandError {
         let expected = format!("a job.toml of at most {JOB_TEXT_BYTES_MAX} bytes");
-        CommandError::invalid(Fault::new("PEER1055", what, found, expected, "send the text of job.toml"))
+        CommandError::invalid(Fault::new(
+            ErrorCode::InvalidJobText,
+            what,
+            found,
+            expected,
+            "send the text of job.toml",
+        ))
     }
 }
 

@@ -7,6 +7,7 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::access::token::TokenRefusal;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 
@@ -125,7 +126,7 @@ pub(crate) fn check_job(caller: &Caller, job: &JobName) -> Result<(), CommandErr
 fn outside(caller: &Caller, what: &str) -> CommandError {
     let found = format!("asked by {}, for the jobs {} only", caller.describe(), caller.jobs());
     let fault = Fault::new(
-        "PEER2203",
+        ErrorCode::TokenForOtherJobs,
         what,
         found,
         "a caller who may act on it",
@@ -141,14 +142,14 @@ fn without_role(caller: &Caller, command: &str, role: Role) -> CommandError {
         let fix = format!(
             "ask as root or as the user that runs the peer, or with a token that an admin makes: `peer token add NAME --role {role}`"
         );
-        let fault = Fault::new("PEER2202", format!("`{command}`"), found, expected, fix);
+        let fault = Fault::new(ErrorCode::RoleForbids, format!("`{command}`"), found, expected, fix);
         return CommandError::new(CommandErrorKind::Forbidden, fault);
     }
     let fix = format!(
         "use a token, which an admin makes with `peer token add NAME --role {role}`: set PEER_TOKEN, send `Authorization: Bearer TOKEN`, or \
          type `auth TOKEN` in the shell. On the peer's machine root, the user that runs it and the group in `[access]` of cluster.toml need none"
     );
-    let fault = Fault::new("PEER2201", format!("`{command}`"), found, expected, fix);
+    let fault = Fault::new(ErrorCode::Unauthenticated, format!("`{command}`"), found, expected, fix);
     CommandError::new(CommandErrorKind::Unauthenticated, fault)
 }
 
@@ -164,7 +165,13 @@ pub(crate) fn bad_token(refusal: &TokenRefusal) -> CommandError {
         }
     };
     let fix = "see `peer token list`, and make another one with `peer token add`";
-    let fault = Fault::new("PEER2204", "the token that was shown", found, "a valid token", fix);
+    let fault = Fault::new(
+        ErrorCode::InvalidToken,
+        "the token that was shown",
+        found,
+        "a valid token",
+        fix,
+    );
     CommandError::new(CommandErrorKind::Unauthenticated, fault)
 }
 

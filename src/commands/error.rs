@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::nearest_name::nearest;
 
@@ -128,7 +129,13 @@ impl CommandError {
     #[must_use]
     pub fn unknown_job(name: &str) -> Self {
         let fix = "see `peer jobs` for the names; a job submitted elsewhere may still be on its way to this peer";
-        let fault = Fault::new("PEER1051", format!("job `{name}`"), "no such job", "the name of a job", fix);
+        let fault = Fault::new(
+            ErrorCode::UnknownJob,
+            format!("job `{name}`"),
+            "no such job",
+            "the name of a job",
+            fix,
+        );
         Self::new(CommandErrorKind::Unknown, fault)
     }
 
@@ -137,7 +144,7 @@ impl CommandError {
     pub fn unknown_peer(name: &str) -> Self {
         let fix = "see `peer members` for the names and, with --json, the ids";
         let fault = Fault::new(
-            "PEER1067",
+            ErrorCode::UnknownPeer,
             format!("peer `{name}`"),
             "no such peer",
             "the name or id of a peer",
@@ -159,20 +166,23 @@ impl CommandError {
     #[must_use]
     pub fn not_ready(what: &str, found: &str) -> Self {
         let fix = "try again in a few seconds, or ask another peer with --address";
-        let fault = Fault::new("PEER1052", what, found, "a peer that is ready", fix);
+        let fault = Fault::new(ErrorCode::PeerNotReady, what, found, "a peer that is ready", fix);
         Self::new(CommandErrorKind::NotReady, fault)
     }
 
     /// The command is not written as it should be.
     #[must_use]
     pub fn usage(what: &str, found: &str, expected: &str, fix: &str) -> Self {
-        Self::new(CommandErrorKind::Usage, Fault::new("PEER1053", what, found, expected, fix))
+        Self::new(
+            CommandErrorKind::Usage,
+            Fault::new(ErrorCode::Usage, what, found, expected, fix),
+        )
     }
 
     /// Something on this machine failed: a file, a terminal.
     #[must_use]
     pub fn local(what: &str, found: &str, expected: &str, fix: &str) -> Self {
-        Self::failed(Fault::new("PEER1060", what, found, expected, fix))
+        Self::failed(Fault::new(ErrorCode::LocalFailure, what, found, expected, fix))
     }
 }
 
@@ -204,7 +214,10 @@ mod tests {
     #[test]
     fn the_json_repeats_the_first_fault_and_lists_all() {
         let fault = |code| Fault::new(code, "port", "70000", "1 to 65535", "choose a port");
-        let error = CommandError::invalid(Faults(vec![fault("PEER1101"), fault("PEER1102")]));
+        let error = CommandError::invalid(Faults(vec![
+            fault(ErrorCode::JobFileSyntax),
+            fault(ErrorCode::JobFileUnknownKey),
+        ]));
         let json = serde_json::to_value(&error).expect("serializes");
         assert_eq!(json["error"]["code"], "PEER1101");
         assert_eq!(json["error"]["faults"].as_array().map(Vec::len), Some(2));

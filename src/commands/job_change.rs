@@ -13,6 +13,7 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::job_summary::Desired;
 use crate::commands::target::TargetView;
 use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, obstacle};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::operations::OperationError;
@@ -107,21 +108,21 @@ pub fn table_error(name: &JobName, error: JobTableError) -> CommandError {
     match error {
         JobTableError::Refused(OperationError::Absent) => CommandError::unknown_job(&name.0),
         JobTableError::Refused(error @ OperationError::Undecided { .. }) => CommandError::exists(Fault::new(
-            "PEER1706",
+            ErrorCode::ConcurrentJobVersions,
             format!("job {name}"),
             error.to_string(),
             "one version, or versions that differ in `link` and `apply` only",
             format!("see `peer status {name}`, then `peer submit --update` the one that is meant"),
         )),
         JobTableError::Refused(OperationError::Version(error)) => CommandError::exists(Fault::new(
-            "PEER1707",
+            ErrorCode::VersionNotRevertible,
             format!("job {name}"),
             error.to_string(),
             "a version that is kept, with one content",
             format!("see `peer history {name}`, or `peer submit --update` the text you want"),
         )),
         JobTableError::Refused(error) => CommandError::exists(Fault::new(
-            "PEER1704",
+            ErrorCode::JobVersionChanged,
             format!("job {name}"),
             error.to_string(),
             "the job as it was read",

@@ -15,6 +15,7 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::check::overlap::Own;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret, SinkSpec};
@@ -166,7 +167,7 @@ fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {
         caller.describe()
     );
     let fault = Fault::new(
-        "PEER2205",
+        ErrorCode::DatabasesNewToCaller,
         format!("databases of job {}", spec.name),
         found,
         "the two databases of a job that the caller may act on, with its accounts, secrets, TLS settings and meta_schema",
@@ -177,7 +178,7 @@ fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {
 
 fn not_theirs(job: &JobName, found: String, caller: &Caller) -> CommandError {
     let fault = Fault::new(
-        "PEER2211",
+        ErrorCode::ForeignTargetTables,
         format!("tables of job {job}"),
         format!("{found}; asked by {}", caller.describe()),
         "tables of the target that are empty or missing, and that only jobs write which the caller may act on",

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::actors::requests::target_commands::OrderError;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::job_change::table_error;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
@@ -51,7 +52,7 @@ pub(super) fn readable_spec(record: &JobRecord) -> Result<JobSpec, CommandError>
     let spec = record.newest_spec().map(|(_, entry)| entry.spec.clone()).unwrap_or_default();
     serde_json::from_value::<JobSpec>(spec).map_err(|error| {
         CommandError::invalid(Fault::new(
-            "PEER1710",
+            ErrorCode::TargetCommandFailed,
             format!("job {}", record.name),
             format!("a text this version does not read: {error}"),
             "a job whose target is known",
@@ -79,7 +80,7 @@ pub(super) fn not_done(
     };
     let about = if command == "submit" { "FILE" } else { &job.0 };
     let fault = Fault::new(
-        "PEER1710",
+        ErrorCode::TargetCommandFailed,
         format!("job {job}"),
         format!("{left}: {}", error.found),
         format!("the target {} reached from the asked peer", endpoint(sink)),
@@ -132,7 +133,7 @@ mod tests {
             "{first}"
         );
         assert!(first.fix.contains("peer stop orders --fence --address"), "{first}");
-        assert_eq!(refusal.faults.0[1].code, "PEER1301");
+        assert_eq!(refusal.faults.0[1].code, ErrorCode::DatabaseUnreachable);
         assert_eq!(refusal.kind.status(), 503);
     }
 }

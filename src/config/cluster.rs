@@ -16,6 +16,7 @@ use crate::config::link_limits::LinkLimits;
 use crate::config::receivers::{ReceiverConfig, receivers};
 use crate::config::secrets::SecretStore;
 use crate::core::access::role::Role;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::size::{SIZE_FORM, parse_size, show_size};
 
@@ -86,7 +87,7 @@ pub fn load_cluster(path: Option<&Path>, overrides: &Overrides) -> Result<Config
             let object = format!("`{}`", path.display());
             let fix = "name the file with --config, or leave it out";
             Faults::from(Fault::new(
-                "PEER1007",
+                ErrorCode::ClusterFileUnreadable,
                 object,
                 error.to_string(),
                 "a readable file in UTF-8",

@@ -2,6 +2,8 @@
 
 use super::*;
 
+use crate::core::error_code::ErrorCode;
+
 const SHIPPED: &str = include_str!("../../cluster.toml");
 
 fn load(text: &str, overrides: &Overrides) -> Result<Config, Faults> {
@@ -193,7 +195,7 @@ fn who_may_use_a_peer_is_read_and_half_a_certificate_refused() {
 fn a_file_that_is_not_there_is_named() {
     let error = load_cluster(Some(Path::new("/nowhere/cluster.toml")), &Overrides::default()).expect_err("is refused");
     assert_eq!(
-        (error.0[0].code.as_str(), error.0[0].object.as_str()),
-        ("PEER1007", "`/nowhere/cluster.toml`")
+        (error.0[0].code, error.0[0].object.as_str()),
+        (ErrorCode::ClusterFileUnreadable, "`/nowhere/cluster.toml`")
     );
 }

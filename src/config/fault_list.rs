@@ -6,38 +6,39 @@
 use std::collections::BTreeSet;
 
 use crate::config::document::{Found, Node};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::nearest_name::nearest;
 
 /// The codes of one kind of file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Codes {
-    pub syntax: &'static str,
-    pub unknown: &'static str,
-    pub kind: &'static str,
-    pub value: &'static str,
-    pub missing: &'static str,
-    pub later: &'static str,
+    pub syntax: ErrorCode,
+    pub unknown: ErrorCode,
+    pub kind: ErrorCode,
+    pub value: ErrorCode,
+    pub missing: ErrorCode,
+    pub later: ErrorCode,
 }
 
 /// Codes of cluster.toml, and of the flags and variables over it.
 pub(crate) const CLUSTER: Codes = Codes {
-    syntax: "PEER1001",
-    unknown: "PEER1002",
-    kind: "PEER1003",
-    value: "PEER1004",
-    missing: "PEER1005",
-    later: "PEER1006",
+    syntax: ErrorCode::ClusterFileSyntax,
+    unknown: ErrorCode::ClusterFileUnknownKey,
+    kind: ErrorCode::ClusterFileWrongType,
+    value: ErrorCode::ClusterFileInvalidValue,
+    missing: ErrorCode::ClusterFileMissingKey,
+    later: ErrorCode::ClusterFileUnsupportedOption,
 };
 
 /// Codes of job.toml.
 pub(crate) const JOB: Codes = Codes {
-    syntax: "PEER1101",
-    unknown: "PEER1102",
-    kind: "PEER1103",
-    value: "PEER1104",
-    missing: "PEER1105",
-    later: "PEER1106",
+    syntax: ErrorCode::JobFileSyntax,
+    unknown: ErrorCode::JobFileUnknownKey,
+    kind: ErrorCode::JobFileWrongType,
+    value: ErrorCode::JobFileInvalidValue,
+    missing: ErrorCode::JobFileMissingKey,
+    later: ErrorCode::JobFileUnsupportedOption,
 };
 
 /// Faults with the place they were found at.

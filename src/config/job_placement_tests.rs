@@ -189,7 +189,7 @@ fn all_faults_of_all_blocks_come_at_once() {
     let found = faults(
         "[[constraint]]\nattribute = \"${node.planet}\"\noperator = \"~\"\nvalue = \"x\"\n[[sink.spread]]\nattribute = \"x\"\nweight = 0\n",
     );
-    let codes: Vec<&str> = found
+    let codes: Vec<_> = found
         .iter()
         .map(|fault| fault.split(' ').next().unwrap_or_default())
         .collect();

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::Secret;
 
@@ -91,12 +92,12 @@ pub enum SecretError {
 impl SecretError {
     /// Stable number of this kind of error.
     #[must_use]
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> ErrorCode {
         match self {
-            Self::Outdated { .. } => "PEER2081",
-            Self::Missing { .. } => "PEER2082",
-            Self::NotFor { .. } => "PEER2083",
-            Self::Unusable { .. } => "PEER2084",
+            Self::Outdated { .. } => ErrorCode::OutdatedSecret,
+            Self::Missing { .. } => ErrorCode::SecretMissing,
+            Self::NotFor { .. } => ErrorCode::SecretForOtherDatabase,
+            Self::Unusable { .. } => ErrorCode::SecretUnusable,
         }
     }
 
@@ -598,11 +599,11 @@ mod tests {
         );
         for other in ["10.0.0.1:3307", "10.0.0.2:3306", "10.0.0.1:33060"] {
             let refused = store.password("orders-src", other, nothing).expect_err("another endpoint");
-            assert_eq!(refused.code(), "PEER2083");
+            assert_eq!(refused.code(), ErrorCode::SecretForOtherDatabase);
         }
         assert_eq!(
             store.password("other", ENDPOINT, nothing).expect_err("no secret").code(),
-            "PEER2082"
+            ErrorCode::SecretMissing
         );
     }
 
@@ -619,8 +620,14 @@ mod tests {
         let found = |name: &str, endpoint: &str| store(&folder).password(name, endpoint, variables);
         let known = found("orders-src", ENDPOINT).expect("is given");
         assert_eq!((known.text.as_str(), known.certificates), ("word", vec!["ab".repeat(32)]));
-        assert_eq!(found("orders-src", "b:1").expect_err("another").code(), "PEER2083");
-        assert_eq!(found("loose", ENDPOINT).expect_err("bound to nothing").code(), "PEER2083");
+        assert_eq!(
+            found("orders-src", "b:1").expect_err("another").code(),
+            ErrorCode::SecretForOtherDatabase
+        );
+        assert_eq!(
+            found("loose", ENDPOINT).expect_err("bound to nothing").code(),
+            ErrorCode::SecretForOtherDatabase
+        );
         let without = SecretStore::new(folder.path().into(), String::new());
         assert!(without.password("PEER_SECRET_LOOSE", ENDPOINT, variables).is_err());
     }
@@ -633,16 +640,16 @@ mod tests {
         let code = |name: &str| store.password(name, ENDPOINT, nothing).map_err(|error| error.code());
         let file = set(&store, "a", ENDPOINT);
         mode(&file, 0o640);
-        assert_eq!(code("a"), Err("PEER2084"));
+        assert_eq!(code("a"), Err(ErrorCode::SecretUnusable));
         mode(&file, 0o600);
         mode(store.folder(), 0o777);
-        assert_eq!(code("a"), Err("PEER2084"));
+        assert_eq!(code("a"), Err(ErrorCode::SecretUnusable));
         mode(store.folder(), 0o700);
         assert!(code("a").is_ok());
         std::os::unix::fs::symlink(&file, store.folder().join("link.toml")).expect("a link");
-        assert_eq!(code("link"), Err("PEER2084"));
+        assert_eq!(code("link"), Err(ErrorCode::SecretUnusable));
         for name in ["../secrets/a", "a/../a", ".a", "", "a.b", "a\0"] {
-            assert_eq!(code(name), Err("PEER2084"), "{name:?}");
+            assert_eq!(code(name), Err(ErrorCode::SecretUnusable), "{name:?}");
         }
     }
 
@@ -661,7 +668,7 @@ mod tests {
         fs::set_permissions(&mounted, fs::Permissions::from_mode(0o444)).expect("is ours");
         assert_eq!(
             store.password("a", ENDPOINT, nothing).expect_err("is open").code(),
-            "PEER2084"
+            ErrorCode::SecretUnusable
         );
     }
 

@@ -8,11 +8,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use crate::core::error_code::ErrorCode;
+
 /// One refusal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// `PEERnnnn`, stable: scripts and docs/errors refer to it.
-    pub code: String,
+    pub code: ErrorCode,
     /// What is refused: a key with line and column, a table, a peer, a server.
     pub object: String,
     /// What was found there.
@@ -27,14 +28,14 @@ impl Fault {
     /// Returns a fault of these parts.
     #[must_use]
     pub fn new(
-        code: &'static str,
+        code: ErrorCode,
         object: impl Into<String>,
         found: impl Into<String>,
         expected: impl Into<String>,
         fix: impl Into<String>,
     ) -> Self {
         Self {
-            code: code.to_owned(),
+            code,
             object: object.into(),
             found: found.into(),
             expected: expected.into(),
@@ -108,7 +109,7 @@ impl std::error::Error for Faults {}
 /// The inner object of that body: the object of a fault is called `what` there.
 #[derive(Serialize, Deserialize)]
 struct ErrorBody {
-    code: String,
+    code: ErrorCode,
     what: String,
     found: String,
     expected: String,
@@ -122,7 +123,7 @@ impl Serialize for Faults {
         let first = self.0.first();
         let field = |pick: fn(&Fault) -> &String| first.map(pick).cloned().unwrap_or_default();
         ErrorBody {
-            code: field(|f| &f.code),
+            code: first.map_or(ErrorCode::Unknown(0), |fault| fault.code),
             what: field(|f| &f.object),
             found: field(|f| &f.found),
             expected: field(|f| &f.expected),
@@ -156,13 +157,19 @@ mod tests {
     fn example() -> Faults {
         Faults(vec![
             Fault::new(
-                "PEER1101",
+                ErrorCode::JobFileSyntax,
                 "`link.rat` at 3:1",
                 "unknown key",
                 "one of `rate`",
                 "write `rate`",
             ),
-            Fault::new("PEER1102", "`source.port` at 9:8", "`0`", "1 to 65535", "port = 3306"),
+            Fault::new(
+                ErrorCode::JobFileUnknownKey,
+                "`source.port` at 9:8",
+                "`0`",
+                "1 to 65535",
+                "port = 3306",
+            ),
         ])
     }
 

@@ -9,6 +9,7 @@ pub(crate) mod cutover;
 pub mod ddl;
 pub mod disposition;
 pub(crate) mod election;
+pub mod error_code;
 pub mod fault;
 pub mod filter;
 pub mod format;

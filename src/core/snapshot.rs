@@ -11,6 +11,7 @@ use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
 use crate::core::alert::incident::Incident;
 use crate::core::cutover::state::{Cutover, CutoverPhase};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{ClusterId, NodeId};
 use crate::core::job::record::JobRecord;
@@ -247,7 +248,7 @@ fn passwords(value: &mut Value) -> Vec<&mut Value> {
 }
 
 fn refusal(found: &str, expected: &str, fix: &str) -> Fault {
-    Fault::new("PEER2110", "snapshot", found, expected, fix)
+    Fault::new(ErrorCode::InvalidSnapshot, "snapshot", found, expected, fix)
 }
 
 #[cfg(test)]

@@ -8,19 +8,16 @@ use thiserror::Error;
 
 use crate::core::apply::net_effect::FoldError;
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::NodeId;
-use crate::core::job::failure::COMPLETED;
 use crate::core::job::status::ErrorReport;
 use crate::flow::byte_channel::ChannelClosed;
 use crate::mysql;
-use crate::mysql::error::is_mended_at_the_server;
 use crate::store::StoreError;
 use crate::transport::error::TransportError;
 use crate::wire::error::WireError;
 
-/// The code of an item that stands where it must not.
-pub const OUT_OF_ORDER: &str = "PEER1405";
 /// What an operator can do when two peers do not understand each other.
 pub const BUG_ADVICE: &str = "this is a bug or a mix of versions: report it with `peer version` of both peers";
 
@@ -156,7 +153,7 @@ impl FlowError {
     /// server is fixed. One that has not (`has_run` is false) fails.
     #[must_use]
     pub fn judged(self, has_run: bool) -> Self {
-        if has_run || !self.is_mended_at_the_server() {
+        if has_run || !self.is_fixable_on_server() {
             return self;
         }
         Self::FirstStart(Box::new(self))
@@ -164,13 +161,13 @@ impl FlowError {
 
     /// Returns whether every fault can be fixed at the server, without a change of the job.
     #[must_use]
-    pub fn is_mended_at_the_server(&self) -> bool {
-        let all = |faults: &[Fault]| faults.iter().all(|fault| is_mended_at_the_server(&fault.code));
+    pub fn is_fixable_on_server(&self) -> bool {
+        let all = |faults: &[Fault]| faults.iter().all(|fault| fault.code.is_fixable_on_server());
         match self {
-            Self::Database(error) => is_mended_at_the_server(error.code()),
+            Self::Database(error) => error.code().is_fixable_on_server(),
             Self::Target { is_denied, .. } => *is_denied,
             Self::Refused(faults) => all(&faults.0),
-            Self::Reported { report, .. } if report.faults.is_empty() => is_mended_at_the_server(&report.code),
+            Self::Reported { report, .. } if report.faults.is_empty() => report.code.is_fixable_on_server(),
             Self::Reported { report, .. } => all(&report.faults),
             _ => false,
         }
@@ -182,7 +179,7 @@ impl FlowError {
         match self {
             Self::FirstStart(_) => Disposition::Fatal,
             // Another peer may have the access that this one lacks, and each retry reads the secret again.
-            error if error.is_mended_at_the_server() => Disposition::Replace,
+            error if error.is_fixable_on_server() => Disposition::Replace,
             Self::Database(error) => error.disposition(),
             Self::Target { disposition, .. } => *disposition,
             Self::Link(error) => error.disposition(),
@@ -200,27 +197,26 @@ impl FlowError {
 
     /// Stable number of this kind of error.
     #[must_use]
-    pub fn code(&self) -> String {
-        let code = match self {
-            Self::FirstStart(error) => return error.code(),
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::FirstStart(error) => error.code(),
             Self::Database(error) => error.code(),
-            Self::Target { fault, .. } => &fault.code,
-            Self::Link(error) => return error.fault().code,
-            Self::Reported { report, .. } => &report.code,
-            Self::Refused(faults) => faults.0.first().map_or(OUT_OF_ORDER, |fault| &fault.code),
-            Self::Wire(_) => crate::transport::error::BYTES,
-            Self::Completed => COMPLETED,
-            Self::Silent { .. } => "PEER1403",
-            Self::Ended { .. } | Self::StageEnded(_) => "PEER1404",
-            Self::OutOfOrder { .. } => OUT_OF_ORDER,
-            Self::TooLarge { .. } => "PEER1406",
-            Self::StopTimedOut { .. } => "PEER1407",
-            Self::Died { .. } => "PEER1408",
-            Self::Relocated { .. } => "PEER1409",
-            Self::XaTooLarge { .. } => "PEER1410",
-            Self::Store(error) => return error.fault().code,
-        };
-        code.to_owned()
+            Self::Target { fault, .. } => fault.code,
+            Self::Link(error) => error.fault().code,
+            Self::Reported { report, .. } => report.code,
+            Self::Refused(faults) => faults.0.first().map_or(ErrorCode::OutOfOrder, |fault| fault.code),
+            Self::Wire(_) => ErrorCode::MalformedPeerMessage,
+            Self::Completed => ErrorCode::JobCompleted,
+            Self::Silent { .. } => ErrorCode::StreamSilent,
+            Self::Ended { .. } | Self::StageEnded(_) => ErrorCode::StreamEnded,
+            Self::OutOfOrder { .. } => ErrorCode::OutOfOrder,
+            Self::TooLarge { .. } => ErrorCode::RowTooLarge,
+            Self::StopTimedOut { .. } => ErrorCode::StopTimedOut,
+            Self::Died { .. } => ErrorCode::TaskDied,
+            Self::Relocated { .. } => ErrorCode::SinkRelocated,
+            Self::XaTooLarge { .. } => ErrorCode::XaTooLarge,
+            Self::Store(error) => error.fault().code,
+        }
     }
 
     /// What an operator can do.
@@ -295,7 +291,7 @@ mod tests {
         let report = ErrorReport {
             at: "2026-01-01T00:00:00Z".into(),
             class: Disposition::Fatal,
-            code: "PEER1311".into(),
+            code: ErrorCode::UnexpectedServerReply,
             text: "binlog purged".into(),
             fix: "copy again".into(),
             faults: Vec::new(),
@@ -307,13 +303,16 @@ mod tests {
         };
         assert_eq!(error.disposition(), Disposition::Fatal);
         let again = error.report("2026-01-01T00:00:01Z".into());
-        assert_eq!((again.code.as_str(), again.fix.as_str()), ("PEER1311", "copy again"));
+        assert_eq!(
+            (again.code, again.fix.as_str()),
+            (ErrorCode::UnexpectedServerReply, "copy again")
+        );
         assert!(again.text.contains("binlog purged"));
     }
 
     #[test]
     fn a_refusal_names_every_fault_and_every_fix() {
-        let fault = |object: &str| Fault::new("PEER1354", object, "OFF", "ON", format!("SET {object} = ON"));
+        let fault = |object: &str| Fault::new(ErrorCode::GtidMode, object, "OFF", "ON", format!("SET {object} = ON"));
         let error = FlowError::Refused(Faults(vec![fault("a"), fault("b")]));
         let report = error.report(String::new());
         assert_eq!(report.text, "a: found OFF, expected ON; b: found OFF, expected ON");

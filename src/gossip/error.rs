@@ -8,6 +8,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::transport::error::TransportError;
 
@@ -82,35 +83,35 @@ impl GossipError {
     pub fn fault(&self) -> Fault {
         match self {
             Self::ValueTooLong { key, found, expected } => Fault::new(
-                "PEER1651",
+                ErrorCode::GossipValueTooLong,
                 format!("`{key}` of this peer"),
                 format!("{found} bytes"),
                 format!("at most {expected} bytes"),
                 "shorten it in cluster.toml",
             ),
             Self::BadKey { key } => Fault::new(
-                "PEER1652",
+                ErrorCode::GossipKeyInvalid,
                 format!("gossip key `{key}`"),
                 "characters other than printable ASCII",
                 "printable ASCII",
                 "rename it",
             ),
             Self::TotalTooLong { found, expected } => Fault::new(
-                "PEER1653",
+                ErrorCode::GossipStateTooLarge,
                 "what this peer publishes about itself",
                 format!("{found} bytes"),
                 format!("at most {expected} bytes"),
                 "shorten `meta` in cluster.toml, or run fewer tasks on this peer (`capacity`)",
             ),
             Self::Protocol { .. } | Self::Silent { .. } => Fault::new(
-                "PEER1654",
+                ErrorCode::TableExchangeIncomplete,
                 "exchange of the job table",
                 self.to_string(),
                 "an exchange that ends",
                 "No action needed: it will be retried within seconds. Check that peer's log if this persists.",
             ),
             Self::TableTooLong { found, expected } => Fault::new(
-                "PEER1655",
+                ErrorCode::JobTableTooLarge,
                 "exchange of the job table",
                 format!("{found} jobs, purged ones included"),
                 format!("at most {expected}"),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap;
 use crate::core::check::report::{CheckQuestion, TableFacts};
+use crate::core::error_code::ErrorCode;
 use crate::core::format::encoder::Encoder;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::TlsMode;
@@ -16,13 +17,10 @@ use crate::core::kafka::fence::FenceRefusal;
 use crate::kafka::client::cluster::{KafkaClient, TopicFacts};
 use crate::kafka::client::error::ClientError;
 use crate::kafka::connection::{connect, producer_settings};
-use crate::kafka::error::{FORMAT, KafkaError, REACH, RIGHTS, TOPIC};
+use crate::kafka::error::KafkaError;
 use crate::kafka::meta_topic;
 use crate::kafka::topics::{self, NeededTopic};
 use crate::mysql::preflight::{check_secret, is_loopback};
-
-/// The code of settings under which records may be lost, reordered or overheard.
-const RISK: &str = "PEER1511";
 
 /// Returns all findings about the cluster.
 pub(crate) async fn check(sink: &KafkaSink, question: &CheckQuestion) -> Vec<Finding> {
@@ -48,7 +46,7 @@ impl ClusterCheck<'_> {
         self.check_login();
         let client = connect(self.sink).await?;
         self.findings.push(Finding::ok(
-            REACH,
+            ErrorCode::KafkaUnreachable,
             "Kafka",
             format!("cluster {}, brokers: {}", client.cluster_id(), client.broker_count()),
         ));
@@ -69,7 +67,7 @@ impl ClusterCheck<'_> {
         }
         if endpoint.tls != TlsMode::VerifyIdentity && !is_loopback(&endpoint.host) {
             self.warn(
-                RISK,
+                ErrorCode::KafkaDeliveryRisk,
                 "connection to Kafka",
                 "the brokers do not prove who they are",
                 "TLS with a verified certificate",
@@ -90,7 +88,7 @@ impl ClusterCheck<'_> {
         let encoder = self.note(encoder.map_err(KafkaError::from))?;
         for (table, found, fix) in encoder.warnings() {
             self.warn(
-                FORMAT,
+                ErrorCode::KafkaFormat,
                 &format!("records of {table}"),
                 &found,
                 "every value as the source has it",
@@ -114,7 +112,7 @@ impl ClusterCheck<'_> {
         if unfit == 0 {
             client.create_topics(&missing, true).await?;
             self.findings.push(Finding::ok(
-                TOPIC,
+                ErrorCode::KafkaTopic,
                 "topics",
                 format!("{} exist, {} will be created", found.len(), missing.len()),
             ));
@@ -132,7 +130,7 @@ impl ClusterCheck<'_> {
             .map(|topic| &topic.name);
         if let Some(name) = of_existing.or(of_new) {
             self.warn(
-                RISK,
+                ErrorCode::KafkaDeliveryRisk,
                 "replicas of the topics",
                 &format!("a commit to `{name}` may be on one broker only, and be lost with it"),
                 "3 replicas and min.insync.replicas=2",
@@ -153,7 +151,7 @@ impl ClusterCheck<'_> {
         for (topic, first) in content.partitions() {
             if let Some(now) = found.get(&topic).filter(|now| now.partitions != first) {
                 self.warn(
-                    RISK,
+                    ErrorCode::KafkaDeliveryRisk,
                     &format!("topic {topic}"),
                     &format!(
                         "{} partitions: the old and the new records of a key may be in different ones",
@@ -193,7 +191,7 @@ impl ClusterCheck<'_> {
             Err(error) => return Err(error.into()),
         }
         self.findings.push(Finding::ok(
-            RIGHTS,
+            ErrorCode::KafkaNotAuthorized,
             "transactions",
             "allowed; consumers need isolation.level=read_committed to see each row once",
         ));
@@ -206,7 +204,7 @@ impl ClusterCheck<'_> {
             Ok(value) => return Some(value),
             Err(error) => Finding::of_fault(error.fault()),
         };
-        if finding.id == RIGHTS {
+        if finding.id == ErrorCode::KafkaNotAuthorized {
             finding.fix = format!(
                 "{}; `peer grants` prints these for pasting",
                 grant_rights(self.sink).join("; ")
@@ -218,7 +216,7 @@ impl ClusterCheck<'_> {
         None
     }
 
-    fn warn(&mut self, code: &str, object: &str, found: &str, expected: &str, fix: &str) {
+    fn warn(&mut self, code: ErrorCode, object: &str, found: &str, expected: &str, fix: &str) {
         self.findings
             .push(Finding::bad(Severity::Warn, code, object, found, expected, fix));
     }

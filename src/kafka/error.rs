@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::format::error::FormatError;
 use crate::core::kafka::fence::FenceRefusal;
@@ -12,21 +13,9 @@ use crate::core::kafka::hanging::HangingTransaction;
 use crate::core::kafka::meta::DamagedMeta;
 use crate::core::size::show_time;
 use crate::core::table::schema::TableName;
-use crate::flow::error::{BUG_ADVICE, FlowError, OUT_OF_ORDER};
+use crate::flow::error::{BUG_ADVICE, FlowError};
 use crate::kafka::client::error::ClientError;
 use crate::mysql;
-
-/// The code of a cluster that is not reached.
-pub(super) const REACH: &str = "PEER1501";
-/// The code of a right that is missing.
-pub(super) const RIGHTS: &str = "PEER1503";
-/// The code of a topic that is missing, or has settings that do not fit.
-pub(super) const TOPIC: &str = "PEER1506";
-/// The code of a meta topic that cannot be used.
-const META: &str = "PEER1507";
-/// The code of a table or row that the format cannot hold.
-pub(super) const FORMAT: &str = "PEER1508";
-const LOGIN: &str = "PEER1502";
 
 /// An error of the Kafka sink.
 #[derive(Debug, thiserror::Error)]
@@ -102,14 +91,19 @@ impl KafkaError {
             }
             Self::Common(error) => error.fault(),
             Self::UnprovenBrokers => fault(
-                LOGIN,
+                ErrorCode::KafkaLoginRefused,
                 "Kafka",
                 "tls = \"verify-identity\" with a public CA, or with a `ca` that the secret names",
                 "use sasl = \"scram-sha-512\", or give `peer secret set` the SHA-256 of the CA's certificate with --certificate",
             ),
-            Self::Topic { name, fix, .. } => fault(TOPIC, &format!("topic {name}"), "a topic that takes the job's records", fix),
+            Self::Topic { name, fix, .. } => fault(
+                ErrorCode::KafkaTopic,
+                &format!("topic {name}"),
+                "a topic that takes the job's records",
+                fix,
+            ),
             Self::Meta(_) => fault(
-                META,
+                ErrorCode::KafkaMetaTopic,
                 "meta topic",
                 "this job's own progress, or an empty topic for a new job",
                 "check `brokers` and `meta_topic`; if the progress is lost, purge the job and submit it again with another `meta_topic`, which writes all rows once more",
@@ -120,7 +114,7 @@ impl KafkaError {
                 start_offset,
                 ..
             }) => fault(
-                "PEER1512",
+                ErrorCode::KafkaHangingTransaction,
                 &format!("partition {partition} of topic {topic}"),
                 "a commit or abort marker",
                 &format!(
@@ -128,32 +122,32 @@ impl KafkaError {
                 ),
             ),
             Self::Format(error) => fault(
-                FORMAT,
+                ErrorCode::KafkaFormat,
                 "records of the job",
                 "tables and rows that the format can hold",
                 &error.fix(),
             ),
             Self::Row { gtid, error } => fault(
-                FORMAT,
+                ErrorCode::KafkaFormat,
                 &format!("transaction {gtid}"),
                 "rows that the format and the topic can hold",
                 &error.fix(),
             ),
             Self::TooLong { what, .. } => fault(
-                "PEER1509",
+                ErrorCode::KafkaTransactionTooLarge,
                 what,
                 "one Kafka transaction for all of it",
                 "raise `transaction_timeout` under [sink], or `link.rate`",
             ),
             Self::UnknownDefinition { gtid, .. } => fault(
-                "PEER1510",
+                ErrorCode::KafkaDdlResultUnknown,
                 &format!("schema change {gtid}"),
                 "binlog_row_metadata = FULL on the source",
                 &format!(
                     "SET PERSIST binlog_row_metadata = FULL prevents the next one; `peer skip JOB {gtid} --reason TEXT` and a restart copy the table again, and consumers miss the deletes in between"
                 ),
             ),
-            Self::OutOfOrder(_) => fault(OUT_OF_ORDER, "stream of the job", "items in their order", BUG_ADVICE),
+            Self::OutOfOrder(_) => fault(ErrorCode::OutOfOrder, "stream of the job", "items in their order", BUG_ADVICE),
         }
     }
 
@@ -178,35 +172,35 @@ impl KafkaError {
 }
 
 /// Returns the code, what was expected, and the fix.
-fn advice(error: &ClientError) -> (&'static str, &'static str, &'static str) {
+fn advice(error: &ClientError) -> (ErrorCode, &'static str, &'static str) {
     match error {
         ClientError::Unreachable(_) => (
-            REACH,
+            ErrorCode::KafkaUnreachable,
             "brokers that answer",
             "check `brokers`, `tls` and `user`, and that this peer reaches the brokers' `advertised.listeners`",
         ),
         ClientError::LoginRefused(_) => (
-            LOGIN,
+            ErrorCode::KafkaLoginRefused,
             "a login that is accepted",
             "check `user`, `password` and `sasl` under [sink]",
         ),
         ClientError::Tls(_) => (
-            LOGIN,
+            ErrorCode::KafkaLoginRefused,
             "a TLS connection with a trusted certificate",
             "check `tls` and `ca` under [sink], and the port",
         ),
         ClientError::Denied(_) => (
-            RIGHTS,
+            ErrorCode::KafkaNotAuthorized,
             "the rights that the job needs",
             "`peer grants` prints the commands that grant them",
         ),
         ClientError::Fenced(_) | ClientError::Uncertain(_) => (
-            "PEER1504",
+            ErrorCode::KafkaOutcomeUnknown,
             "an answer from the broker",
             "No action needed: it will be retried. Check the brokers if this persists.",
         ),
         ClientError::Refused(_) => (
-            "PEER1505",
+            ErrorCode::KafkaRejected,
             "a request that the broker accepts",
             "change the setting of the job, topic or broker that the answer names",
         ),

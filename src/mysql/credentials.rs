@@ -74,6 +74,7 @@ fn find(secret: &Secret, endpoint: &str) -> Result<Credentials, SecretError> {
 mod tests {
     use super::*;
     use crate::core::disposition::Disposition;
+    use crate::core::error_code::ErrorCode;
 
     #[test]
     fn a_stored_job_that_names_a_file_still_loads_and_is_answered_with_the_lines_that_replace_it() {
@@ -81,7 +82,10 @@ mod tests {
             r#"{"host":"10.0.0.1","port":3306,"user":"u","password":{"file":"/etc/hostname"},"tls":"preferred","tls_ca":null}"#;
         let spec: DatabaseSpec = serde_json::from_str(stored).expect("loads");
         let error = credentials_of(&spec).map(drop).expect_err("is not read");
-        assert_eq!((error.code(), error.disposition()), ("PEER2081", Disposition::Replace));
+        assert_eq!(
+            (error.code(), error.disposition()),
+            (ErrorCode::OutdatedSecret, Disposition::Replace)
+        );
         assert!(
             error
                 .fix()

@@ -12,6 +12,7 @@ use thiserror::Error;
 use crate::config::secrets::SecretError;
 use crate::core::apply::conflict::ConflictKind;
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::Epoch;
 use crate::core::table::schema::TableName;
@@ -417,39 +418,39 @@ impl Error {
 
     /// Stable number of this kind of error.
     #[must_use]
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> ErrorCode {
         match self {
-            Self::Unreachable { .. } => "PEER1301",
-            Self::Lost { .. } => "PEER1302",
-            Self::TimedOut { .. } => "PEER1303",
+            Self::Unreachable { .. } => ErrorCode::DatabaseUnreachable,
+            Self::Lost { .. } => ErrorCode::DatabaseConnectionLost,
+            Self::TimedOut { .. } => ErrorCode::DatabaseTimedOut,
             Self::Server { code, .. } => match code {
-                code if LOGIN_REFUSED.contains(code) => "PEER1304",
-                code if RIGHTS.contains(code) => "PEER1305",
-                1049 => "PEER1306",
-                1205 | 1213 => LOCK_CONFLICT,
-                _ => "PEER1308",
+                code if LOGIN_REFUSED.contains(code) => ErrorCode::LoginRefused,
+                code if RIGHTS.contains(code) => ErrorCode::MissingPrivilege,
+                1049 => ErrorCode::UnknownSchema,
+                1205 | 1213 => ErrorCode::LockConflict,
+                _ => ErrorCode::StatementRefused,
             },
             Self::InTransaction { error, .. } => error.code(),
             Self::Secret { reason, .. } => reason.code(),
-            Self::Tls { .. } | Self::TlsNotOffered { .. } => "PEER1310",
-            Self::UnprovenServer { .. } => "PEER2085",
-            Self::TlsWithdrawn { .. } => "PEER2086",
-            Self::OutdatedCa { .. } => "PEER2087",
-            Self::Unexpected { .. } => "PEER1311",
-            Self::FenceLost { .. } => "PEER1312",
-            Self::WrongPredecessor { .. } => "PEER1313",
-            Self::RowMismatch { .. } => "PEER1314",
-            Self::Unsuitable { .. } => "PEER1315",
-            Self::ForeignProgress { .. } => "PEER1316",
-            Self::BadRow { .. } => "PEER1317",
-            Self::NotReplicable { .. } => "PEER1318",
-            Self::BrokenStream { .. } => "PEER1319",
-            Self::FencedOut { .. } => "PEER1320",
-            Self::DdlFailed { .. } | Self::DdlUnclear { .. } => "PEER1321",
-            Self::DdlWaits { .. } => "PEER1322",
-            Self::NotSkippable { .. } => "PEER1371",
-            Self::Waiting { .. } => WAITING,
-            Self::Failover { .. } => "PEER2064",
+            Self::Tls { .. } | Self::TlsNotOffered { .. } => ErrorCode::DatabaseTlsFailed,
+            Self::UnprovenServer { .. } => ErrorCode::UnprovenServer,
+            Self::TlsWithdrawn { .. } => ErrorCode::TlsWithdrawn,
+            Self::OutdatedCa { .. } => ErrorCode::OutdatedCa,
+            Self::Unexpected { .. } => ErrorCode::UnexpectedServerReply,
+            Self::FenceLost { .. } => ErrorCode::FenceLost,
+            Self::WrongPredecessor { .. } => ErrorCode::TargetPositionMoved,
+            Self::RowMismatch { .. } => ErrorCode::RowConflict,
+            Self::Unsuitable { .. } => ErrorCode::Unsuitable,
+            Self::ForeignProgress { .. } => ErrorCode::ForeignProgress,
+            Self::BadRow { .. } => ErrorCode::UnreadableRow,
+            Self::NotReplicable { .. } => ErrorCode::NotReplicable,
+            Self::BrokenStream { .. } => ErrorCode::BrokenBinlogStream,
+            Self::FencedOut { .. } => ErrorCode::FencedOut,
+            Self::DdlFailed { .. } | Self::DdlUnclear { .. } => ErrorCode::DdlFailed,
+            Self::DdlWaits { .. } => ErrorCode::DdlPaused,
+            Self::NotSkippable { .. } => ErrorCode::DdlNotSkippable,
+            Self::Waiting { .. } => ErrorCode::WaitingForTransaction,
+            Self::Failover { .. } => ErrorCode::SourceFailover,
         }
     }
 
@@ -521,35 +522,6 @@ pub(super) const REGISTER: &str = "registering as a replica";
 /// account is locked, 3955 it is locked after too many wrong passwords.
 const LOGIN_REFUSED: [u16; 6] = [1045, 1698, 1820, 1862, 3118, 3955];
 
-/// Codes of errors and findings that end when somebody mends the account or opens the server, without a change of the job: a login or a
-/// privilege that is refused, a target that is read only, a server that no longer proves who it is.
-const MENDED_AT_THE_SERVER: [&str; 9] = [
-    "PEER1304",
-    "PEER1305",
-    "PEER1310",
-    "PEER1360",
-    "PEER1361",
-    READ_ONLY_TARGET,
-    "PEER1366",
-    "PEER2085",
-    "PEER2086",
-];
-
-/// Whether an error with this code may end while the job stays as it is: a password is changed in two places, never in one moment.
-#[must_use]
-pub fn is_mended_at_the_server(code: &str) -> bool {
-    MENDED_AT_THE_SERVER.contains(&code)
-}
-
-/// Code of an error that asks the job to wait for somebody else.
-pub const WAITING: &str = "PEER2063";
-/// The code of a statement that waited too long for a lock, or met a deadlock.
-pub const LOCK_CONFLICT: &str = "PEER1307";
-/// The code of the finding that a target takes no writes.
-pub const READ_ONLY_TARGET: &str = "PEER1363";
-/// The codes of a server that cannot be reached, was lost or does not answer.
-pub const CONNECTION_FAILURES: [&str; 3] = ["PEER1301", "PEER1302", "PEER1303"];
-
 /// Server errors after which the server closes the connection.
 /// The network errors 1158 to 1161 are the server's last words on a connection too.
 const CONNECTION_ENDS: [u16; 12] = [1053, 1077, 1158, 1159, 1160, 1161, 1317, 1927, 2006, 2013, 3169, 4031];
@@ -616,7 +588,7 @@ mod tests {
 
     #[test]
     fn a_missing_privilege_says_what_to_do() {
-        assert_eq!(server(1142).code(), "PEER1305");
+        assert_eq!(server(1142).code(), ErrorCode::MissingPrivilege);
         assert!(server(1142).fix().contains("grant"));
         assert!(server(1045).fix().contains("password"));
     }

@@ -41,6 +41,7 @@ use crate::commands::CommandRunner;
 use crate::commands::error::CommandError;
 use crate::config::cluster::{Config, load_cluster};
 use crate::config::flags::{Override, Overrides};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Generation, NodeId};
 use crate::core::job::record::JobRecord;
@@ -135,7 +136,7 @@ fn read_key(config: &Config, mode: &Mode) -> Result<ClusterKey, CommandError> {
         return Ok(key);
     }
     Err(refuse(Fault::new(
-        "PEER1211",
+        ErrorCode::KeyFileMissing,
         format!("key file {}", path.display()),
         "no such file",
         "the key of the cluster",
@@ -214,7 +215,7 @@ fn address(listener: &TcpListener) -> String {
 async fn bind(what: &str, address: SocketAddr) -> Result<TcpListener, CommandError> {
     TcpListener::bind(address).await.map_err(|error| {
         refuse(Fault::new(
-            "PEER1062",
+            ErrorCode::ListenerPortUnavailable,
             format!("{what} {address}"),
             error.to_string(),
             "a free TCP port of this machine",
@@ -263,7 +264,7 @@ impl Parts {
         make_data_dir(&config.data_dir).map_err(|error| {
             let what = format!("data_dir {}", config.data_dir.display());
             refuse(Fault::new(
-                "PEER1604",
+                ErrorCode::DataDirUnusable,
                 what,
                 error.to_string(),
                 "a folder this user may write",

@@ -10,6 +10,7 @@ use tokio::net::UnixListener;
 use tracing::warn;
 
 use crate::config::cluster::Config;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 
 /// Where the socket is made. Nobody else can look into it, so that none connects before the socket has its owner and mode.
@@ -29,7 +30,7 @@ pub(super) fn listen(config: &Config) -> Result<UnixListener, Fault> {
             );
         }
         Fault::new(
-            "PEER2209",
+            ErrorCode::SocketUnavailable,
             format!("socket {}", path.display()),
             error.to_string(),
             "a folder that can hold a socket, with a path of at most 90 bytes",
@@ -52,7 +53,7 @@ fn group_id(name: &str) -> Result<u32, Fault> {
 /// The socket could not be given to the group; `command` is what helps.
 fn unusable_group(name: &str, found: &str, command: &str) -> Fault {
     Fault::new(
-        "PEER2210",
+        ErrorCode::AccessGroupUnusable,
         format!("`access.group` = \"{name}\""),
         found,
         "a group of the system with the user that runs the peer in it",

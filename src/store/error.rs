@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 
 /// An error of the local store. In every case what was stored before is still there and unchanged.
@@ -70,14 +71,14 @@ impl StoreError {
     pub fn fault(&self) -> Fault {
         match self {
             Self::InUse { path } => Fault::new(
-                "PEER1601",
+                ErrorCode::DataDirLocked,
                 shown(path),
                 "another peer uses this data_dir",
                 "one process per data_dir",
                 "stop the other peer, or give this one its own `data_dir`",
             ),
             Self::Damaged { path, reason } => Fault::new(
-                "PEER1602",
+                ErrorCode::DataFileCorrupt,
                 shown(path),
                 format!("a damaged file: {reason}"),
                 "a peer database that passes its checks",
@@ -89,21 +90,21 @@ impl StoreError {
                 ),
             ),
             Self::Newer { path, found, expected } => Fault::new(
-                "PEER1603",
+                ErrorCode::DataFileTooNew,
                 shown(path),
                 format!("format {found}, written by a newer program"),
                 format!("format {expected} or older"),
                 "start the newer program, or give this one an empty `data_dir`",
             ),
             Self::Io { operation, path, reason } => Fault::new(
-                "PEER1604",
+                ErrorCode::DataDirUnusable,
                 shown(path),
                 format!("cannot {operation}: {reason}"),
                 "a folder this user may write to",
                 "correct owner and mode of the folder, or set another `data_dir`",
             ),
             Self::Write { path, reason } => Fault::new(
-                "PEER1605",
+                ErrorCode::DataWriteFailed,
                 shown(path),
                 format!("cannot write: {reason}"),
                 "a durable write",

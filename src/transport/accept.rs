@@ -16,9 +16,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
+use crate::core::error_code::ErrorCode;
 use crate::core::ids::NodeId;
 use crate::transport::endpoint::IncomingStream;
-use crate::transport::error::{KEY_MISMATCH, REFUSED, TransportError};
+use crate::transport::error::TransportError;
 use crate::transport::handshakes::{Admission, Handshake, Handshakes};
 use crate::transport::hello::{HelloRefusal, Local, judge, priority};
 use crate::transport::stream::Stream;
@@ -86,7 +87,7 @@ impl Acceptor {
             if self.endpoint.open_connections() >= CONNECTIONS_MAX {
                 self.context
                     .refusals
-                    .log(incoming.remote_address(), REFUSED, "too many connections");
+                    .log(incoming.remote_address(), ErrorCode::PeerRefused, "too many connections");
                 incoming.refuse();
                 continue;
             }
@@ -105,7 +106,7 @@ impl Acceptor {
                     let addr = incoming.remote_address();
                     self.context
                         .refusals
-                        .log(addr, REFUSED, "too many handshakes of strangers at once");
+                        .log(addr, ErrorCode::PeerRefused, "too many handshakes of strangers at once");
                     incoming.ignore();
                     continue;
                 }
@@ -134,7 +135,7 @@ impl AcceptContext {
                     TransportError::KeyMismatch { .. } | TransportError::Nameless { .. } | TransportError::Revoked { .. }
                 ) {
                     let fault = error.fault();
-                    self.refusals.log(addr, &fault.code, &error.to_string());
+                    self.refusals.log(addr, fault.code, &error.to_string());
                 }
                 return;
             }
@@ -155,7 +156,7 @@ impl AcceptContext {
             .close_reason()
             .map(|reason| TransportError::from_connection(addr, &reason));
         if matches!(ended, Some(TransportError::KeyMismatch { .. })) {
-            self.refusals.log(addr, KEY_MISMATCH, "key does not match");
+            self.refusals.log(addr, ErrorCode::ClusterKeyMismatch, "key does not match");
         }
     }
 
@@ -173,7 +174,7 @@ impl AcceptContext {
             self.refusals.log(addr, code, &text);
             stream
                 .send(&HelloAnswer::Refused {
-                    code: code.to_owned(),
+                    code: code.to_string(),
                     text,
                 })
                 .await?;
@@ -208,27 +209,27 @@ async fn shake_hands(
 /// When each reason was last logged, and how many lines were held back since. One entry per code, of which there are few.
 #[derive(Debug, Default)]
 struct Refusals {
-    by_code: Mutex<HashMap<String, (Instant, u64)>>,
+    by_code: Mutex<HashMap<ErrorCode, (Instant, u64)>>,
 }
 
 impl Refusals {
-    fn log(&self, addr: SocketAddr, code: &str, text: &str) {
+    fn log(&self, addr: SocketAddr, code: ErrorCode, text: &str) {
         if let Some(held_back) = self.pass(code, Instant::now()) {
-            warn!(address = %addr, reason = code, error = text, held_back, "another peer was refused");
+            warn!(address = %addr, reason = %code, error = text, held_back, "another peer was refused");
         }
     }
 
     /// How many lines were held back, when one may be written now.
-    fn pass(&self, code: &str, now: Instant) -> Option<u64> {
+    fn pass(&self, code: ErrorCode, now: Instant) -> Option<u64> {
         let mut by_code = self.by_code.lock().unwrap_or_else(PoisonError::into_inner);
-        match by_code.get_mut(code) {
+        match by_code.get_mut(&code) {
             Some((last, held_back)) if now.duration_since(*last) < QUIET => {
                 *held_back += 1;
                 None
             }
             Some(entry) => Some(std::mem::replace(entry, (now, 0)).1),
             None => {
-                by_code.insert(code.to_owned(), (now, 0));
+                by_code.insert(code, (now, 0));
                 Some(0)
             }
         }
@@ -243,10 +244,10 @@ mod tests {
     fn a_reason_is_logged_once_in_ten_seconds_and_says_how_often_it_came() {
         let refusals = Refusals::default();
         let start = Instant::now();
-        assert_eq!(refusals.pass("PEER1201", start), Some(0));
-        assert_eq!(refusals.pass("PEER1201", start + QUIET / 2), None);
-        assert_eq!(refusals.pass("PEER1201", start + QUIET / 2), None);
-        assert_eq!(refusals.pass("PEER1202", start + QUIET / 2), Some(0));
-        assert_eq!(refusals.pass("PEER1201", start + QUIET), Some(2));
+        assert_eq!(refusals.pass(ErrorCode::ClusterKeyMismatch, start), Some(0));
+        assert_eq!(refusals.pass(ErrorCode::ClusterKeyMismatch, start + QUIET / 2), None);
+        assert_eq!(refusals.pass(ErrorCode::ClusterKeyMismatch, start + QUIET / 2), None);
+        assert_eq!(refusals.pass(ErrorCode::ClusterNameMismatch, start + QUIET / 2), Some(0));
+        assert_eq!(refusals.pass(ErrorCode::ClusterKeyMismatch, start + QUIET), Some(2));
     }
 }

@@ -9,30 +9,10 @@ use std::time::Duration;
 use thiserror::Error;
 
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::transport::key::KeyError;
 use crate::wire::error::WireError;
-
-/// Code of a refusal: the certificates do not come from the same `cluster.key`.
-pub const KEY_MISMATCH: &str = "PEER1201";
-/// Code of a refusal: another cluster's name.
-pub const CLUSTER_NAME: &str = "PEER1202";
-/// Code of a refusal: another wire version.
-pub const WIRE_VERSION: &str = "PEER1203";
-/// Code of a refusal: the node id said is not the node id in the certificate.
-pub const IDENTITY: &str = "PEER1204";
-/// Code: no answer in time.
-pub const TIMED_OUT: &str = "PEER1205";
-/// Code: a connection or stream ended early.
-pub const LOST: &str = "PEER1206";
-/// Code: the UDP port cannot be used.
-pub const BIND: &str = "PEER1207";
-/// Code: bytes that cannot be understood.
-pub const BYTES: &str = "PEER1208";
-/// Code: a refusal for another reason: too many connections, or a code this build does not know.
-pub const REFUSED: &str = "PEER1209";
-/// Code of a refusal: an admin has shut one of the two peers out.
-pub const REVOKED: &str = "PEER1210";
 
 /// QUIC application code with which the connection of a revoked peer is closed.
 pub(super) const CLOSED_AS_REVOKED: quinn::VarInt = quinn::VarInt::from_u32(1);
@@ -70,7 +50,7 @@ pub enum TransportError {
         /// The other peer.
         addr: SocketAddr,
         /// Its reason, `PEERnnnn`.
-        code: String,
+        code: ErrorCode,
         /// Its reason, for people.
         text: String,
     },
@@ -139,7 +119,7 @@ impl TransportError {
         match error {
             Cause::ApplicationClosed(close) if close.error_code == CLOSED_AS_REVOKED => Self::Refused {
                 addr,
-                code: REVOKED.to_owned(),
+                code: ErrorCode::PeerRevoked,
                 text: "the cluster has revoked the peer that calls".to_owned(),
             },
             Cause::LocallyClosed => Self::Lost {
@@ -179,51 +159,63 @@ impl TransportError {
         match self {
             Self::Key(error) => error.fault(),
             Self::Bind { addr, reason } => Fault::new(
-                BIND,
+                ErrorCode::PeerPortUnavailable,
                 format!("listen.peer {addr}"),
                 reason,
                 "a free UDP port of this host",
                 BIND_FIX,
             ),
             Self::KeyMismatch { addr } => Fault::new(
-                KEY_MISMATCH,
+                ErrorCode::ClusterKeyMismatch,
                 peer(addr),
                 "key does not match",
                 "the same cluster.key on both peers",
                 KEY_FIX,
             ),
-            Self::Refused { addr, code, text } => refusal(peer(addr), code, text),
-            Self::Revoked { addr } => refusal(peer(addr), REVOKED, "it is revoked"),
+            Self::Refused { addr, code, text } => refusal(peer(addr), *code, text),
+            Self::Revoked { addr } => refusal(peer(addr), ErrorCode::PeerRevoked, "it is revoked"),
             Self::Nameless { addr } => Fault::new(
-                IDENTITY,
+                ErrorCode::PeerIdentityMismatch,
                 peer(addr),
                 "a certificate without a node id",
                 "a certificate that the peer made itself",
                 "run this build of peer there",
             ),
             Self::TimedOut { addr, after } => Fault::new(
-                TIMED_OUT,
+                ErrorCode::PeerTimedOut,
                 peer(addr),
                 format!("no answer within {} ms", after.as_millis()),
                 "an answer",
                 "check that the peer runs and that UDP passes between the two hosts",
             ),
-            Self::Lost { addr, reason } => Fault::new(LOST, peer(addr), reason, "an open connection", "see the log of that peer"),
+            Self::Lost { addr, reason } => Fault::new(
+                ErrorCode::PeerConnectionLost,
+                peer(addr),
+                reason,
+                "an open connection",
+                "see the log of that peer",
+            ),
             Self::Ended { addr, expected } => Fault::new(
-                LOST,
+                ErrorCode::PeerConnectionLost,
                 peer(addr),
                 "the end of the stream",
                 *expected,
                 "see the log of that peer",
             ),
             Self::Wire { addr, source } => Fault::new(
-                BYTES,
+                ErrorCode::MalformedPeerMessage,
                 peer(addr),
                 source.to_string(),
                 "a frame of this build's format",
                 "run the same build of peer on both hosts",
             ),
-            Self::ShutDown => Fault::new(LOST, "this peer", "it is leaving", "a running peer", "start it again"),
+            Self::ShutDown => Fault::new(
+                ErrorCode::PeerConnectionLost,
+                "this peer",
+                "it is leaving",
+                "a running peer",
+                "start it again",
+            ),
         }
     }
 }
@@ -234,33 +226,28 @@ const KEY_FIX: &str = "copy cluster.key from a member to this peer and start it 
 /// Why a peer ends that has learnt of its own revocation.
 #[must_use]
 pub fn own_revocation() -> Fault {
-    refusal("this peer".into(), REVOKED, "the cluster has revoked it")
+    refusal("this peer".into(), ErrorCode::PeerRevoked, "the cluster has revoked it")
 }
 
-fn refusal(object: String, code: &str, text: &str) -> Fault {
-    let (code, expected, fix) = match code {
-        KEY_MISMATCH => (KEY_MISMATCH, "the same cluster.key on both peers", KEY_FIX),
-        CLUSTER_NAME => (
-            CLUSTER_NAME,
-            "the same cluster.name on both peers",
-            "set cluster.name, or remove the seed",
-        ),
-        WIRE_VERSION => (
-            WIRE_VERSION,
-            "the same wire version on both peers",
-            "run the same build of peer on both",
-        ),
-        IDENTITY => (
-            IDENTITY,
-            "the node id of its own certificate",
-            "give each peer its own data_dir",
-        ),
-        REVOKED => (
-            REVOKED,
+fn refusal(object: String, code: ErrorCode, text: &str) -> Fault {
+    let (expected, fix) = match code {
+        ErrorCode::ClusterKeyMismatch => ("the same cluster.key on both peers", KEY_FIX),
+        ErrorCode::ClusterNameMismatch => ("the same cluster.name on both peers", "set cluster.name, or remove the seed"),
+        ErrorCode::WireVersionMismatch => ("the same wire version on both peers", "run the same build of peer on both"),
+        ErrorCode::PeerIdentityMismatch => ("the node id of its own certificate", "give each peer its own data_dir"),
+        ErrorCode::PeerRevoked => (
             "a peer that is not revoked",
             "`peer audit` on a member says who revoked it and why; `peer revoke NAME --undo` lets it in again",
         ),
-        _ => (REFUSED, "to be accepted", "see the log of that peer"),
+        _ => {
+            return Fault::new(
+                ErrorCode::PeerRefused,
+                object,
+                text,
+                "to be accepted",
+                "see the log of that peer",
+            );
+        }
     };
     Fault::new(code, object, text, expected, fix)
 }
@@ -275,15 +262,20 @@ mod tests {
 
     #[test]
     fn a_refusal_keeps_the_code_it_came_with() {
-        let refused = |code: &str| TransportError::Refused {
+        let refused = |code: ErrorCode| TransportError::Refused {
             addr: addr(),
-            code: code.into(),
+            code,
             text: "no".into(),
         };
-        for code in [KEY_MISMATCH, CLUSTER_NAME, WIRE_VERSION, IDENTITY] {
+        for code in [
+            ErrorCode::ClusterKeyMismatch,
+            ErrorCode::ClusterNameMismatch,
+            ErrorCode::WireVersionMismatch,
+            ErrorCode::PeerIdentityMismatch,
+        ] {
             assert_eq!(refused(code).fault().code, code);
         }
-        assert_eq!(refused("PEER9999").fault().code, REFUSED);
+        assert_eq!(refused(ErrorCode::Unknown(9999)).fault().code, ErrorCode::PeerRefused);
     }
 
     #[test]

@@ -7,8 +7,9 @@ use std::net::SocketAddr;
 
 use quinn::Connection;
 
+use crate::core::error_code::ErrorCode;
 use crate::core::ids::NodeId;
-use crate::transport::error::{CLUSTER_NAME, IDENTITY, TransportError, WIRE_VERSION};
+use crate::transport::error::TransportError;
 use crate::transport::revocation::RevocationFilter;
 use crate::transport::stream::Stream;
 use crate::transport::tls::peer_of;
@@ -33,7 +34,7 @@ pub struct Local {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HelloRefusal {
     /// `PEERnnnn`.
-    pub code: &'static str,
+    pub code: ErrorCode,
     /// For people; it is read on both sides, so it names both values.
     pub text: String,
 }
@@ -76,7 +77,10 @@ async fn greet_on(connection: &Connection, local: &Local, kind: StreamKind, addr
         .await?;
     match stream.recv::<HelloAnswer>().await? {
         HelloAnswer::Accepted => Ok(stream),
-        HelloAnswer::Refused { code, text } => Err(TransportError::Refused { addr, code, text }),
+        HelloAnswer::Refused { code, text } => {
+            let code = code.parse().unwrap_or(ErrorCode::PeerRefused);
+            Err(TransportError::Refused { addr, code, text })
+        }
     }
 }
 
@@ -101,7 +105,7 @@ pub fn judge(local: &Local, hello: &Hello, certified: &NodeId) -> Result<(), Hel
             hello.node_id, local.node_id
         );
         return Err(HelloRefusal {
-            code: WIRE_VERSION,
+            code: ErrorCode::WireVersionMismatch,
             text,
         });
     }
@@ -112,13 +116,16 @@ pub fn judge(local: &Local, hello: &Hello, certified: &NodeId) -> Result<(), Hel
             hello.node_id, local.node_id
         );
         return Err(HelloRefusal {
-            code: CLUSTER_NAME,
+            code: ErrorCode::ClusterNameMismatch,
             text,
         });
     }
     if hello.node_id != *certified {
         let text = format!("node id is `{}`, its certificate says `{certified}`", hello.node_id);
-        return Err(HelloRefusal { code: IDENTITY, text });
+        return Err(HelloRefusal {
+            code: ErrorCode::PeerIdentityMismatch,
+            text,
+        });
     }
     Ok(())
 }
@@ -161,13 +168,13 @@ mod tests {
             cluster_name: "test".into(),
             ..hello()
         });
-        assert_eq!(name.code, CLUSTER_NAME);
+        assert_eq!(name.code, ErrorCode::ClusterNameMismatch);
         assert!(name.text.contains("`test`") && name.text.contains("`prod`"), "{}", name.text);
         let version = refused(&Hello {
             wire_version: 2,
             ..hello()
         });
-        assert_eq!(version.code, WIRE_VERSION);
+        assert_eq!(version.code, ErrorCode::WireVersionMismatch);
         assert!(
             version.text.contains("is 2 at") && version.text.contains("1 at"),
             "{}",
@@ -179,7 +186,7 @@ mod tests {
                 ..hello()
             })
             .code,
-            IDENTITY
+            ErrorCode::PeerIdentityMismatch
         );
     }
 
@@ -190,6 +197,6 @@ mod tests {
             cluster_name: "test".into(),
             ..hello()
         };
-        assert_eq!(refused(&all_wrong).code, WIRE_VERSION);
+        assert_eq!(refused(&all_wrong).code, ErrorCode::WireVersionMismatch);
     }
 }

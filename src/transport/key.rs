@@ -25,6 +25,7 @@ use thiserror::Error;
 use tracing::warn;
 
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{ClusterId, NodeId};
 use crate::core::stable_hash::hex256;
@@ -137,19 +138,21 @@ impl KeyError {
         let copy = "copy cluster.key from a member, or make one with `peer keygen`";
         let pem = "a PEM file made by `peer keygen`";
         match self {
-            Self::Missing { path } => Fault::new("PEER1211", object(path), "no such file", pem, copy),
+            Self::Missing { path } => Fault::new(ErrorCode::KeyFileMissing, object(path), "no such file", pem, copy),
             Self::Unusable { path, reason } => Fault::new(
-                "PEER1212",
+                ErrorCode::KeyFileUnusable,
                 object(path),
                 reason,
                 "a file of the user that runs peer",
                 "check owner and mode",
             ),
-            Self::NoCertificate { path, reason } => Fault::new("PEER1213", object(path), reason, pem, copy),
+            Self::NoCertificate { path, reason } => {
+                Fault::new(ErrorCode::KeyFileWithoutCertificate, object(path), reason, pem, copy)
+            }
             Self::NoPrivateKey { path } => {
                 let found = "no private key that fits the first certificate";
                 Fault::new(
-                    "PEER1214",
+                    ErrorCode::KeyFileWithoutPrivateKey,
                     object(path),
                     found,
                     "the CA certificate and its private key",
@@ -159,7 +162,7 @@ impl KeyError {
             Self::BadClusterId { path, found } => {
                 let expected = "the line `cluster-id: …` as `peer keygen --rotate` wrote it";
                 Fault::new(
-                    "PEER2121",
+                    ErrorCode::KeyFileClusterIdCorrupt,
                     object(path),
                     found,
                     expected,
@@ -169,18 +172,32 @@ impl KeyError {
             Self::OtherCluster { path, found, own } => {
                 let expected = format!("a key of cluster {own}, whose jobs the targets know by that id");
                 let fix = "put the old file back and rotate it with `peer keygen --rotate --out FILE`; or add the line `cluster-id: ` with the expected id to the file; a peer that changes to another cluster starts with an empty data_dir";
-                Fault::new("PEER2122", object(path), format!("the key of cluster {found}"), expected, fix)
+                Fault::new(
+                    ErrorCode::KeyFileOfOtherCluster,
+                    object(path),
+                    format!("the key of cluster {found}"),
+                    expected,
+                    fix,
+                )
             }
             Self::PeerKey { name, expected } => {
                 let fix =
                     "keys are made and rotated where cluster.key is kept: `peer keygen --peer NAME` makes one for each peer";
-                Fault::new("PEER2123", "key file", format!("the peer key of `{name}`"), expected, fix)
+                Fault::new(
+                    ErrorCode::KeyFileWrongPurpose,
+                    "key file",
+                    format!("the peer key of `{name}`"),
+                    expected,
+                    fix,
+                )
             }
             Self::Exists { path } => {
                 let fix = "use it, or write the new key to another file with `--out`; a new cluster key is refused by the peers that have the old one";
-                Fault::new("PEER1215", object(path), "a file", "no file", fix)
+                Fault::new(ErrorCode::KeyFileExists, object(path), "a file", "no file", fix)
             }
-            Self::Make { what, reason } => Fault::new("PEER1216", *what, reason, "a valid one", "see the reason"),
+            Self::Make { what, reason } => {
+                Fault::new(ErrorCode::KeyGenerationFailed, *what, reason, "a valid one", "see the reason")
+            }
         }
     }
 }
@@ -684,7 +701,14 @@ mod tests {
         .map(|loaded| loaded.expect_err("refused").fault().code);
         assert_eq!(
             codes,
-            ["PEER1211", "PEER1212", "PEER1213", "PEER1213", "PEER1214", "PEER1214"]
+            [
+                ErrorCode::KeyFileMissing,
+                ErrorCode::KeyFileUnusable,
+                ErrorCode::KeyFileWithoutCertificate,
+                ErrorCode::KeyFileWithoutCertificate,
+                ErrorCode::KeyFileWithoutPrivateKey,
+                ErrorCode::KeyFileWithoutPrivateKey
+            ]
         );
     }
 
@@ -733,7 +757,10 @@ mod tests {
         let key = ClusterKey::generate().expect("random").rotated().expect("random");
         let damaged = pem_of(&key).replace(&key.cluster_id().0, "12ab");
         let fault = parse(&damaged).expect_err("refused").fault();
-        assert_eq!((fault.code.as_str(), fault.found.as_str()), ("PEER2121", "12ab"));
+        assert_eq!(
+            (fault.code, fault.found.as_str()),
+            (ErrorCode::KeyFileClusterIdCorrupt, "12ab")
+        );
     }
 
     #[test]

@@ -6,6 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::core::check::report::Part;
+use crate::core::error_code::ErrorCode;
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -38,7 +39,7 @@ fn spec() -> JobSpec {
 }
 
 fn fault() -> Fault {
-    Fault::new("PEER1701", "o", "f", "e", "x")
+    Fault::new(ErrorCode::JobNotRunningHere, "o", "f", "e", "x")
 }
 
 fn report() -> ErrorReport {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use peer::config::job::parse_job;
 use peer::core::disposition::Disposition;
+use peer::core::error_code::ErrorCode;
 use peer::core::ids::NodeId;
 use peer::core::job::spec::{Compression, JobSpec, LinkSpec};
 use peer::core::job::status::ErrorReport;
@@ -449,7 +450,7 @@ async fn what_was_sent_before_a_report_arrives_before_it() {
     let report = ErrorReport {
         at: String::new(),
         class: Disposition::Fatal,
-        code: "PEER1305".into(),
+        code: ErrorCode::MissingPrivilege,
         text: "binlog purged".into(),
         fix: "copy again".into(),
         faults: Vec::new(),

@@ -33,11 +33,11 @@ async fn servers_that_will_do_have_more_than_25_checks_and_none_that_is_bad() {
     let is_target_older = servers::servers().target.is_before_9().await && !servers::servers().source.is_before_9().await;
     let bad: Vec<&Finding> = findings
         .iter()
-        .filter(|finding| finding.severity > Severity::Ok && !EXPECTED_OF_THE_BED.contains(&finding.id.as_str()))
+        .filter(|finding| finding.severity > Severity::Ok && !EXPECTED_OF_THE_BED.iter().any(|id| finding.id == *id))
         .filter(|finding| !(is_target_older && finding.id == "PEER1819"))
         .collect();
     assert!(bad.is_empty(), "{bad:#?}");
-    let mut ids: Vec<&str> = findings.iter().map(|finding| finding.id.as_str()).collect();
+    let mut ids: Vec<String> = findings.iter().map(|finding| finding.id.to_string()).collect();
     ids.sort_unstable();
     ids.dedup();
     assert!(ids.len() >= 35, "only {}: {ids:?}", ids.len());

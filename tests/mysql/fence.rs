@@ -499,9 +499,15 @@ async fn an_account_without_the_right_to_create_is_refused_for_good() {
     let wrong = Target::acquire(&sink, bed.request("a")).await.expect_err("refused");
     servers().target.run(&[&format!("DROP USER {user}")]).await;
     // Which grants exactly is what preflight tells before.
-    assert_eq!((error.code(), error.disposition()), ("PEER1305", Disposition::Fatal));
+    assert_eq!(
+        (error.code().to_string().as_str(), error.disposition()),
+        ("PEER1305", Disposition::Fatal)
+    );
     assert!(error.fix().contains("grant"), "{error:?}");
-    assert_eq!((wrong.code(), wrong.disposition()), ("PEER1304", Disposition::Replace));
+    assert_eq!(
+        (wrong.code().to_string().as_str(), wrong.disposition()),
+        ("PEER1304", Disposition::Replace)
+    );
 }
 
 #[tokio::test]

@@ -285,7 +285,7 @@ async fn a_fatal_report_of_the_source_ends_the_job_and_a_passing_one_does_not() 
     let report = |class, code: &str| ErrorReport {
         at: String::new(),
         class,
-        code: code.into(),
+        code: code.parse().unwrap(),
         text: "no".into(),
         fix: "do".into(),
         faults: Vec::new(),
@@ -314,7 +314,10 @@ async fn a_fatal_report_of_the_source_ends_the_job_and_a_passing_one_does_not() 
         }
     }
     let error = bench.ended(SOON).await.expect_err("fatal");
-    assert_eq!((error.disposition(), error.code().as_str()), (Disposition::Fatal, "PEER1305"));
+    assert_eq!(
+        (error.disposition(), error.code().to_string().as_str()),
+        (Disposition::Fatal, "PEER1305")
+    );
     let mut failed = 0;
     while let Ok(event) = bench.events.try_recv() {
         failed += u32::from(matches!(event, SinkEvent::SourceFailed { .. }));

@@ -66,7 +66,7 @@ delay = "soon"
 "#;
     let faults = parse_job(broken).expect_err("is refused");
     for fault in &faults.0 {
-        assert!(fault.code.starts_with("PEER11"), "{fault}");
+        assert!((1100..1200).contains(&fault.code.number()), "{fault}");
         assert!(
             !fault.found.is_empty() && !fault.expected.is_empty() && !fault.fix.is_empty(),
             "{fault}"

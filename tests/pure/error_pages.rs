@@ -1,7 +1,7 @@
 //! Every code that the program can print has a page in docs/errors, and every page a code.
 //!
 //! A person who reads `PEERnnnn` at night looks it up; a page that is missing or speaks of something else is worse than no
-//! code. Also holds which folder may make which codes, so that two folders never use one code for two meanings.
+//! code.
 
 #![allow(clippy::unwrap_used)]
 
@@ -12,59 +12,7 @@ use std::path::{Path, PathBuf};
 
 use clap::CommandFactory;
 use peer::cli::args::Cli;
-
-/// Codes, and the folders or files of `src/` that may name them.
-const GROUPS: &[(RangeInclusive<u16>, &[&str])] = &[
-    (1001..=1049, &["config"]),
-    (1051..=1069, &["cli", "commands", "node", "node.rs"]),
-    (1101..=1199, &["config", "core"]),
-    (1201..=1299, &["transport"]),
-    (1301..=1399, &["mysql"]),
-    (1401..=1499, &["flow"]),
-    (1501..=1549, &["kafka"]),
-    (1601..=1649, &["store"]),
-    (1651..=1699, &["gossip"]),
-    (1701..=1799, &["actors", "commands"]),
-    (1801..=1849, &["mysql"]),
-    (1851..=1869, &["core"]),
-    (2011..=2029, &["mysql"]),
-    (2041..=2059, &["mysql"]),
-    (2061..=2079, &["core", "mysql"]),
-    (2081..=2084, &["config"]),
-    (2085..=2099, &["mysql"]),
-    (2101..=2119, &["commands", "core"]),
-    (2121..=2139, &["transport"]),
-    (2201..=2219, &["cli", "commands", "node"]),
-];
-
-/// Codes that more than one file names, for one meaning, outside their group too. Every other code stands in one file.
-const SHARED: &[(u16, &[&str])] = &[
-    (1059, &["cli/client.rs", "cli/connection.rs", "cli/shell.rs"]),
-    // What only a job that begins is refused for.
-    (1121, &["core/check/report.rs", "core/scope/selection.rs"]),
-    (1122, &["core/check/report.rs", "core/scope/merge.rs"]),
-    (1123, &["core/check/report.rs", "core/scope/table_map.rs"]),
-    (1124, &["core/check/report.rs", "core/scope/table_map.rs"]),
-    (1211, &["node/parts.rs", "transport/key.rs"]),
-    (1314, &["core/job/failure.rs", "mysql/error.rs"]),
-    (1322, &["core/job/failure.rs", "mysql/error.rs"]),
-    (1351, &["core/check/cluster.rs", "mysql/preflight/access.rs"]),
-    (1360, &["mysql/error.rs", "mysql/preflight/access.rs"]),
-    (1361, &["mysql/error.rs", "mysql/preflight/access.rs"]),
-    (1362, &["core/check/report.rs", "mysql/preflight/source_tables.rs"]),
-    (1363, &["mysql/error.rs", "mysql/sink/preflight/target_server.rs"]),
-    (1366, &["mysql/error.rs", "mysql/preflight/access.rs"]),
-    (1604, &["node/parts.rs", "store/error.rs"]),
-    (1741, &["actors/requests/verification.rs", "commands/job/resync.rs"]),
-    (1807, &["core/check/report.rs", "mysql/preflight/source_server.rs"]),
-    (1811, &["core/check/report.rs", "mysql/preflight/source_server.rs"]),
-    (1822, &["core/check/report.rs", "mysql/preflight/pair.rs"]),
-    (1824, &["core/check/report.rs", "mysql/sink/preflight/target_tables.rs"]),
-    (1826, &["core/check/overlap.rs", "core/check/report.rs"]),
-    (2041, &["core/check/report.rs", "mysql/sink/preflight/try_out.rs"]),
-    (2044, &["core/check/report.rs", "mysql/sink/preflight/try_out.rs"]),
-    (2047, &["core/check/report.rs", "mysql/preflight/source_values.rs"]),
-];
+use peer::core::error_code::ErrorCode;
 
 /// The parts of a page, in this order.
 const SECTIONS: &[&str] = &["## Usual causes", "## What to do", "## What is left"];
@@ -105,25 +53,13 @@ fn program_lines(text: &str) -> impl Iterator<Item = &str> {
         .filter(|line| !line.trim_start().starts_with("//"))
 }
 
-/// Each code of the program, with the files below `src/` that name it.
-fn codes_of_the_program() -> BTreeMap<u16, BTreeSet<String>> {
-    let src = root().join("src");
+/// The lines of the program, except those that define the codes.
+fn program() -> Vec<String> {
     let mut paths = Vec::new();
-    collect(&src, &mut paths);
-    let mut found: BTreeMap<u16, BTreeSet<String>> = BTreeMap::new();
-    for path in paths {
-        let text = fs::read_to_string(&path).unwrap();
-        let file = path.strip_prefix(&src).unwrap().to_string_lossy().replace('\\', "/");
-        for code in program_lines(&text).flat_map(codes_in) {
-            found.entry(code).or_default().insert(file.clone());
-        }
-    }
-    assert!(
-        found.len() > 50,
-        "found only {} codes: does this test still read the sources?",
-        found.len()
-    );
-    found
+    collect(&root().join("src"), &mut paths);
+    paths.retain(|path| !path.ends_with("core/error_code.rs"));
+    let texts: Vec<String> = paths.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
+    texts.iter().flat_map(|text| program_lines(text)).map(str::to_owned).collect()
 }
 
 /// Each page's code and text.
@@ -152,52 +88,38 @@ fn assert_none(rule: &str, breaches: &[String]) {
 
 #[test]
 fn every_code_has_a_page_and_every_page_a_code() {
-    let (codes, pages) = (codes_of_the_program(), pages());
-    let without_page = codes.iter().filter(|(code, _)| !pages.contains_key(code));
-    let without_code = pages.keys().filter(|code| !codes.contains_key(code));
-    let breaches: Vec<_> = without_page
-        .map(|(code, files)| format!("PEER{code} of {files:?} has no docs/errors/PEER{code}.md"))
-        .chain(without_code.map(|code| format!("docs/errors/PEER{code}.md: nothing in src/ names this code")))
+    let codes: BTreeSet<u16> = ErrorCode::ALL.iter().map(|code| code.number()).collect();
+    let pages: BTreeSet<u16> = pages().into_keys().collect();
+    let without_page = codes
+        .difference(&pages)
+        .map(|code| format!("PEER{code} has no page in docs/errors"));
+    let without_code = pages
+        .difference(&codes)
+        .map(|code| format!("docs/errors/PEER{code}.md has no `ErrorCode`"));
+    assert_none(
+        "codes and pages belong together",
+        &without_page.chain(without_code).collect::<Vec<_>>(),
+    );
+}
+
+#[test]
+fn every_code_is_used_and_none_is_written_as_a_string() {
+    let program = program();
+    let used: BTreeSet<&str> = program
+        .iter()
+        .flat_map(|line| line.split("ErrorCode::").skip(1))
+        .filter_map(|rest| rest.split(|c: char| !c.is_ascii_alphanumeric()).next())
         .collect();
-    assert_none("codes and pages belong together", &breaches);
-}
-
-#[test]
-fn each_code_is_made_by_the_folders_of_its_group() {
-    let mut breaches = Vec::new();
-    for (code, files) in codes_of_the_program() {
-        let mut groups = GROUPS.iter().filter(|(range, _)| range.contains(&code));
-        let (Some((_, folders)), None) = (groups.next(), groups.next()) else {
-            breaches.push(format!("PEER{code} of {files:?} is in no group, or in two"));
-            continue;
-        };
-        for file in &files {
-            let folder = file.split('/').next().unwrap();
-            let is_shared = SHARED
-                .iter()
-                .any(|(shared, by)| *shared == code && by.contains(&file.as_str()));
-            if !is_shared && !folders.contains(&folder) {
-                breaches.push(format!("PEER{code} in {file}: a code of {folders:?}"));
-            }
-        }
-    }
-    assert_none("a code belongs to one group of folders", &breaches);
-}
-
-#[test]
-fn a_code_stands_in_one_file_unless_its_meaning_is_shared() {
-    let mut breaches = Vec::new();
-    for (code, files) in codes_of_the_program() {
-        let shared = SHARED.iter().find(|(shared, _)| *shared == code).map(|(_, files)| *files);
-        let is_right = match shared {
-            None => files.len() == 1,
-            Some(expected) => files.iter().map(String::as_str).eq(expected.iter().copied()),
-        };
-        if !is_right {
-            breaches.push(format!("PEER{code}: found in {files:?}, expected {shared:?} or one file"));
-        }
-    }
-    assert_none("one code, one meaning", &breaches);
+    let names = ErrorCode::ALL.iter().map(|code| format!("{code:?}"));
+    assert_none(
+        "unused codes",
+        &names.filter(|name| !used.contains(name.as_str())).collect::<Vec<_>>(),
+    );
+    let is_literal = |line: &&String| codes_in(line).any(|code| line.contains(&format!("\"PEER{code}\"")));
+    assert_none(
+        "codes as strings",
+        &program.iter().filter(is_literal).cloned().collect::<Vec<_>>(),
+    );
 }
 
 #[test]

@@ -12,6 +12,7 @@ use peer::config::job::parse_job;
 use peer::core::apply::conflict::{ConflictList, TargetInspection};
 use peer::core::check::finding::Finding;
 use peer::core::disposition::Disposition;
+use peer::core::error_code::ErrorCode;
 use peer::core::fault::Fault;
 use peer::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, SourceEpoch};
 use peer::core::job::spec::JobSpec;
@@ -219,7 +220,7 @@ impl JsonLines {
                 }
             }
             Item::Reset { .. } | Item::Ddl(_) | Item::Scope(_) => {
-                let fault = Fault::new("PEER0000", "file", item.kind(), "rows", "");
+                let fault = Fault::new(ErrorCode::Unknown(0), "file", item.kind(), "rows", "");
                 return Err(FlowError::from(fault));
             }
         }

@@ -160,7 +160,7 @@ fn job_texts(page: &mut String) {
         let faults = parse_job(&job(section, line)).expect_err(line);
         for fault in &faults.0 {
             let section = if section.is_empty() { "top" } else { section };
-            let cells = [section, line, &fault.code, &fault.found, &fault.expected].map(cell_text);
+            let cells = [section, line, &fault.code.to_string(), &fault.found, &fault.expected].map(cell_text);
             let _ = writeln!(page, "| {} |", cells.join(" | "));
         }
     }

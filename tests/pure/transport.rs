@@ -347,7 +347,7 @@ async fn an_address_where_nobody_answers_times_out() {
         let error = opened.expect_err("nobody there");
         assert!(matches!(error, TransportError::TimedOut { .. }), "{error:?}");
         assert_eq!(
-            (error.fault().code.as_str(), error.disposition()),
+            (error.fault().code.to_string().as_str(), error.disposition()),
             ("PEER1205", Disposition::Retry)
         );
     }

@@ -15,6 +15,7 @@ use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
 use crate::core::cutover::server_order::{CutoverTerms, ObjectDefinition, ObjectKind, ServerAnswer, ServerObject, ServerOrder};
 use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, obstacle};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobInstanceId, JobName};
 use crate::core::job::record::{HoldKind, JobRecord};
@@ -24,7 +25,6 @@ use crate::core::job::status::SinkStatus;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::verify::report::VerifyOrder;
-use crate::mysql::error::LOCK_CONFLICT;
 
 /// Time between two looks at something that applications wait for.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -249,8 +249,10 @@ impl Driver<'_> {
     async fn carry(&mut self, object: &ServerObject, order: fn(ObjectDefinition) -> ServerOrder) -> Result<(), Fault> {
         let job = &self.record.name;
         let explain = |fault: Fault| {
-            let fix = match fault.code.as_str() {
-                LOCK_CONFLICT => "end the transaction that uses its table on the target: see information_schema.INNODB_TRX there",
+            let fix = match fault.code {
+                ErrorCode::LockConflict => {
+                    "end the transaction that uses its table on the target: see information_schema.INNODB_TRX there"
+                }
                 _ => "correct it on the source, or make it on the target by hand, an account with its grants",
             };
             obstacle(
@@ -296,8 +298,8 @@ impl Driver<'_> {
         let held = self
             .order_source(&ServerOrder::Hold(self.terms.clone()))
             .await
-            .map_err(|fault| match fault.code.as_str() {
-                LOCK_CONFLICT => obstacle(
+            .map_err(|fault| match fault.code {
+                ErrorCode::LockConflict => obstacle(
                     &self.record.name,
                     "the writes could not be held within a second",
                     "no long write and no LOCK TABLES on the source",

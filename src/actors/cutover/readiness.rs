@@ -6,11 +6,11 @@ use crate::actors::handle::PeerHandle;
 use crate::actors::requests::check::check_job;
 use crate::actors::requests::remote_server::RemoteServer;
 use crate::actors::requests::table_plan::job_tables;
-use crate::core::check::circular::CIRCULAR;
 use crate::core::check::overlap::Own;
 use crate::core::cutover::server_order::{ObjectKind, ServerAnswer, ServerObject, ServerOrder, Survey};
 use crate::core::cutover::state::{Cutover, CutoverOptions, obstacle};
 use crate::core::cutover::way_back::{is_reversible, way_back};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::ids::JobName;
 use crate::core::job::register::Register;
@@ -19,11 +19,10 @@ use crate::core::job::status::{SinkPhase, SinkStatus};
 use crate::core::printable::some_of;
 use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::TableName;
-use crate::mysql::error::READ_ONLY_TARGET;
 use crate::mysql::group_primaries::with_primaries;
 
 /// What the way back is refused for only as long as the job itself runs: the ring, and a source that an earlier switch left read-only.
-const IGNORED_CHECKS: [&str; 2] = [CIRCULAR, READ_ONLY_TARGET];
+const IGNORED_CHECKS: [ErrorCode; 2] = [ErrorCode::ReplicationLoop, ErrorCode::TargetReadOnly];
 
 /// Returns the cut-over as it would begin, with what was found as its first steps, and everything that stands in its way.
 pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOptions) -> (Cutover, Faults) {
@@ -342,7 +341,7 @@ impl Readiness<'_> {
             );
         }
         for mut fault in check_job(self.peer, &back, false).await.refusals().0 {
-            if !IGNORED_CHECKS.contains(&fault.code.as_str()) {
+            if !IGNORED_CHECKS.contains(&fault.code) {
                 fault.object = format!("way back {}: {}", back.name, fault.object);
                 self.faults.push(fault);
             }

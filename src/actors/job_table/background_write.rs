@@ -96,6 +96,7 @@ impl BackgroundWrites {
 mod tests {
     use super::*;
     use crate::core::disposition::Disposition;
+    use crate::core::error_code::ErrorCode;
     use crate::core::ids::{Epoch, NodeId};
     use crate::core::job::failure::{MOVES_MAX, RunId};
     use crate::core::job::status::ErrorReport;
@@ -120,7 +121,7 @@ mod tests {
         let error = ErrorReport {
             at: "t".into(),
             class: Disposition::Fatal,
-            code: "PEER1315".into(),
+            code: ErrorCode::Unsuitable,
             text: reason.into(),
             fix: String::new(),
             faults: Vec::new(),

@@ -230,6 +230,7 @@ impl SharedJobTable for JobTable {
 mod tests {
     use super::*;
     use crate::core::disposition::Disposition;
+    use crate::core::error_code::ErrorCode;
     use crate::core::ids::{Epoch, Incarnation};
     use crate::core::job::failure::{Cause, RunId};
     use crate::core::job::record::{Claim, Dot, HoldKind, SpecEntry};
@@ -243,7 +244,7 @@ mod tests {
         let error = ErrorReport {
             at: "t".into(),
             class: Disposition::Fatal,
-            code: "PEER1315".into(),
+            code: ErrorCode::Unsuitable,
             text: "no such table".into(),
             fix: String::new(),
             faults: Vec::new(),

@@ -387,6 +387,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::core::error_code::ErrorCode;
     use crate::core::ids::{JobInstanceId, JobName};
     use crate::core::job::operations::{self as operations, Actor, Written};
     use crate::core::member::Member;
@@ -581,7 +582,7 @@ mod tests {
         let error = ErrorReport {
             at: String::new(),
             class: crate::core::disposition::Disposition::Retry,
-            code: "PEER1308".into(),
+            code: ErrorCode::StatementRefused,
             text: "too many".into(),
             fix: String::new(),
             faults: Vec::new(),

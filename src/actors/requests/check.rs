@@ -274,8 +274,7 @@ fn text(lost: Option<NotReached>) -> Option<(String, bool)> {
     lost.map(|lost| {
         let fault = lost.fault;
         // Only this peer knows what its secrets lack; that a database is far away needs no advice for each peer.
-        let is_about_secrets = fault.code.starts_with("PEER208");
-        let found = match is_about_secrets {
+        let found = match fault.code.is_about_secrets() {
             true => format!("{} {}; {}", fault.code, fault.found, fault.fix),
             false => fault.found,
         };

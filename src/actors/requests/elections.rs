@@ -16,6 +16,7 @@ use crate::actors::peer_context::PeerContext;
 use crate::actors::ports::Ports;
 use crate::core::election::paxos::{PaxosAcceptor, Proposal, Votes, is_accepted, next_value};
 use crate::core::election::queue::{CandidateStep, ElectionQueue};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
 use crate::core::member::MemberState;
@@ -71,7 +72,7 @@ impl Elections {
         }
         let expected = "more than half of the peers, and all of them when a name is used for the first time";
         Err(Fault::new(
-            "PEER1750",
+            ErrorCode::NoElectionQuorum,
             format!("election {election}"),
             "too few peers have voted",
             expected,

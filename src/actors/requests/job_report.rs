@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement_message::{PlacementMsg, PlacementReport};
 use crate::actors::tasks::message::TasksMsg;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::task_report::TaskReport;
@@ -86,7 +87,7 @@ impl JobReports {
             },
             None => Response::Refused {
                 fault: Json::new(Fault::new(
-                    "PEER1701",
+                    ErrorCode::JobNotRunningHere,
                     format!("job {job}"),
                     "no sink of it runs here",
                     "the owner's peer",

@@ -8,13 +8,13 @@ use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
 use crate::core::cutover::server_order::{ServerAnswer, ServerOrder};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Task};
 use crate::core::member::name_of;
 use crate::core::placement::ranking::{Outcome, rank};
 use crate::mysql::cutover;
-use crate::mysql::error::CONNECTION_FAILURES;
 use crate::mysql::source::replica_set::ReplicaSet;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
@@ -25,8 +25,6 @@ const ASKED_MAX: usize = 16;
 const ORDER_TIME_MAX: Duration = Duration::from_secs(8);
 /// How long the peer that served last may take to show that it still lives.
 const PING_TIME_MAX: Duration = Duration::from_secs(1);
-/// No peer answered.
-const UNANSWERED: &str = "PEER1749";
 
 /// A server and the way to it.
 pub(crate) struct RemoteServer<'a> {
@@ -98,7 +96,7 @@ impl<'a> RemoteServer<'a> {
         }
         let telling = faults
             .into_iter()
-            .min_by_key(|fault| (is_transient(fault), fault.code == UNANSWERED));
+            .min_by_key(|fault| (is_transient(fault), fault.code == ErrorCode::NoPeerForDatabase));
         Err(telling.unwrap_or_else(|| self.unanswered("no live peer may connect to it".to_owned())))
     }
 
@@ -151,7 +149,7 @@ impl<'a> RemoteServer<'a> {
     fn unanswered(&self, found: String) -> Fault {
         let object = format!("database of the {} task of job {}", self.task.as_str(), self.spec.name);
         Fault::new(
-            UNANSWERED,
+            ErrorCode::NoPeerForDatabase,
             object,
             found,
             "a peer that reaches it",
@@ -163,7 +161,7 @@ impl<'a> RemoteServer<'a> {
 /// Whether a fault is one of the way to a server, so that the order is worth giving again.
 #[must_use]
 pub(crate) fn is_transient(fault: &Fault) -> bool {
-    fault.code == UNANSWERED || CONNECTION_FAILURES.contains(&fault.code.as_str())
+    fault.code == ErrorCode::NoPeerForDatabase || fault.code.is_connection_failure()
 }
 
 /// Carries out an order on the primary among these servers.

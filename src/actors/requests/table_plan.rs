@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use crate::actors::peer_context::PeerContext;
 use crate::core::check::overlap::Own;
 use crate::core::check::table_plan::TablesPlan;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
 use crate::core::job::spec::JobSpec;
@@ -69,7 +70,7 @@ pub(crate) async fn answer(spec: &JobSpec) -> Response {
 fn unknown(spec: &JobSpec, found: &str) -> TablesPlan {
     let source = &spec.source.endpoint;
     TablesPlan::unknown(vec![Fault::new(
-        "PEER1721",
+        ErrorCode::PlanTablesUnknown,
         format!("tables of source {}:{}", source.host, source.port),
         found,
         "the list of tables",

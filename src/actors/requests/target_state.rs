@@ -10,6 +10,7 @@ use tokio::time::timeout;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::targets::TargetOwnership;
 use crate::core::apply::conflict::TargetInspection;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::job::record::JobRecord;
@@ -74,7 +75,7 @@ async fn inspect_locally(spec: &JobSpec, name: JobName, incarnation: Incarnation
 
 fn fault(job: &str, found: &str) -> Fault {
     Fault::new(
-        "PEER1731",
+        ErrorCode::TargetUnreadable,
         format!("target of job {job}"),
         found,
         "a target that some peer of the job reaches",

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::row_settlement::settle_rows;
 use crate::core::alert::verdict::VerifyVerdict;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName};
 use crate::core::job::record::JobRecord;
@@ -294,7 +295,7 @@ pub(super) fn begin(
         .find(|name| !tables.iter().any(|table| table.name == **name))
     {
         return Err(Fault::new(
-            "PEER1741",
+            ErrorCode::UnknownTable,
             format!("table {unknown}"),
             "no table of the job",
             "the name of a table on the source, as `peer plan` shows it",
@@ -461,7 +462,7 @@ pub(super) fn spec_of(record: &JobRecord) -> Result<JobSpec, Fault> {
     let text = record.newest_spec().map(|(_, entry)| entry.spec.clone()).unwrap_or_default();
     serde_json::from_value(text).map_err(|error| {
         Fault::new(
-            "PEER1740",
+            ErrorCode::VerifyUnavailable,
             format!("job {}", record.name),
             format!("a text that this version does not read: {error}"),
             "a job that this peer can run",
@@ -472,7 +473,7 @@ pub(super) fn spec_of(record: &JobRecord) -> Result<JobSpec, Fault> {
 
 fn not_running(job: &JobName) -> Fault {
     Fault::new(
-        "PEER1740",
+        ErrorCode::VerifyUnavailable,
         format!("comparison of job {job}"),
         "no peer runs its sink at the moment",
         "a job that runs: both sides are compared at the same position",
@@ -485,7 +486,7 @@ fn not_running(job: &JobName) -> Fault {
 
 fn is_running(job: &JobName) -> Fault {
     Fault::new(
-        "PEER1742",
+        ErrorCode::VerifyAlreadyRunning,
         format!("comparison of job {job}"),
         "another comparison of it runs, with other flags",
         "one comparison of a job at a time",

@@ -12,6 +12,7 @@ use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::member::Member;
 
@@ -78,7 +79,13 @@ impl RevokePeer {
     fn check(&self, roster: &[Member], is_revoked: bool) -> Result<(), CommandError> {
         let name = &self.peer;
         let refusal = |found: &str, expected: &str, fix: &str| {
-            CommandError::invalid(Fault::new("PEER2212", format!("peer `{name}`"), found, expected, fix))
+            CommandError::invalid(Fault::new(
+                ErrorCode::RevocationRefused,
+                format!("peer `{name}`"),
+                found,
+                expected,
+                fix,
+            ))
         };
         if is_revoked {
             return Ok(());

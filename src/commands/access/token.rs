@@ -19,6 +19,7 @@ use crate::config::cluster_rules::{LABEL_FORM, is_label};
 use crate::core::access::job_pattern::JobPattern;
 use crate::core::access::role::Role;
 use crate::core::access::token::{NewToken, TokenError, TokenRecord};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::size::{parse_time, show_time};
 
@@ -214,7 +215,10 @@ fn refused(name: &str, error: TokenChangeError) -> CommandError {
         TokenChangeError::Refused(TokenError::Absent) => CommandErrorKind::Unknown,
         _ => CommandErrorKind::Exists,
     };
-    CommandError::new(kind, Fault::new("PEER2206", format!("token `{name}`"), found, expected, fix))
+    CommandError::new(
+        kind,
+        Fault::new(ErrorCode::TokenChangeRefused, format!("token `{name}`"), found, expected, fix),
+    )
 }
 
 /// Answer of `token`.

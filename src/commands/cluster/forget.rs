@@ -17,6 +17,7 @@ use crate::core::access::role::Role;
 use crate::core::alert::incident::IncidentDismissal;
 use crate::core::alert::rule::AlertRule;
 use crate::core::alert::subject::AlertSubject;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, NodeId};
 use crate::core::job::register::Register;
@@ -51,7 +52,7 @@ impl PeerCommand for ForgetPeer {
             .collect();
         if named.iter().any(|member| member.is_live()) {
             return Err(CommandError::exists(Fault::new(
-                "PEER1713",
+                ErrorCode::PeerStillAlive,
                 format!("peer `{name}`"),
                 "it is alive",
                 "a peer that is dead or has left",

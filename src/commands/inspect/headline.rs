@@ -8,7 +8,7 @@ use crate::commands::job_summary::JobPhase;
 use crate::commands::moment::{clock_time, since, span};
 use crate::commands::text::{count, duration_ms};
 use crate::core::cutover::state::CutoverPhase;
-use crate::core::job::failure::{CONFLICT, SCHEMA_CHANGE};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::record::HoldKind;
 use crate::core::job::status::{Activity, LockWait};
 use crate::core::verify::continuous::ContinuousReport;
@@ -207,9 +207,9 @@ fn held(view: &StatusView, now: &str) -> (String, String) {
     let is_manual = view.holds.iter().any(|hold| hold.is_manual);
     if let Some(failure) = view.failure.as_ref().filter(|_| !is_manual) {
         let why = first_clause(&failure.error.text);
-        return match failure.error.code.as_str() {
-            CONFLICT => (format!("{state}: {why}"), format!("Run `peer conflicts {name}`.")),
-            SCHEMA_CHANGE => (
+        return match failure.error.code {
+            ErrorCode::RowConflict => (format!("{state}: {why}"), format!("Run `peer conflicts {name}`.")),
+            ErrorCode::DdlPaused => (
                 format!("{state}: {why}"),
                 format!("`peer resume {name}` lets the target do the same."),
             ),
@@ -278,11 +278,11 @@ mod tests {
         }
     }
 
-    fn error(code: &str, text: &str, fix: &str) -> ErrorReport {
+    fn error(code: ErrorCode, text: &str, fix: &str) -> ErrorReport {
         ErrorReport {
             at: "2026-12-23T14:02:00.000Z".into(),
             class: Disposition::Fatal,
-            code: code.into(),
+            code,
             text: text.into(),
             fix: fix.into(),
             faults: Vec::new(),
@@ -318,7 +318,7 @@ mod tests {
         let text =
             "row id = 17 of shop.orders is missing on the target; the source's update needs it otherwise, in transaction u:7";
         assert_eq!(
-            headline(&paused(Some(error(CONFLICT, text, "")), "pause"), NOW),
+            headline(&paused(Some(error(ErrorCode::RowConflict, text, "")), "pause"), NOW),
             "orders has been paused since 14:02 UTC (5 min): row id = 17 of shop.orders is missing on the target. \
              Run `peer conflicts orders`."
         );
@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_job_that_cannot_start_says_since_when_and_what_mends_it() {
-        let mut error = error("PEER1304", "access denied", "check the password");
+        let mut error = error(ErrorCode::LoginRefused, "access denied", "check the password");
         error.text = "`10.0.0.2:3306` answered access denied".into();
         error.repeated = Some(Repeated {
             times: 7,
@@ -391,7 +391,11 @@ mod tests {
              in a transaction for 5 min. Let that session end its transaction, or run `KILL 123` on the target."
         );
         late.reason = Some("the target failed: the table is full".into());
-        late.errors = vec![error("PEER1308", "the table is full", "make room on the disk")];
+        late.errors = vec![error(
+            ErrorCode::StatementRefused,
+            "the table is full",
+            "make room on the disk",
+        )];
         assert_eq!(
             headline(&late, NOW),
             "orders is stuck, 39 s behind: the target failed: the table is full. Make room on the disk."

@@ -34,8 +34,8 @@ use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
 use crate::core::cutover::state::Cutover;
+use crate::core::error_code::ErrorCode;
 use crate::core::ids::{JobName, NodeId};
-use crate::core::job::failure::CONFLICT;
 use crate::core::job::stages::JobStages;
 use crate::core::job::status::ErrorReport;
 use crate::core::job::task_report::VerifyBrief;
@@ -238,7 +238,7 @@ impl JobOverview {
             text: with_names(&seen.view.roster, &failure.error.text),
             ..failure.error
         });
-        let situation = JobSituation::of(&line, cause.as_ref().map(|cause| cause.code.as_str()), &timeline, policy, now);
+        let situation = JobSituation::of(&line, cause.as_ref().map(|cause| cause.code), &timeline, policy, now);
         let ago = |time: Duration| now_ms.saturating_sub(time.as_millis() as u64);
         let since_ms = match situation {
             JobSituation::Late => timeline.behind_for(now).map(ago),
@@ -342,12 +342,12 @@ enum JobSituation {
 
 impl JobSituation {
     /// `cause` is the code of the error at which the job ended.
-    fn of(job: &JobLine, cause: Option<&str>, timeline: &Timeline, policy: &AlertPolicy, now: Duration) -> Self {
+    fn of(job: &JobLine, cause: Option<ErrorCode>, timeline: &Timeline, policy: &AlertPolicy, now: Duration) -> Self {
         // The timeline may be a step behind.
         let has_recovered = job.state != JobPhase::Starting && job.error.is_none();
         match job.state {
             JobPhase::Failed => Self::Failed,
-            JobPhase::Paused if cause == Some(CONFLICT) => Self::Conflict,
+            JobPhase::Paused if cause == Some(ErrorCode::RowConflict) => Self::Conflict,
             JobPhase::Paused if job.desired == Desired::Run => Self::SchemaChange,
             JobPhase::Paused => Self::Paused,
             JobPhase::Stopped => Self::Stopped,
@@ -435,7 +435,7 @@ mod tests {
     use crate::core::job::timeline::JobSample;
 
     /// The situation of a job that differs from a healthy one in `fields`, and that was stalled at the last sample.
-    fn situation(fields: &Value, cause: Option<&str>, stalled_s: u64) -> JobSituation {
+    fn situation(fields: &Value, cause: Option<ErrorCode>, stalled_s: u64) -> JobSituation {
         let mut line = json!({"name": "orders", "state": "streaming", "desired": "run", "incarnation": 1, "version": 1, "source": {}, "sink": {}});
         line.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
         let mut timeline = Timeline::default();
@@ -459,7 +459,7 @@ mod tests {
     fn a_job_needs_an_operator_unless_it_does_what_it_was_asked_to() {
         use JobSituation::{Conflict, Copying, Differs, Late, Paused, SchemaChange, Starting, Streaming, Stuck};
         for (fields, cause, stalled_s, expected) in [
-            (json!({"state": "paused"}), Some(CONFLICT), 0, Conflict),
+            (json!({"state": "paused"}), Some(ErrorCode::RowConflict), 0, Conflict),
             (json!({"state": "paused"}), None, 0, SchemaChange),
             (
                 json!({"state": "paused", "desired": "pause", "lag_ms": 90_000}),

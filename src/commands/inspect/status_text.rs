@@ -486,6 +486,7 @@ mod tests {
     use super::*;
     use crate::core::apply::commit_sizes::RecentCommits;
     use crate::core::apply::row_by_row::{Reason, RowByRow};
+    use crate::core::error_code::ErrorCode;
     use crate::core::job::status::{CopyHeld, LargeTransaction, SinkStatus};
     use crate::core::verify::continuous::PassResult;
 
@@ -541,7 +542,7 @@ mod tests {
         let error = ErrorReport {
             at: "2026-12-23T14:02:00Z".into(),
             class: crate::core::disposition::Disposition::Replace,
-            code: "PEER1304".into(),
+            code: ErrorCode::LoginRefused,
             text: "access denied".into(),
             fix: "check the password".into(),
             faults: Vec::new(),

@@ -19,6 +19,7 @@ use crate::commands::job_summary::{JobPhase, JobSummary};
 use crate::commands::text::{count, put_wrapped, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
@@ -162,7 +163,7 @@ fn require_way_back(peer: &PeerHandle, record: &JobRecord) -> Result<(), Command
         return Ok(());
     };
     Err(CommandError::invalid(Fault::new(
-        "PEER1745",
+        ErrorCode::UnsafeRepair,
         format!("repair of job {}", record.name),
         format!(
             "job {}, which carries the changes of its target away, is not up to date",

@@ -18,6 +18,7 @@ use crate::commands::inspect::status::{Status, StatusView};
 use crate::commands::job_summary::JobPhase;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::stream::gtid_set::GtidSet;
@@ -153,7 +154,7 @@ impl AnswerText for WaitView {
         );
         Some(
             Fault::new(
-                "PEER1744",
+                ErrorCode::WaitTimedOut,
                 format!("job {}", self.name),
                 found,
                 "a job that streams and has applied them",

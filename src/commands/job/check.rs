@@ -20,9 +20,10 @@ use crate::commands::job_change::living_job;
 use crate::commands::text::wrapped;
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
 use crate::core::access::role::Role;
-use crate::core::check::cluster::{LOGIN, needs_login};
+use crate::core::check::cluster::needs_login;
 use crate::core::check::finding::Severity;
 use crate::core::check::report::{CheckLine, Checks};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::job::record::JobRecord;
 use crate::core::job::update_plan::Recheck;
@@ -128,10 +129,10 @@ impl CheckView {
     /// It fails for no other reason than a login that fails, which is told already.
     fn follows(&self, check: &CheckLine) -> bool {
         let fails = |check: &CheckLine| check.finding.severity == Severity::Fail;
-        let Some(side) = needs_login(&check.finding.id).filter(|_| fails(check)) else {
+        let Some(side) = needs_login(check.finding.id).filter(|_| fails(check)) else {
             return false;
         };
-        let is_login = |other: &CheckLine| other.side == side && other.finding.id == LOGIN;
+        let is_login = |other: &CheckLine| other.side == side && other.finding.id == ErrorCode::DatabaseLogin;
         self.checks.iter().any(|other| fails(other) && is_login(other))
     }
 }
@@ -140,7 +141,8 @@ impl AnswerText for CheckView {
     /// What fails, then what an operator should know, then how much is as it should be.
     fn text(&self, width: u16) -> String {
         let of = |severity| self.checks.iter().filter(move |check| check.finding.severity == severity);
-        let following: Vec<&str> = self.checks.iter().filter(|check| self.follows(check)).map(id).collect();
+        let following = self.checks.iter().filter(|check| self.follows(check));
+        let following: Vec<String> = following.map(|check| check.finding.id.to_string()).collect();
         let (warns, fine) = (of(Severity::Warn).count(), of(Severity::Ok).count());
         let fails = of(Severity::Fail).count() - following.len();
         let verdict = if self.ok { "can run" } else { "cannot run yet" };
@@ -173,10 +175,6 @@ impl AnswerText for CheckView {
     fn refusal(&self) -> Option<Faults> {
         (!self.ok).then(Faults::default)
     }
-}
-
-fn id(check: &CheckLine) -> &str {
-    &check.finding.id
 }
 
 fn counted(checks: usize) -> String {
@@ -227,10 +225,14 @@ mod tests {
     #[test]
     fn a_bad_check_shows_what_would_be_right_and_the_statement() {
         let mut checks = Checks::default();
-        checks.add(Side::Source, "sh-1", [Finding::ok("PEER1353", "log_bin", "ON")]);
+        checks.add(
+            Side::Source,
+            "sh-1",
+            [Finding::ok(ErrorCode::BinlogDisabled, "log_bin", "ON")],
+        );
         let bad = Finding::bad(
             Severity::Fail,
-            "PEER1356",
+            ErrorCode::BinlogFormat,
             "binlog_format",
             "STATEMENT",
             "ROW",
@@ -260,14 +262,22 @@ mod tests {
         checks.add(
             Side::Target,
             "sh-1",
-            [bad("PEER1351", "target a:1", "`a:1` answered error 1045")],
+            [bad(ErrorCode::DatabaseLogin, "target a:1", "`a:1` answered error 1045")],
         );
         checks.add(
             Side::Cluster,
             "sh-1",
-            [bad("PEER1852", "peers", "none; sh-1: `a:1` answered error 1045")],
+            [bad(
+                ErrorCode::TargetReachability,
+                "peers",
+                "none; sh-1: `a:1` answered error 1045",
+            )],
         );
-        checks.add(Side::Cluster, "sh-1", [bad("PEER1853", "place for the source task", "none")]);
+        checks.add(
+            Side::Cluster,
+            "sh-1",
+            [bad(ErrorCode::SourcePlacement, "place for the source task", "none")],
+        );
         let text = CheckView::of("orders", "sh-1", checks).text(80);
         assert!(text.contains("FAIL  PEER1351  target a:1: answered error 1045\n"), "{text}");
         assert_eq!(text.matches("1045").count(), 1, "{text}");

@@ -23,6 +23,7 @@ use crate::config::cluster_rules::{LABEL_FORM, is_label};
 use crate::config::job_endpoint::host_and_port;
 use crate::config::secrets;
 use crate::core::access::role::Role;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::Incarnation;
 use crate::core::job::database_group::{DatabaseGroup, unknown_group};
@@ -216,7 +217,7 @@ fn with_primary(group: DatabaseGroup, member: &str) -> Result<DatabaseGroup, Com
         let names = Vec::from_iter(group.members.keys().cloned()).join(", ");
         let (found, expected) = (format!("no member `{member:.80}`"), format!("one of {names}"));
         return Err(CommandError::invalid(Fault::new(
-            "PEER1746",
+            ErrorCode::InvalidGroupChange,
             format!("group {}", group.name),
             found,
             expected,
@@ -255,7 +256,7 @@ async fn check_switch(
     let (object, job, from, to) = (format!("group {}", old.name), &spec.name, &old.primary, &new.primary);
     let (Some(old_address), Some(new_address)) = (old.primary_address(), new.primary_address()) else {
         return Err(Fault::new(
-            "PEER1746",
+            ErrorCode::InvalidGroupChange,
             object,
             format!("job {job} uses it"),
             "a group that no job uses",
@@ -265,7 +266,7 @@ async fn check_switch(
     let refuse = |found: String, fix: &str| {
         let expected = "a new primary that alone takes writes, and has all transactions of the old one";
         Fault::new(
-            "PEER1747",
+            ErrorCode::UnfitPrimary,
             &object,
             found,
             expected,

@@ -21,6 +21,7 @@ use crate::commands::job_change::living_job;
 use crate::commands::target::readable_spec;
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
 use crate::core::access::role::Role;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::merge::{Effective, effective};
@@ -173,7 +174,7 @@ impl MoveView {
     fn refusal(&self, found: &str, fix: &str) -> CommandError {
         let object = format!("peer {} for the {} task of job {}", self.peer, self.task.as_str(), self.name);
         CommandError::exists(Fault::new(
-            "PEER1748",
+            ErrorCode::TaskNotMoved,
             object,
             found,
             "a running job, and a peer that may run the task and reaches its database",

@@ -28,6 +28,7 @@ use crate::core::check::finding::{Finding, Severity, faults};
 use crate::core::check::overlap::Own;
 use crate::core::check::report::{CheckLine, Checks};
 use crate::core::check::table_plan::{ColumnPlan, TablePlan, TablesPlan};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::merge::{Effective, with_orders};
 use crate::core::job::record::JobRecord;
@@ -264,12 +265,18 @@ fn refusals(job: &str, differences: &[Difference]) -> Vec<Fault> {
     let fault = |found: &Difference| {
         let new_job = format!("`peer purge {job}`, then submit it again, or give it another name");
         let (code, expected, fix) = match found.path.as_str() {
-            "source.endpoint.host" | "source.endpoint.port" => ("PEER1705", "the source whose rows it has applied", new_job),
+            "source.endpoint.host" | "source.endpoint.port" => {
+                (ErrorCode::SourceChanged, "the source whose rows it has applied", new_job)
+            }
             "sink.endpoint.host" | "sink.endpoint.port" => {
                 let fix = format!("`peer stop {job}`, then submit the update, then `peer resume {job}`");
-                ("PEER1711", "a job that does not run", fix)
+                (ErrorCode::IncompatibleUpdate, "a job that does not run", fix)
             }
-            _ => ("PEER1711", "what its progress in the target was made with", new_job),
+            _ => (
+                ErrorCode::IncompatibleUpdate,
+                "what its progress in the target was made with",
+                new_job,
+            ),
         };
         Fault::new(code, format!("job {job}"), found.text.clone(), expected, fix)
     };
@@ -636,15 +643,15 @@ mod tests {
         other_target.sink.endpoint_mut().port = 1;
         let cases = [
             (spec("a", "3 MB/s"), None),
-            (spec("c", "0"), Some("PEER1705")),
+            (spec("c", "0"), Some(ErrorCode::SourceChanged)),
             (other_tables, None),
-            (other_target, Some("PEER1711")),
+            (other_target, Some(ErrorCode::IncompatibleUpdate)),
         ];
         for (spec, code) in cases {
             let plan = plan(&spec, Some(&old));
             let json = serde_json::to_value(&spec).expect("json");
             assert_eq!(plan.faults, update_faults(&old, &json, &view()));
-            assert_eq!(plan.faults.first().map(|fault| fault.code.as_str()), code);
+            assert_eq!(plan.faults.first().map(|fault| fault.code), code);
             assert_eq!(plan.result == PlanResult::Refused, code.is_some());
         }
     }
@@ -660,8 +667,8 @@ mod tests {
         new["link"]["batch_bytes"] = 9.into();
         for standing in [UpdateBase::Running, UpdateBase::Idle] {
             let found = faults(&new, standing);
-            let codes: Vec<&str> = found.iter().map(|fault| fault.code.as_str()).collect();
-            assert_eq!(codes, ["PEER1711", "PEER1711"]);
+            let codes: Vec<ErrorCode> = found.iter().map(|fault| fault.code).collect();
+            assert_eq!(codes, [ErrorCode::IncompatibleUpdate, ErrorCode::IncompatibleUpdate]);
             assert!(
                 found[0].found.contains("meta_schema") && found[1].fix.contains("peer purge orders"),
                 "{found:?}"
@@ -680,7 +687,7 @@ mod tests {
         assert_eq!(plan(&spec("c", "0"), Some(&old)).result, PlanResult::Update);
         let plan = plan(&spec("c", "0"), Some(&claimed(&old, "sh-1")));
         assert_eq!((plan.result, plan.running), (PlanResult::Refused, false), "its owner is dead");
-        assert_eq!(plan.faults[0].code, "PEER1705");
+        assert_eq!(plan.faults[0].code, ErrorCode::SourceChanged);
         assert_eq!(plan.differences[0].impact, "refused");
     }
 
@@ -746,7 +753,7 @@ mod tests {
             tables_faults: Vec::new(),
             other_jobs: vec![Finding::bad(
                 Severity::Fail,
-                "PEER1826",
+                ErrorCode::OverlappingJobs,
                 "other jobs",
                 "job old writes s.t",
                 "one job",

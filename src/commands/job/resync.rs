@@ -21,6 +21,7 @@ use crate::commands::job_change::living_job;
 use crate::commands::target::readable_spec;
 use crate::core::access::role::Role;
 use crate::core::check::overlap::{Certainty, OverlappingTable, Own};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
@@ -149,7 +150,7 @@ fn shared_tables(spec: &JobSpec, copied: &[Own], all: &[Own], writers: &[Overlap
 
 fn not_again(spec: &JobSpec, table: &Own, other: &str) -> Fault {
     Fault::new(
-        "PEER1743",
+        ErrorCode::SharedTableResync,
         format!("table {}", table.source),
         format!(
             "{other} writes into {} too, and a new copy would delete those rows",
@@ -175,7 +176,7 @@ fn unknown(spec: &JobSpec, tables: &[TableName]) -> Vec<Fault> {
     let is_unknown = |table: &&TableName| choose_one(&spec.tables, &spec.selection, table).is_none();
     let fault = |table: &TableName| {
         Fault::new(
-            "PEER1741",
+            ErrorCode::UnknownTable,
             format!("table {table}"),
             format!("job {} does not choose it", spec.name),
             "a table of the job, by its name on the source",

@@ -13,6 +13,7 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::inspect_target;
 use crate::commands::job_change::{ChangeView, change_job, living_job};
 use crate::core::access::role::Role;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::skip::REASON_CHARS_MAX;
@@ -62,7 +63,7 @@ impl PeerCommand for SkipTransaction {
         let record = living_job(peer, &self.job)?;
         if inspect_target(peer, &record).await?.executed.contains(&self.gtid) {
             return Err(CommandError::exists(Fault::new(
-                "PEER1732",
+                ErrorCode::TransactionAlreadyApplied,
                 format!("transaction {}", self.gtid),
                 "it is applied on the target already, or was skipped",
                 "one that is not applied yet",

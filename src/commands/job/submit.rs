@@ -30,6 +30,7 @@ use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::check::finding::Severity;
 use crate::core::check::report::{CheckLine, Side};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::{Incarnation, JobId, JobInstanceId, JobName};
 use crate::core::job::merge::with_orders;
@@ -237,7 +238,7 @@ fn exists_or(spec: &JobSpec, old: Option<&JobRecord>, error: JobTableError) -> C
         differences(&entry.spec, &with_orders(json_of(spec), old))
     });
     CommandError::exists(Fault::new(
-        "PEER1703",
+        ErrorCode::JobExists,
         format!("job {}", spec.name),
         format!(
             "it exists at version {found} with another content: {}",

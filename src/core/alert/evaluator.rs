@@ -9,6 +9,7 @@ use crate::core::alert::incident::Incident;
 use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
+use crate::core::error_code::ErrorCode;
 
 /// How long trouble must be absent to be over, by the number of its relapses. Trades a late end against pairs of messages; guesses.
 const RESOLVE_AFTER_MS: [u64; 4] = [5_000, 60_000, 600_000, 3_600_000];
@@ -17,7 +18,7 @@ const RESOLVE_AFTER_MS: [u64; 4] = [5_000, 60_000, 600_000, 3_600_000];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum AlertReading {
     /// The trouble is there, with the code of its error if it has one. The threshold is how long it may last.
-    Present(Option<String>),
+    Present(Option<ErrorCode>),
     /// Milliseconds that should stay below the threshold.
     Level(u64),
     /// Milliseconds that should stay above the threshold.
@@ -84,7 +85,7 @@ impl AlertEvaluator {
             if let Some((reading, threshold_ms)) = trouble {
                 seen.last = now;
                 let (wait_ms, code) = match reading {
-                    AlertReading::Present(code) => (threshold_ms, code.as_deref()),
+                    AlertReading::Present(code) => (threshold_ms, *code),
                     _ => (0, None),
                 };
                 if open.is_none() && now - seen.first >= Duration::from_millis(wait_ms) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::core::alert::subject::AlertSubject;
+use crate::core::error_code::ErrorCode;
 use crate::core::size::show_time;
 
 const MINUTE_MS: u64 = 60_000;
@@ -99,7 +100,7 @@ impl AlertRule {
 
     /// Returns what is wrong and what to do. `code` is that of the error behind it.
     #[must_use]
-    pub fn describe(self, subject: &AlertSubject, threshold_ms: u64, code: Option<&str>) -> String {
+    pub fn describe(self, subject: &AlertSubject, threshold_ms: u64, code: Option<ErrorCode>) -> String {
         let time = show_time(Duration::from_millis(threshold_ms));
         let trouble = match self {
             Self::Lag => format!("is more than {time} behind its source"),

@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap::{OverlappingTable, Own};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::merge::{Effective, effective};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint};
@@ -19,8 +20,6 @@ use crate::core::scope::merge::{Answer, Rows};
 use crate::core::scope::selection::{NamePattern, choose_one, rules_of};
 use crate::core::table::schema::TableName;
 
-/// Number of the check.
-pub(crate) const CIRCULAR: &str = "PEER2062";
 const OBJECT: &str = "circular replication";
 /// Rings named in one finding; the rest is counted.
 const SHOWN_MAX: usize = 4;
@@ -306,13 +305,20 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
         let expected =
             "tables that come back under their own name: a loop guard writes no change to the server where it was made";
         let fix = "leave the table out with [[exclude]], and carry it with a job without a loop guard";
-        return Finding::bad(Severity::Fail, CIRCULAR, OBJECT, words(job, &lost), expected, fix);
+        return Finding::bad(
+            Severity::Fail,
+            ErrorCode::ReplicationLoop,
+            OBJECT,
+            words(job, &lost),
+            expected,
+            fix,
+        );
     }
     if !open.is_empty() {
         return unguarded(job, open);
     }
     if guarded.is_empty() {
-        return Finding::ok(CIRCULAR, OBJECT, "no other job brings the rows back");
+        return Finding::ok(ErrorCode::ReplicationLoop, OBJECT, "no other job brings the rows back");
     }
     let (policy, found) = (spec.conflict_policy(), words(job, &guarded));
     if spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_none())
@@ -320,9 +326,13 @@ pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
     {
         let expected = "a job that pauses when two sites change one row at once: with its settings they may stay different";
         let fix = "name the other job as `reverse_job`, or leave out `on_conflict` and `check`, or let `verify = \"continuous\"` find such rows";
-        return Finding::bad(Severity::Warn, CIRCULAR, OBJECT, found, expected, fix);
+        return Finding::bad(Severity::Warn, ErrorCode::ReplicationLoop, OBJECT, found, expected, fix);
     }
-    Finding::ok(CIRCULAR, OBJECT, format!("{found}; all of them have a loop guard"))
+    Finding::ok(
+        ErrorCode::ReplicationLoop,
+        OBJECT,
+        format!("{found}; all of them have a loop guard"),
+    )
 }
 
 fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
@@ -339,7 +349,7 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
     let other = &named[0].jobs[0];
     Finding::bad(
         severity,
-        CIRCULAR,
+        ErrorCode::ReplicationLoop,
         OBJECT,
         words(job, &named),
         "no way back for the rows of a table, or a loop guard: each change would go round for ever",
@@ -376,7 +386,7 @@ pub(crate) fn duplicate_path(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -
         let fix = "connect the servers as a ring in one direction, or as a star";
         Some(Finding::bad(
             Severity::Fail,
-            CIRCULAR,
+            ErrorCode::ReplicationLoop,
             OBJECT,
             found,
             "one path: each change would be applied twice",

@@ -4,6 +4,7 @@
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{ClockReading, Side};
+use crate::core::error_code::ErrorCode;
 use crate::core::ids::NodeId;
 use crate::core::job::spec::Task;
 use crate::core::placement::ranking::Ranking;
@@ -11,23 +12,15 @@ use crate::core::placement::ranking::Ranking;
 /// How far two clocks may be apart, microseconds: lag and times in logs are as wrong as they.
 const SKEW_MAX_US: u64 = 1_000_000;
 
-/// The check of the login to a database.
-pub const LOGIN: &str = "PEER1351";
-
 /// The side whose login a check of the cluster needs: when that fails, this one fails for no reason of its own. `None` if it needs none.
 #[must_use]
-pub fn needs_login(id: &str) -> Option<Side> {
+pub fn needs_login(id: ErrorCode) -> Option<Side> {
     match id {
-        SOURCE_REACHED | SOURCE_PLACED => Some(Side::Source),
-        TARGET_REACHED | TARGET_PLACED => Some(Side::Target),
+        ErrorCode::SourceReachability | ErrorCode::SourcePlacement => Some(Side::Source),
+        ErrorCode::TargetReachability | ErrorCode::SinkPlacement => Some(Side::Target),
         _ => None,
     }
 }
-
-const SOURCE_REACHED: &str = "PEER1851";
-const TARGET_REACHED: &str = "PEER1852";
-const SOURCE_PLACED: &str = "PEER1853";
-const TARGET_PLACED: &str = "PEER1854";
 
 /// What a peer said about one database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,8 +52,8 @@ pub fn inspector(ranking: &Ranking, answers: &[ReachAnswer]) -> Option<NodeId> {
 #[must_use]
 pub fn reached(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
     let (id, side) = match task {
-        Task::Source => (SOURCE_REACHED, "source"),
-        Task::Sink => (TARGET_REACHED, "target"),
+        Task::Source => (ErrorCode::SourceReachability, "source"),
+        Task::Sink => (ErrorCode::TargetReachability, "target"),
     };
     let object = format!("peers that reach the {side} {address}");
     let names: Vec<&str> = answers
@@ -104,8 +97,8 @@ pub fn reached(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
 #[must_use]
 pub fn placed(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -> Finding {
     let id = match task {
-        Task::Source => SOURCE_PLACED,
-        Task::Sink => TARGET_PLACED,
+        Task::Source => ErrorCode::SourcePlacement,
+        Task::Sink => ErrorCode::SinkPlacement,
     };
     let object = format!("place for the {} task", task.as_str());
     let reaches = |peer: &NodeId| answers.iter().any(|one| one.peer == *peer && one.fault.is_none());
@@ -149,13 +142,13 @@ pub fn clocks(readings: &[(String, ClockReading)]) -> Option<Finding> {
     let apart = last.1.ahead_us.abs_diff(first.1.ahead_us);
     let doubt = first.1.within_us.saturating_add(last.1.within_us);
     if apart.saturating_sub(doubt) <= SKEW_MAX_US {
-        return Some(Finding::ok("PEER1855", object, format!("{} apart", seconds(apart))));
+        return Some(Finding::ok(ErrorCode::ClockSkew, object, format!("{} apart", seconds(apart))));
     }
     let found = format!("{} is {} ahead of {}", last.0, seconds(apart), first.0);
     let fix = "let all machines keep their time by NTP (chronyc tracking, timedatectl)";
     Some(Finding::bad(
         Severity::Warn,
-        "PEER1855",
+        ErrorCode::ClockSkew,
         object,
         found,
         "at most 1 s: lag is told wrong by as much",
@@ -172,7 +165,7 @@ fn seconds(microseconds: u64) -> String {
 pub fn unanswered(side: &str, peer: &str, reason: &str) -> Finding {
     Finding::bad(
         Severity::Fail,
-        "PEER1856",
+        ErrorCode::SideNotChecked,
         format!("look at the {side} through {peer}"),
         reason,
         "an answer",

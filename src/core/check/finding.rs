@@ -4,6 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 
 /// How bad it is, the mildest first.
@@ -33,8 +34,7 @@ impl Severity {
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// Stable number of the check, `PEERnnnn`.
-    pub id: String,
+    pub id: ErrorCode,
     /// How bad it is.
     pub severity: Severity,
     /// What was looked at.
@@ -50,10 +50,10 @@ pub struct Finding {
 impl Finding {
     /// As it should be.
     #[must_use]
-    pub fn ok(id: &str, object: impl Into<String>, found: impl Into<String>) -> Self {
+    pub fn ok(id: ErrorCode, object: impl Into<String>, found: impl Into<String>) -> Self {
         let found = found.into();
         Self {
-            id: id.into(),
+            id,
             severity: Severity::Ok,
             object: object.into(),
             expected: found.clone(),
@@ -66,14 +66,14 @@ impl Finding {
     #[must_use]
     pub fn bad(
         severity: Severity,
-        id: &str,
+        id: ErrorCode,
         object: impl Into<String>,
         found: impl Into<String>,
         expected: impl Into<String>,
         fix: impl Into<String>,
     ) -> Self {
         Self {
-            id: id.into(),
+            id,
             severity,
             object: object.into(),
             found: found.into(),
@@ -87,7 +87,7 @@ impl Finding {
     pub fn of_fault(fault: Fault) -> Self {
         Self::bad(
             Severity::Fail,
-            &fault.code,
+            fault.code,
             fault.object,
             fault.found,
             fault.expected,
@@ -99,7 +99,7 @@ impl Finding {
     #[must_use]
     pub fn fault(&self) -> Fault {
         Fault {
-            code: self.id.clone(),
+            code: self.id,
             object: self.object.clone(),
             found: self.found.clone(),
             expected: self.expected.clone(),

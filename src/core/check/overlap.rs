@@ -9,14 +9,13 @@ use std::collections::{HashMap, HashSet};
 use serde::{Deserialize, Serialize};
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::scope::matcher::{Matcher, leads_to};
 use crate::core::scope::merge::{Rows, may_clash};
 use crate::core::scope::selection::{Chosen, TablePattern, choose_one, rules_of};
 use crate::core::table::schema::{TableName, TableSchema};
 
-/// Number of the check.
-pub(crate) const OTHER_JOBS: &str = "PEER1826";
 const OBJECT: &str = "other jobs on the target";
 /// Jobs told of in one finding; of the rest the number.
 const SHOWN_MAX: usize = 8;
@@ -176,7 +175,7 @@ pub(crate) fn findings(own: &[Own], writers: &[OverlappingTable]) -> Vec<Finding
             true => "none in the same tables",
             false => "in the same tables, with keys that cannot clash or merge = true",
         };
-        findings.push(Finding::ok(OTHER_JOBS, OBJECT, found));
+        findings.push(Finding::ok(ErrorCode::OverlappingJobs, OBJECT, found));
     }
     findings
 }
@@ -186,7 +185,7 @@ pub(crate) fn findings(own: &[Own], writers: &[OverlappingTable]) -> Vec<Finding
 pub(crate) fn not_asked(reason: &str) -> Finding {
     Finding::bad(
         Severity::Warn,
-        OTHER_JOBS,
+        ErrorCode::OverlappingJobs,
         OBJECT,
         format!("peer's tables on the target were not looked at: {reason}"),
         "a look at them: jobs of other clusters are known there only",
@@ -230,7 +229,7 @@ fn bad(severity: Severity, clashes: &[&OverlappingTable]) -> Option<Finding> {
     }
     Some(Finding::bad(
         severity,
-        OTHER_JOBS,
+        ErrorCode::OverlappingJobs,
         OBJECT,
         found.join(", "),
         "one job for each table of the target, or keys that cannot clash",

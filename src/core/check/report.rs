@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::check::circular::{Ring, Upstream};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap::{OverlappingTable, Own};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::selection::choose_one;
@@ -288,13 +289,21 @@ pub struct CheckLine {
 }
 
 /// The choice of tables, whether each can be carried, the start, what is in the target's tables, and other jobs there.
-const OF_BEGINNING: [&str; 13] = [
-    "PEER1121", "PEER1122", "PEER1123", "PEER1124", "PEER1362", "PEER1807", "PEER1811", "PEER1822", "PEER1824", "PEER1826",
-    "PEER2041", "PEER2044", "PEER2047",
+const OF_BEGINNING: [ErrorCode; 13] = [
+    ErrorCode::NoTableSelected,
+    ErrorCode::TargetTableCollision,
+    ErrorCode::InvalidColumnSelection,
+    ErrorCode::InvalidRowFilter,
+    ErrorCode::SourceTable,
+    ErrorCode::StartPosition,
+    ErrorCode::JobsWritingToSource,
+    ErrorCode::MissingCollation,
+    ErrorCode::TargetTable,
+    ErrorCode::OverlappingJobs,
+    ErrorCode::DefinitionRejected,
+    ErrorCode::ConstraintNameTaken,
+    ErrorCode::GeneratedColumnFails,
 ];
-
-/// Where a job begins.
-const START: &str = "PEER1807";
 
 /// Everything that was checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -314,14 +323,14 @@ impl Checks {
     /// Without what only a job that begins is refused for: one that goes on has its tables, and rows of its own.
     #[must_use]
     pub fn of_going_on(mut self) -> Self {
-        self.0.retain(|check| !OF_BEGINNING.contains(&check.finding.id.as_str()));
+        self.0.retain(|check| !OF_BEGINNING.contains(&check.finding.id));
         self
     }
 
     /// Without what is only wrong with the start: a job that goes on and gets other tables has begun.
     #[must_use]
     pub fn of_other_tables(mut self) -> Self {
-        self.0.retain(|check| check.finding.id != START);
+        self.0.retain(|check| check.finding.id != ErrorCode::StartPosition);
         self
     }
 
@@ -363,7 +372,7 @@ mod tests {
 
     #[test]
     fn a_job_waits_for_a_peer_and_is_refused_for_a_database() {
-        let bad = |severity| Finding::bad(severity, "PEER1", "o", "f", "e", "x");
+        let bad = |severity| Finding::bad(severity, ErrorCode::DatabaseLogin, "o", "f", "e", "x");
         let mut checks = Checks::default();
         checks.add(Side::Cluster, "", [bad(Severity::Fail)]);
         assert!(!checks.is_ok() && checks.refusals().is_empty());
@@ -375,15 +384,19 @@ mod tests {
     fn a_job_that_goes_on_is_not_refused_for_what_it_began_with() {
         let bad = |id| Finding::bad(Severity::Fail, id, "o", "f", "e", "x");
         let mut checks = Checks::default();
-        checks.add(Side::Source, "sh-1", [bad("PEER1807"), bad("PEER1351")]);
-        let left: Vec<String> = checks
+        checks.add(
+            Side::Source,
+            "sh-1",
+            [bad(ErrorCode::StartPosition), bad(ErrorCode::DatabaseLogin)],
+        );
+        let left: Vec<ErrorCode> = checks
             .of_going_on()
             .refusals()
             .0
             .into_iter()
             .map(|fault| fault.code)
             .collect();
-        assert_eq!(left, ["PEER1351"]);
+        assert_eq!(left, [ErrorCode::DatabaseLogin]);
     }
 
     #[test]
@@ -391,7 +404,7 @@ mod tests {
         let check = CheckLine {
             side: Side::Source,
             peer: "sh-1".into(),
-            finding: Finding::ok("PEER1353", "log_bin", "ON"),
+            finding: Finding::ok(ErrorCode::BinlogDisabled, "log_bin", "ON"),
         };
         let json = serde_json::to_value(&check).expect("json");
         assert_eq!(

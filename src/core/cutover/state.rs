@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::core::cutover::server_order::ServerObject;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::record::JobRecord;
@@ -120,5 +121,5 @@ impl Register for CutoverAbort {
 /// Returns what keeps a job from being switched.
 #[must_use]
 pub(crate) fn obstacle(job: &JobName, found: impl Into<String>, expected: &str, fix: impl Into<String>) -> Fault {
-    Fault::new("PEER2071", format!("switch of job {job}"), found, expected, fix)
+    Fault::new(ErrorCode::CutoverFailed, format!("switch of job {job}"), found, expected, fix)
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::register::Register;
@@ -53,7 +54,7 @@ impl Register for DatabaseGroup {
 pub(crate) fn unknown_group(name: &str) -> Fault {
     let fix = format!("peer group set {name} --members m1=HOST:PORT,m2=HOST:PORT --primary m1");
     Fault::new(
-        "PEER2070",
+        ErrorCode::UnknownDatabaseGroup,
         format!("group {name}"),
         "no such group",
         "one that `peer group list` shows",

@@ -64,16 +64,9 @@ impl RunId {
     }
 }
 
-/// Code of the end of a job that has nothing more to do: the sink reports it like an error, and it is none.
-pub(crate) const COMPLETED: &str = "PEER1110";
-
-/// Code of a row that does not fit: the job pauses until an operator decides, and has not failed.
-pub(crate) const CONFLICT: &str = "PEER1314";
 /// The reason of the hold it puts.
 pub(crate) const CONFLICT_REASON: &str = "conflict";
 
-/// Code of a schema change that `on_ddl` leaves to an operator: the job pauses before it, and has not failed.
-pub(crate) const SCHEMA_CHANGE: &str = "PEER1322";
 /// The reason of the hold it puts.
 pub(crate) const SCHEMA_CHANGE_REASON: &str = "schema change";
 
@@ -157,6 +150,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::core::error_code::ErrorCode;
     use crate::core::job::operations;
     use crate::core::job::policy::{Policy, ReschedulePolicy};
     use crate::core::ownership::retry::{Next, Retry};
@@ -273,7 +267,7 @@ mod tests {
         let name = crate::core::ids::JobName("orders".into());
         let spec = serde_json::json!({"name": "orders"});
         let base = changed(operations::submit(None, &name, spec, Default::default(), &mut actor(1)));
-        let error = fatal(SCHEMA_CHANGE, "ALTER TABLE");
+        let error = fatal(ErrorCode::DdlPaused, "ALTER TABLE");
         let cause = Cause::new(RunId::of(&base).expect("runs"), 1, 0, &error);
         let paused = changed(operations::fail(&base, "PEER1322 ALTER TABLE", cause, &mut actor(2)));
         let hold = paused.holds.values().next().expect("a hold");
@@ -285,11 +279,11 @@ mod tests {
         assert_eq!(again.restart, resumed.restart, "nothing waited for consent");
     }
 
-    fn fatal(code: &str, text: &str) -> ErrorReport {
+    fn fatal(code: ErrorCode, text: &str) -> ErrorReport {
         ErrorReport {
             at: "t".into(),
             class: crate::core::disposition::Disposition::Fatal,
-            code: code.into(),
+            code,
             text: text.into(),
             fix: String::new(),
             faults: Vec::new(),
@@ -318,7 +312,7 @@ mod tests {
         let name = crate::core::ids::JobName("orders".into());
         let spec = serde_json::json!({"name": "orders"});
         let base = changed(operations::submit(None, &name, spec, Default::default(), &mut actor(1)));
-        let error = fatal(CONFLICT, "a row");
+        let error = fatal(ErrorCode::RowConflict, "a row");
         let cause = Cause::new(RunId::of(&base).expect("runs"), 1, 0, &error);
         let kinds = |record: &JobRecord| {
             let holds = record.holds.values();

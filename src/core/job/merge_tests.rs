@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::*;
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Epoch, Incarnation, JobInstanceId, NodeId};
 use crate::core::job::failure::{Cause, Move, RunId};
 use crate::core::job::operations::{self as operations, Actor, Written};
@@ -124,7 +125,7 @@ fn cause(record: &JobRecord) -> Cause {
     let error = ErrorReport {
         at: "t".into(),
         class: Disposition::Fatal,
-        code: "PEER1304".into(),
+        code: ErrorCode::LoginRefused,
         text: "access denied".into(),
         fix: "check the password".into(),
         faults: Vec::new(),

@@ -5,10 +5,9 @@
 
 use serde_json::{Map, Value};
 
+use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName};
-use crate::core::job::failure::{
-    COMPLETED, CONFLICT, CONFLICT_REASON, Cause, Move, RunId, SCHEMA_CHANGE, SCHEMA_CHANGE_REASON, merge_moves,
-};
+use crate::core::job::failure::{CONFLICT_REASON, Cause, Move, RunId, SCHEMA_CHANGE_REASON, merge_moves};
 use crate::core::job::merge::{
     FIRST_SCOPE, RESYNCS, claim_order, has_one_meaning, in_force, merge_history, merge_past, with_orders,
 };
@@ -290,10 +289,10 @@ pub fn fail(record: &JobRecord, reason: &str, cause: Cause, actor: &mut Actor) -
     if RunId::of(&living(record)?).as_ref() != Some(&cause.run) {
         return Ok(Written::Unchanged);
     }
-    let (kind, reason) = match cause.error.code.as_str() {
-        COMPLETED => (HoldKind::Done, reason),
-        CONFLICT => (HoldKind::Pause, CONFLICT_REASON),
-        SCHEMA_CHANGE => (HoldKind::Pause, SCHEMA_CHANGE_REASON),
+    let (kind, reason) = match cause.error.code {
+        ErrorCode::JobCompleted => (HoldKind::Done, reason),
+        ErrorCode::RowConflict => (HoldKind::Pause, CONFLICT_REASON),
+        ErrorCode::DdlPaused => (HoldKind::Pause, SCHEMA_CHANGE_REASON),
         _ => (HoldKind::Failed, reason),
     };
     let record = put_hold(record, kind, reason, Some(Box::new(cause)), actor)?;
@@ -314,7 +313,11 @@ pub fn moved(record: &JobRecord, made: Move) -> JobRecord {
 pub fn release(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, OperationError> {
     let mut record = living(record)?;
     let dot = actor.dot(&mut record);
-    let asks = |hold: &Hold| hold.cause.as_ref().is_some_and(|cause| cause.error.code == SCHEMA_CHANGE);
+    let asks = |hold: &Hold| {
+        hold.cause
+            .as_ref()
+            .is_some_and(|cause| cause.error.code == ErrorCode::DdlPaused)
+    };
     record.restart += u64::from(record.holds.values().any(|hold| hold.kind.is_manual() && asks(hold)));
     record.holds.retain(|_, hold| !hold.kind.is_manual());
     actor.note(&mut record, dot, "resume", "");

@@ -3,11 +3,10 @@
 //! Asked whenever one of them is checked or gets a new version.
 
 use crate::core::apply::conflict::{OnConflict, RowCheck};
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
-
-const CODE: &str = "PEER2068";
 
 /// Returns what is wrong with a job by itself; `None` if nothing is.
 #[must_use]
@@ -78,7 +77,7 @@ pub(crate) fn mismatch(spec: &JobSpec, reverse: &JobSpec) -> Option<Fault> {
 pub(crate) fn still_needed(job: &JobName, reverse: &JobName) -> Fault {
     let fix = format!("`peer stop {reverse}` first; then purge that too, or update it without `reverse_job`");
     Fault::new(
-        CODE,
+        ErrorCode::ConflictPolicyMismatch,
         format!("job {job}"),
         format!("job {reverse} runs, and names it as its `reverse_job`"),
         "both jobs of a pair, or none",
@@ -88,7 +87,7 @@ pub(crate) fn still_needed(job: &JobName, reverse: &JobName) -> Fault {
 
 fn fault(spec: &JobSpec, found: String, fix: String) -> Fault {
     Fault::new(
-        CODE,
+        ErrorCode::ConflictPolicyMismatch,
         format!("conflict policy of job {}", spec.name),
         found,
         "two jobs that resolve each conflict alike",

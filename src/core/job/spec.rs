@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::core::ddl::policy::DdlPolicy;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
 use crate::core::job::database_group::GROUP_PREFIX;
@@ -112,7 +113,7 @@ impl JobSpec {
     pub fn require_mysql(&self, what: &str) -> Result<&MysqlSink, Fault> {
         self.sink.as_mysql().ok_or_else(|| {
             Fault::new(
-                "PEER1111",
+                ErrorCode::NeedsMysqlTarget,
                 format!("{what} for job {}", self.name),
                 "a job that writes to Kafka",
                 "a job that writes to MySQL",

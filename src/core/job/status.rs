@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::RowByRow;
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Epoch, NodeId};
 use crate::core::link::wait_clock::WaitTime;
@@ -314,8 +315,7 @@ pub struct ErrorReport {
     pub at: String,
     /// What it means.
     pub class: Disposition,
-    /// `PEERnnnn`.
-    pub code: String,
+    pub code: ErrorCode,
     /// What was found and expected.
     pub text: String,
     /// What to do.

@@ -171,6 +171,7 @@ fn cut(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::core::disposition::Disposition;
+    use crate::core::error_code::ErrorCode;
 
     #[test]
     fn the_errors_of_several_peers_are_reported_in_their_order() {
@@ -206,7 +207,7 @@ mod tests {
         ErrorReport {
             at: at.into(),
             class: Disposition::Retry,
-            code: "PEER1300".into(),
+            code: ErrorCode::Unknown(1300),
             text: text.into(),
             fix: String::new(),
             faults: Vec::new(),

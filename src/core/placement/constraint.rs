@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use regex::{Regex, RegexBuilder};
 
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::Constraint;
 use crate::core::member::Attributes;
@@ -127,7 +128,13 @@ pub(crate) fn check_name(constraint: &Constraint, side: &str) -> Option<Fault> {
 }
 
 fn fault(constraint: &Constraint, (found, expected, fix): Refusal) -> Fault {
-    Fault::new("PEER1107", format!("`{}`", show(constraint)), found, expected, fix)
+    Fault::new(
+        ErrorCode::InvalidConstraint,
+        format!("`{}`", show(constraint)),
+        found,
+        expected,
+        fix,
+    )
 }
 
 /// Gives a constraint its meaning, or says what is wrong with it. Takes names it does not know: a newer peer may.

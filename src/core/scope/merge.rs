@@ -7,14 +7,12 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::filter::expr::{Comparison, Expr};
 use crate::core::filter::parse::parse;
 use crate::core::scope::selection::Chosen;
 use crate::core::table::schema::TableSchema;
-
-/// Two tables would be one on the target.
-pub(crate) const TWO_SOURCES: &str = "PEER1122";
 
 /// Clashes that are told. A thousand tables that would become one make half a million pairs, and an operator mends the pattern, not the pairs.
 const CLASHES_MAX: usize = 20;
@@ -155,7 +153,7 @@ pub(crate) fn clashes(chosen: &mut [Chosen]) -> Vec<Fault> {
         match apart_in(&ranges[first], &ranges[second]) {
             Some(column) => [first, second].map(|at| chosen[at].apart.push(column.clone())).into_iter().collect(),
             None => faults.push(Fault::new(
-                TWO_SOURCES,
+                ErrorCode::TargetTableCollision,
                 format!("table {} of the target", one.to),
                 format!("two sources, {} and {}", one.name, other.name),
                 "one table of the source for each table of the target: their keys could clash",

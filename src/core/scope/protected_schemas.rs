@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::scope::selection::SYSTEM_SCHEMAS;
 use crate::core::table::schema::TableName;
@@ -59,7 +60,7 @@ impl ProtectedSchemas {
             return Ok(());
         }
         Err(Fault::new(
-            "PEER2103",
+            ErrorCode::ProtectedSchema,
             format!("table {table} of the target"),
             format!("schema `{}`, which belongs to the server or to peer", table.schema),
             "a table in a schema of yours",

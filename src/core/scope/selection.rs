@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::scope::matcher::Matcher;
 use crate::core::scope::merge::clashes;
@@ -23,9 +24,6 @@ pub const SYSTEM_SCHEMAS: [&str; 4] = ["mysql", "information_schema", "performan
 
 /// Most patterns of one job, excludes included. Trades what several names in one pattern (`/a|b/`) can say for bounded memory; a guess.
 pub const NAME_PATTERNS_MAX: usize = 200;
-
-/// A rule takes no table.
-const NO_TABLE: &str = "PEER1121";
 
 /// What a job says about its tables beyond exact names. Without rules, and without exact tables in the spec: every table that
 /// is not the system's.
@@ -184,7 +182,7 @@ pub struct Chosen {
 #[must_use]
 pub fn too_many_patterns(count: usize) -> Fault {
     Fault::new(
-        "PEER2104",
+        ErrorCode::TooManyPatterns,
         "patterns in [[tables]] and [[exclude]]",
         count.to_string(),
         format!("at most {NAME_PATTERNS_MAX} in one job"),
@@ -228,7 +226,7 @@ pub fn choose(exact: &[TableName], selection: &Selection, found: &[TableName]) -
         }
         if !is_of_use {
             faults.push(Fault::new(
-                NO_TABLE,
+                ErrorCode::NoTableSelected,
                 format!("tables {}", rule.which),
                 "no table of the source, or only excluded ones",
                 "at least one table",
@@ -278,7 +276,7 @@ fn takes(rule: &TableRule, name: &TableName) -> bool {
 fn matcher(pattern: &TablePattern) -> Result<Matcher<'_>, Faults> {
     Matcher::of(pattern).map_err(|bad| {
         Faults(vec![Fault::new(
-            NO_TABLE,
+            ErrorCode::NoTableSelected,
             format!("pattern `/{}/`", bad.pattern),
             bad.reason,
             "a regular expression",

@@ -2,18 +2,12 @@
 //!
 //! Asked at the source when a job starts (`mysql::source::schema::tables`), and again after each schema change.
 
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::filter::row_filter::RowFilter;
-use crate::core::scope::merge::TWO_SOURCES;
 use crate::core::scope::selection::{Chosen, TableRule};
 use crate::core::table::mapping::{MappedColumn, RowKind, TableMap, definition, is_same};
 use crate::core::table::schema::TableSchema;
-
-/// The columns that a job chooses or renames do not fit the table.
-const BAD_COLUMNS: &str = "PEER1123";
-
-/// The filter of a job does not fit the table.
-const BAD_FILTER: &str = "PEER1124";
 
 /// The way of a table; None: it goes as it is.
 ///
@@ -128,7 +122,7 @@ fn needed(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
         && let Err(reason) = RowFilter::of(filter, table)
     {
         faults.push(Fault::new(
-            BAD_FILTER,
+            ErrorCode::InvalidRowFilter,
             format!("where of table {}", table.name),
             reason,
             "a condition on the columns of the row, docs/filters.md",
@@ -151,7 +145,7 @@ fn not_apart(table: &TableSchema, columns: &[MappedColumn], chosen: &Chosen) -> 
     let is_loose = |column: &&String| !key.contains(column);
     let fault = |column: &String| {
         Fault::new(
-            TWO_SOURCES,
+            ErrorCode::TargetTableCollision,
             format!("table {} of the target", chosen.to),
             format!(
                 "several sources, of which {} is kept apart by `{column}`, which is no part of its key",
@@ -175,7 +169,7 @@ fn column_names(table: &TableSchema) -> String {
 
 fn bad(table: &TableSchema, found: String, expected: &str) -> Fault {
     Fault::new(
-        BAD_COLUMNS,
+        ErrorCode::InvalidColumnSelection,
         format!("columns of table {}", table.name),
         found,
         expected,

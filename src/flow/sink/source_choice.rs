@@ -8,11 +8,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Generation, NodeId};
 use crate::core::ownership::crash_backoff::{DEATH_AFTER_MAX, hold_after};
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::{ChooseSource, SourcePeer};
-use crate::mysql::error::WAITING;
 
 /// How long failures count.
 const REMEMBERED: Duration = Duration::from_secs(60);
@@ -82,9 +82,9 @@ impl SourceChoice {
         let has_answered = matches!(error, FlowError::Reported { .. });
         self.crashes.failed(peer, !has_served && is_new && !has_answered);
         // A source that makes the job wait may need long before it reports that.
-        let is_waiting = matches!(error, FlowError::Reported { report, .. } if report.code == WAITING);
+        let is_waiting = matches!(error, FlowError::Reported { report, .. } if report.code == ErrorCode::WaitingForTransaction);
         let is_good = !is_waiting && self.chosen_at.is_some_and(|at| at.elapsed() >= GOOD_AFTER);
-        let pause_max = if is_waiting || error.is_mended_at_the_server() {
+        let pause_max = if is_waiting || error.is_fixable_on_server() {
             REFUSED_PAUSE_MAX
         } else {
             PAUSE_MAX

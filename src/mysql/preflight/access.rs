@@ -5,10 +5,11 @@ use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::grants::{BINLOG_PRIVILEGES, DEFINITION_PRIVILEGES, ROW_PRIVILEGES};
 use crate::core::check::report::NotReached;
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret};
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::table::schema::TableName;
-use crate::mysql::error::{Error, is_mended_at_the_server};
+use crate::mysql::error::Error;
 use crate::mysql::error_fix::prove_fix;
 use crate::mysql::grants::Grants;
 use crate::mysql::login::Identity;
@@ -17,7 +18,7 @@ use crate::mysql::session::{SUPPORTED, Session, is_supported};
 use crate::mysql::source::chunks::chunk_reader::binlog_end;
 
 /// Number and object of a check.
-pub(super) type CheckName = (&'static str, &'static str);
+pub(super) type CheckName = (ErrorCode, &'static str);
 
 /// Connects; None with a finding when that is not possible.
 pub(in crate::mysql) async fn enter(endpoint: &DatabaseSpec, side: &str, findings: &mut Vec<Finding>) -> Option<Session> {
@@ -25,18 +26,29 @@ pub(in crate::mysql) async fn enter(endpoint: &DatabaseSpec, side: &str, finding
     let session = match Session::connect(endpoint).await {
         Ok(session) => session,
         Err(Error::Unsuitable { found, .. }) => {
-            findings.push(Finding::ok("PEER1351", &object, "a server answers"));
+            findings.push(Finding::ok(ErrorCode::DatabaseLogin, &object, "a server answers"));
             findings.push(check_version(side, &found));
             return None;
         }
         Err(error) => {
             let expected = format!("a login as `{}`", endpoint.user);
             let (found, fix) = (error.to_string(), error.fix());
-            findings.push(Finding::bad(Severity::Fail, "PEER1351", object, found, expected, fix));
+            findings.push(Finding::bad(
+                Severity::Fail,
+                ErrorCode::DatabaseLogin,
+                object,
+                found,
+                expected,
+                fix,
+            ));
             return None;
         }
     };
-    findings.push(Finding::ok("PEER1351", &object, format!("server {}", session.server_uuid())));
+    findings.push(Finding::ok(
+        ErrorCode::DatabaseLogin,
+        &object,
+        format!("server {}", session.server_uuid()),
+    ));
     Some(session)
 }
 
@@ -56,7 +68,7 @@ pub async fn reach(endpoint: &DatabaseSpec) -> Option<NotReached> {
 pub fn not_reached(error: &Error) -> NotReached {
     NotReached {
         fault: error.fault(),
-        is_refused: error.disposition() == Disposition::Fatal || is_mended_at_the_server(error.code()),
+        is_refused: error.disposition() == Disposition::Fatal || error.code().is_fixable_on_server(),
     }
 }
 
@@ -68,10 +80,14 @@ pub(in crate::mysql) async fn check_tls(session: &mut Session, endpoint: &Databa
         .await?;
     let protocol = status.map(|(_, value)| value).unwrap_or_default();
     if !protocol.is_empty() {
-        return Ok(Finding::ok("PEER1801", object, protocol));
+        return Ok(Finding::ok(ErrorCode::UnencryptedConnection, object, protocol));
     }
     if is_loopback(&endpoint.host) {
-        return Ok(Finding::ok("PEER1801", object, "not encrypted, within one machine"));
+        return Ok(Finding::ok(
+            ErrorCode::UnencryptedConnection,
+            object,
+            "not encrypted, within one machine",
+        ));
     }
     let fix = format!(
         "tls = \"required\" under [{}] in the job, on a server with TLS",
@@ -79,7 +95,7 @@ pub(in crate::mysql) async fn check_tls(session: &mut Session, endpoint: &Databa
     );
     Ok(Finding::bad(
         Severity::Warn,
-        "PEER1801",
+        ErrorCode::UnencryptedConnection,
         object,
         "not encrypted",
         "TLS: rows and the password's hash cross the network",
@@ -92,10 +108,10 @@ pub(in crate::mysql) async fn check_tls(session: &mut Session, endpoint: &Databa
 pub(in crate::mysql) fn check_identity(session: &Session, side: &str) -> Option<Finding> {
     let object = format!("identity of the {side}");
     Some(match session.identity()? {
-        Identity::Proven => Finding::ok("PEER2088", object, "proven by its certificate"),
+        Identity::Proven => Finding::ok(ErrorCode::ServerIdentity, object, "proven by its certificate"),
         Identity::Unproven { certificate, secret } => Finding::bad(
             Severity::Warn,
-            "PEER2088",
+            ErrorCode::ServerIdentity,
             object,
             "not proven: after a restart it will ask for the password itself, and not get it",
             "a certificate that the secret knows, or the job where the password stands in it",
@@ -120,7 +136,7 @@ pub fn check_secret(endpoint: &DatabaseSpec, side: &str) -> Finding {
     match &endpoint.password {
         Secret::Text(text) if !text.is_empty() => Finding::bad(
             Severity::Warn,
-            "PEER1802",
+            ErrorCode::PasswordInJob,
             object,
             "it stands in the job's text, which every peer keeps",
             "a secret of the machines that log in",
@@ -132,13 +148,15 @@ pub fn check_secret(endpoint: &DatabaseSpec, side: &str) -> Finding {
         ),
         Secret::Text(_) => Finding::bad(
             Severity::Warn,
-            "PEER1802",
+            ErrorCode::PasswordInJob,
             object,
             format!("`{}` has none", endpoint.user),
             "an account with a password",
             format!("ALTER USER {} IDENTIFIED BY '…'", quote::text(&endpoint.user)),
         ),
-        Secret::Named(_) | Secret::Env(_) | Secret::File(_) => Finding::ok("PEER1802", object, "not in the job's text"),
+        Secret::Named(_) | Secret::Env(_) | Secret::File(_) => {
+            Finding::ok(ErrorCode::PasswordInJob, object, "not in the job's text")
+        }
     }
 }
 
@@ -147,9 +165,9 @@ pub(in crate::mysql) fn check_version(object: &str, version: &str) -> Finding {
     let object = format!("version of {object}");
     if !is_supported(version) {
         let fix = "point the endpoint at such a server, or upgrade this one";
-        return Finding::bad(Severity::Fail, "PEER1352", object, version, SUPPORTED, fix);
+        return Finding::bad(Severity::Fail, ErrorCode::ServerVersion, object, version, SUPPORTED, fix);
     }
-    Finding::ok("PEER1352", object, version)
+    Finding::ok(ErrorCode::ServerVersion, object, version)
 }
 
 /// The first two numbers of a version.
@@ -169,13 +187,13 @@ pub(in crate::mysql) fn check_replication(grants: &Grants, endpoint: &DatabaseSp
         .filter(|privilege| !grants.has_global(privilege))
         .collect();
     if missing.is_empty() {
-        return Finding::ok("PEER1360", object, needed.join(", "));
+        return Finding::ok(ErrorCode::SourcePrivileges, object, needed.join(", "));
     }
     let missing = missing.join(", ");
     let fix = grant(&missing, "*.*", grants);
     Finding::bad(
         Severity::Fail,
-        "PEER1360",
+        ErrorCode::SourcePrivileges,
         object,
         format!("no {missing}"),
         needed.join(", "),
@@ -187,8 +205,13 @@ pub(in crate::mysql) fn check_replication(grants: &Grants, endpoint: &DatabaseSp
 pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Finding {
     let object = "binlog position of the source";
     match binlog_end(session).await {
-        Ok(end) => Finding::ok("PEER1361", object, format!("{}:{}", end.file, end.offset)),
-        Err(error) => refused("PEER1361", object, &error, &grant("REPLICATION CLIENT", "*.*", grants)),
+        Ok(end) => Finding::ok(ErrorCode::BinlogPosition, object, format!("{}:{}", end.file, end.offset)),
+        Err(error) => refused(
+            ErrorCode::BinlogPosition,
+            object,
+            &error,
+            &grant("REPLICATION CLIENT", "*.*", grants),
+        ),
     }
 }
 
@@ -204,7 +227,7 @@ pub(in crate::mysql) fn check_schema_grants(grants: &Grants, schema: &str, table
     let rows: Vec<&str> = ROW_PRIVILEGES.into_iter().filter(lacks).collect();
     let definitions: Vec<&str> = DEFINITION_PRIVILEGES.into_iter().filter(lacks).collect();
     if rows.is_empty() && definitions.is_empty() {
-        return Finding::ok("PEER1366", object, "all that is needed");
+        return Finding::ok(ErrorCode::TargetPrivileges, object, "all that is needed");
     }
     // Alone, it is told by the check of triggers. Beside others it belongs into the same GRANT, so that nobody has to run two.
     let triggers = (schema != spec.sink.meta_schema()).then_some("TRIGGER").filter(lacks);
@@ -215,7 +238,14 @@ pub(in crate::mysql) fn check_schema_grants(grants: &Grants, schema: &str, table
     let severity = if is_certain { Severity::Fail } else { Severity::Warn };
     let expected = [ROW_PRIVILEGES.as_slice(), &DEFINITION_PRIVILEGES].concat().join(", ");
     let fix = grant(&missing, &grants.scope(schema), grants);
-    Finding::bad(severity, "PEER1366", object, format!("no {missing}"), expected, fix)
+    Finding::bad(
+        severity,
+        ErrorCode::TargetPrivileges,
+        object,
+        format!("no {missing}"),
+        expected,
+        fix,
+    )
 }
 
 /// What the account may do in the schema of empty tables, on which a schema change is tried before it is carried out.
@@ -228,16 +258,23 @@ pub(in crate::mysql) fn check_shadow_grants(grants: &Grants, spec: &JobSpec) -> 
     let lacks = |privilege: &&str| !grants.has(privilege, &schema);
     let missing: Vec<&str> = DEFINITION_PRIVILEGES.into_iter().filter(lacks).collect();
     if missing.is_empty() {
-        return Finding::ok("PEER1366", object, "all that is needed");
+        return Finding::ok(ErrorCode::TargetPrivileges, object, "all that is needed");
     }
     let missing = missing.join(", ");
     let fix = grant(&missing, &grants.scope(&schema), grants);
     let expected = format!("{}: else a schema change ends the job", DEFINITION_PRIVILEGES.join(", "));
-    Finding::bad(Severity::Warn, "PEER1366", object, format!("no {missing}"), expected, fix)
+    Finding::bad(
+        Severity::Warn,
+        ErrorCode::TargetPrivileges,
+        object,
+        format!("no {missing}"),
+        expected,
+        fix,
+    )
 }
 
 /// What a missing privilege hides: that nothing was found does not say that there is nothing.
-pub(in crate::mysql) fn unseen(severity: Severity, id: &str, object: &str, hidden: &str, fix: String) -> Finding {
+pub(in crate::mysql) fn unseen(severity: Severity, id: ErrorCode, object: &str, hidden: &str, fix: String) -> Finding {
     let expected = format!("the right to see {hidden}");
     Finding::bad(severity, id, object, "not visible to this account", expected, fix)
 }
@@ -248,7 +285,7 @@ pub(in crate::mysql) fn grant(privileges: &str, on: &str, grants: &Grants) -> St
 }
 
 /// A statement that the server refused, as a finding.
-pub(in crate::mysql) fn refused(id: &str, object: &str, error: &Error, fix: &str) -> Finding {
+pub(in crate::mysql) fn refused(id: ErrorCode, object: &str, error: &Error, fix: &str) -> Finding {
     let (found, expected) = match error {
         Error::Unsuitable { found, expected, .. } => (found.clone(), expected.clone()),
         other => (other.to_string(), "an answer".to_owned()),

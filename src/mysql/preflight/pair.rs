@@ -6,6 +6,7 @@ use crate::core::apply::concurrent::is_newest_column;
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::TableFacts;
 use crate::core::check::report::{ServerFacts, SourceFacts};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::printable::some_of;
 use crate::mysql::error::Error;
@@ -73,14 +74,14 @@ pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
         let found = format!("one server, {source_uuid}");
         return Finding::bad(
             Severity::Fail,
-            "PEER1365",
+            ErrorCode::SameServer,
             object,
             found,
             "two servers",
             "correct one of the two endpoints in the job",
         );
     }
-    Finding::ok("PEER1365", object, "two servers")
+    Finding::ok(ErrorCode::SameServer, object, "two servers")
 }
 
 /// The same address on both sides; other names of one server are found by `check_pair`.
@@ -91,24 +92,28 @@ pub(in crate::mysql) fn check_endpoints(spec: &JobSpec) -> Finding {
         let found = format!("both {}:{}", source.host, source.port);
         return Finding::bad(
             Severity::Fail,
-            "PEER1364",
+            ErrorCode::SameAddress,
             object,
             found,
             "two servers",
             "correct one of the two endpoints in the job",
         );
     }
-    Finding::ok("PEER1364", object, "two addresses")
+    Finding::ok(ErrorCode::SameAddress, object, "two addresses")
 }
 
 fn check_ids(source: &ServerFacts, target: &ServerFacts) -> Finding {
     let object = "server_id of both";
     if source.id != target.id {
-        return Finding::ok("PEER1818", object, format!("{} and {}", source.id, target.id));
+        return Finding::ok(
+            ErrorCode::DuplicateServerId,
+            object,
+            format!("{} and {}", source.id, target.id),
+        );
     }
     Finding::bad(
         Severity::Warn,
-        "PEER1818",
+        ErrorCode::DuplicateServerId,
         object,
         format!("both {}", source.id),
         "two numbers: should one ever replicate from the other, it skips what has its own number",
@@ -126,7 +131,7 @@ fn check_generated_keys(source: &SourceFacts, target: &ServerFacts) -> Option<Fi
     (!are_apart && definitions.any(|sql| sql.contains(" AUTO_INCREMENT"))).then(|| {
         Finding::bad(
             Severity::Warn,
-            "PEER2067",
+            ErrorCode::KeyCollisionRisk,
             "auto_increment of both",
             format!("increment {source_step} and offset {source_offset} on the source, {target_step} and {target_offset} on the target"),
             "one increment and different offsets: otherwise both sites may generate the same key for different rows",
@@ -144,7 +149,16 @@ fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
             .filter(|table| concerns(table))
             .map(|table| table.source.to_string())
             .collect();
-        (!names.is_empty()).then(|| Finding::bad(Severity::Warn, "PEER2069", object, some_of(&names), expected, fix))
+        (!names.is_empty()).then(|| {
+            Finding::bad(
+                Severity::Warn,
+                ErrorCode::UnresolvableConflicts,
+                object,
+                some_of(&names),
+                expected,
+                fix,
+            )
+        })
     };
     let count = |table: &TableFacts, word: &str| table.definition.as_deref().map_or(0, |sql| sql.matches(word).count());
     let newest = sink.newest_column.as_deref();
@@ -174,11 +188,15 @@ fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
 fn check_age(source: &ServerFacts, target: &ServerFacts) -> Finding {
     let object = "versions of both";
     if numbers(&target.version) >= numbers(&source.version) {
-        return Finding::ok("PEER1819", object, format!("{} to {}", source.version, target.version));
+        return Finding::ok(
+            ErrorCode::TargetOlderThanSource,
+            object,
+            format!("{} to {}", source.version, target.version),
+        );
     }
     Finding::bad(
         Severity::Warn,
-        "PEER1819",
+        ErrorCode::TargetOlderThanSource,
         object,
         format!("{} to {}, which is older", source.version, target.version),
         "a target no older than the source: it may not know a definition, type or collation",
@@ -189,11 +207,11 @@ fn check_age(source: &ServerFacts, target: &ServerFacts) -> Finding {
 fn check_packets(source: &ServerFacts, target: &ServerFacts) -> Finding {
     let object = "max_allowed_packet of the target";
     if target.max_allowed_packet >= source.max_allowed_packet {
-        return Finding::ok("PEER1820", object, target.max_allowed_packet.to_string());
+        return Finding::ok(ErrorCode::TargetPacketSize, object, target.max_allowed_packet.to_string());
     }
     Finding::bad(
         Severity::Warn,
-        "PEER1820",
+        ErrorCode::TargetPacketSize,
         object,
         target.max_allowed_packet.to_string(),
         format!(
@@ -208,7 +226,7 @@ fn check_packets(source: &ServerFacts, target: &ServerFacts) -> Finding {
 fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
     let object = "lower_case_table_names of both";
     let (here, there) = (source.server.lower_case_table_names, target.lower_case_table_names);
-    let same = |found: String| Finding::ok("PEER1821", object, found);
+    let same = |found: String| Finding::ok(ErrorCode::NameCaseMismatch, object, found);
     if here == there {
         return same(format!("both {here}"));
     }
@@ -222,7 +240,7 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
     if there != 0 && !clashing.is_empty() {
         return Finding::bad(
             Severity::Fail,
-            "PEER1821",
+            ErrorCode::NameCaseMismatch,
             object,
             format!("{found}, where {} are one table", list(&clashing)),
             "names that differ by more than their case",
@@ -235,7 +253,7 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
     }
     Finding::bad(
         Severity::Warn,
-        "PEER1821",
+        ErrorCode::NameCaseMismatch,
         object,
         found,
         "the same on both, or names in lower case: statements of the source may name a table that the target does not find",
@@ -263,7 +281,7 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
     let missing: Vec<(&String, &BTreeSet<String>)> = needed.iter().filter(|(name, _)| !known.contains(*name)).collect();
     if missing.is_empty() {
         return Ok(Finding::ok(
-            "PEER1822",
+            ErrorCode::MissingCollation,
             object,
             format!("{}, the target knows each", needed.len()),
         ));
@@ -286,7 +304,7 @@ async fn check_collations(session: &mut Session, source: &SourceFacts) -> Result
         .collect();
     Ok(Finding::bad(
         Severity::Fail,
-        "PEER1822",
+        ErrorCode::MissingCollation,
         object,
         format!("the target does not know {}", list(&texts)),
         "collations that both servers know",
@@ -319,7 +337,11 @@ async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Fi
         .filter_map(|table| Some((&table.target.schema, table.schema_collation.as_ref()?)));
     let other: BTreeMap<&String, &String> = wanted.filter(differs).collect();
     if other.is_empty() {
-        return Ok(Finding::ok("PEER2011", object, "the same, or made with the schema"));
+        return Ok(Finding::ok(
+            ErrorCode::SchemaCollation,
+            object,
+            "the same, or made with the schema",
+        ));
     }
     let found: Vec<String> = other.keys().map(|schema| format!("{schema} {}", there[*schema])).collect();
     let expected: Vec<String> = other.iter().map(|(schema, wanted)| format!("{schema} {wanted}")).collect();
@@ -329,7 +351,7 @@ async fn check_schemas(session: &mut Session, source: &SourceFacts) -> Result<Fi
         .collect();
     Ok(Finding::bad(
         Severity::Warn,
-        "PEER2011",
+        ErrorCode::SchemaCollation,
         object,
         list(&found),
         format!("those of the source, {}", list(&expected)),
@@ -352,11 +374,11 @@ async fn check_zone(session: &mut Session, source: &ServerFacts, target: &Server
         quote::text(zone)
     );
     if zone == "SYSTEM" || source.steady_offset.is_some() || session.first::<bool>(sql).await? == Some(true) {
-        return Ok(Finding::ok("PEER1827", object, found));
+        return Ok(Finding::ok(ErrorCode::TargetTimeZone, object, found));
     }
     Ok(Finding::bad(
         Severity::Warn,
-        "PEER1827",
+        ErrorCode::TargetTimeZone,
         object,
         format!("{zone} on the source, which the target does not know"),
         "a zone that both know: the target refuses statements of sessions in it",

@@ -1,13 +1,14 @@
 //! Variables of the source's server that decide what its binary log holds, each with the statement that sets it right.
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::SinkSpec;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 
 /// A server variable and the value a source must have.
 struct Setting {
-    id: &'static str,
+    id: ErrorCode,
     name: &'static str,
     expected: &'static str,
     severity: Severity,
@@ -15,7 +16,7 @@ struct Setting {
     is_dynamic: bool,
 }
 
-const fn fatal(id: &'static str, name: &'static str, expected: &'static str, is_dynamic: bool) -> Setting {
+const fn fatal(id: ErrorCode, name: &'static str, expected: &'static str, is_dynamic: bool) -> Setting {
     Setting {
         id,
         name,
@@ -26,7 +27,7 @@ const fn fatal(id: &'static str, name: &'static str, expected: &'static str, is_
 }
 
 /// It works otherwise too, at a price that the page of the finding tells.
-const fn costly(id: &'static str, name: &'static str, expected: &'static str) -> Setting {
+const fn costly(id: ErrorCode, name: &'static str, expected: &'static str) -> Setting {
     Setting {
         severity: Severity::Warn,
         ..fatal(id, name, expected, true)
@@ -34,25 +35,25 @@ const fn costly(id: &'static str, name: &'static str, expected: &'static str) ->
 }
 
 const SOURCE_SETTINGS: [Setting; 7] = [
-    fatal("PEER1353", "log_bin", "ON", false),
-    fatal("PEER1354", "gtid_mode", "ON", true),
-    fatal("PEER1355", "enforce_gtid_consistency", "ON", true),
-    fatal("PEER1356", "binlog_format", "ROW", true),
-    costly("PEER1357", "binlog_row_image", "FULL"),
-    costly("PEER1358", "binlog_row_value_options", ""),
+    fatal(ErrorCode::BinlogDisabled, "log_bin", "ON", false),
+    fatal(ErrorCode::GtidMode, "gtid_mode", "ON", true),
+    fatal(ErrorCode::GtidConsistency, "enforce_gtid_consistency", "ON", true),
+    fatal(ErrorCode::BinlogFormat, "binlog_format", "ROW", true),
+    costly(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL"),
+    costly(ErrorCode::BinlogPartialJson, "binlog_row_value_options", ""),
     // Off, the binlog's order is not that of visibility: docs/algorithms/copy.md.
-    fatal("PEER1359", "binlog_order_commits", "ON", true),
+    fatal(ErrorCode::BinlogCommitOrder, "binlog_order_commits", "ON", true),
 ];
 
 /// A record holds the whole row, and no target server tells what a schema change made of a table.
 const KAFKA_SETTINGS: [Setting; 2] = [
-    fatal("PEER1357", "binlog_row_image", "FULL", true),
-    costly("PEER1835", "binlog_row_metadata", "FULL"),
+    fatal(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL", true),
+    costly(ErrorCode::BinlogRowMetadata, "binlog_row_metadata", "FULL"),
 ];
 
 /// Without it a damaged event may pass for a good one.
 const CHECKSUM: Setting = Setting {
-    id: "PEER1803",
+    id: ErrorCode::BinlogChecksum,
     name: "binlog_checksum",
     expected: "CRC32",
     severity: Severity::Warn,

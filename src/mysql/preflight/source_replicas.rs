@@ -2,12 +2,13 @@
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::ReplicaIds;
+use crate::core::error_code::ErrorCode;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::access::CheckName;
 use crate::mysql::session::Session;
 
 /// Replicas of the source.
-pub(super) const REPLICAS: CheckName = ("PEER1832", "replicas of the source");
+pub(super) const REPLICAS: CheckName = (ErrorCode::ReplicaIdCollision, "replicas of the source");
 /// The server does not know the statement.
 const PARSE_ERROR: u16 = 1064;
 

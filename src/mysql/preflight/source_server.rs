@@ -3,6 +3,7 @@
 
 use crate::core::check::circular::Upstream;
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::schema::TableName;
@@ -17,11 +18,11 @@ use crate::mysql::session::Session;
 use crate::mysql::source::binlog::prepared_search::XA_RECOVER_REFUSED;
 
 /// How long the binlog is kept.
-pub(super) const RETENTION: CheckName = ("PEER1806", "binlog_expire_logs_seconds");
+pub(super) const RETENTION: CheckName = (ErrorCode::BinlogRetention, "binlog_expire_logs_seconds");
 /// Where the job begins.
-pub(super) const START: CheckName = ("PEER1807", "start of the job");
+pub(super) const START: CheckName = (ErrorCode::StartPosition, "start of the job");
 /// Transactions that are prepared and not ended.
-pub(super) const PREPARED: CheckName = ("PEER1808", "prepared XA transactions of the source");
+pub(super) const PREPARED: CheckName = (ErrorCode::PreparedXa, "prepared XA transactions of the source");
 
 /// Bytes of a copy per second when nothing limits it. Guess, low: what two small servers and a link of 100 Mbit/s do.
 const COPY_BYTES_PER_S: u64 = 10_000_000;
@@ -34,13 +35,13 @@ pub(super) async fn check_server_id(session: &mut Session) -> Result<Finding, Er
     Ok(match global_number(session, "server_id").await?.unwrap_or(0) {
         0 => Finding::bad(
             Severity::Fail,
-            "PEER1804",
+            ErrorCode::SourceServerId,
             object,
             "0",
             "a number of its own: with 0 it turns readers of its binlog away",
             "SET PERSIST server_id = 1001",
         ),
-        own => Finding::ok("PEER1804", object, own.to_string()),
+        own => Finding::ok(ErrorCode::SourceServerId, object, own.to_string()),
     })
 }
 
@@ -202,12 +203,16 @@ pub(super) async fn check_chain(
             .map(|one| format!("job {} writes {}", one.writer.job, one.writer.target))
             .collect();
         jobs.dedup();
-        return Ok(Finding::ok("PEER1811", object, format!("a chain: {}", list(&jobs))));
+        return Ok(Finding::ok(
+            ErrorCode::JobsWritingToSource,
+            object,
+            format!("a chain: {}", list(&jobs)),
+        ));
     }
     if !grants.has("SELECT", schema) {
         let fix = grant("SELECT", &grants.scope(schema), grants);
         let hidden = "peer's own tables there: a job of another cluster could bring each row back for ever";
-        return Ok(unseen(Severity::Fail, "PEER1811", object, hidden, fix));
+        return Ok(unseen(Severity::Fail, ErrorCode::JobsWritingToSource, object, hidden, fix));
     }
     let schemas = meta_schemas(session).await?;
     let found = match schemas.is_empty() {
@@ -215,7 +220,7 @@ pub(super) async fn check_chain(
         true => format!("none in schema {schema}; others are not visible to this account"),
         false => format!("none in the job's tables, by schema {}", list(&schemas)),
     };
-    Ok(Finding::ok("PEER1811", object, found))
+    Ok(Finding::ok(ErrorCode::JobsWritingToSource, object, found))
 }
 
 #[cfg(test)]

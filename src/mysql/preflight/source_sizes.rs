@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::copy::row_bag::KEYLESS_READ_MAX;
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
@@ -48,12 +49,12 @@ pub(super) async fn check_keyless(session: &mut Session, spec: &JobSpec, found: 
     let keyless = found.usable.iter().filter(|table| !table.has_key);
     let keyless: Vec<TableName> = keyless.map(|table| table.source.clone()).collect();
     if keyless.is_empty() || !is_copy(spec) {
-        return Ok(Finding::ok("PEER1834", object, "none is copied"));
+        return Ok(Finding::ok(ErrorCode::KeylessTableTooLarge, object, "none is copied"));
     }
     let mut large = sizes(session, &keyless).await?;
     large.retain(|_, bytes| *bytes > KEYLESS_READ_MAX);
     if large.is_empty() {
-        return Ok(Finding::ok("PEER1834", object, "each fits one piece"));
+        return Ok(Finding::ok(ErrorCode::KeylessTableTooLarge, object, "each fits one piece"));
     }
     let texts: Vec<String> = large
         .iter()
@@ -63,7 +64,7 @@ pub(super) async fn check_keyless(session: &mut Session, spec: &JobSpec, found: 
     let fix = of_large.map(|table| add_key(&table.source, &table.columns));
     Ok(Finding::bad(
         Severity::Warn,
-        "PEER1834",
+        ErrorCode::KeylessTableTooLarge,
         object,
         list(&texts),
         format!(
@@ -78,7 +79,7 @@ pub(super) async fn check_keyless(session: &mut Session, spec: &JobSpec, found: 
 pub(super) async fn check_history(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Finding, Error> {
     if !grants.has_global("PROCESS") {
         return Ok(Finding::ok(
-            "PEER1833",
+            ErrorCode::SourcePurgeBacklog,
             "history list of the source",
             "not visible to this account, which lacks PROCESS",
         ));
@@ -95,7 +96,7 @@ fn judge_history(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
     let object = "history list of the source";
     let found = format!("{length} transactions to purge");
     if !is_copy || length < HISTORY_MAX {
-        return Finding::ok("PEER1833", object, found);
+        return Finding::ok(ErrorCode::SourcePurgeBacklog, object, found);
     }
     let fix = match oldest {
         Some(thread) => format!("KILL {thread}; -- the session of the oldest transaction, see information_schema.INNODB_TRX"),
@@ -103,7 +104,7 @@ fn judge_history(length: u64, oldest: Option<u64>, is_copy: bool) -> Finding {
     };
     Finding::bad(
         Severity::Warn,
-        "PEER1833",
+        ErrorCode::SourcePurgeBacklog,
         object,
         found,
         format!("fewer than {HISTORY_MAX}: the copy reads past old versions of rows, and takes longer"),

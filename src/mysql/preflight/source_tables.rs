@@ -8,6 +8,7 @@ use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::grants::pattern_scopes;
 use crate::core::check::report::TableFacts;
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::nearest_name::nearest;
@@ -92,7 +93,7 @@ pub(super) async fn check(
     }
     for error in cascades::unfit(session, &schemas, |name| tables.chosen.contains(name)).await? {
         let object = format!("table {} of the source", error.fault().object);
-        findings.push(refused("PEER1362", &object, &error, &error.fix()));
+        findings.push(refused(ErrorCode::SourceTable, &object, &error, &error.fix()));
     }
     tables.deep_cascade = beyond_the_server(&schemas).map(|table| table.on_target().name.clone());
     schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
@@ -105,7 +106,7 @@ fn unlogged_cascade(table: &TableSchema) -> Option<Finding> {
     let cascade = table.cascades.iter().find(|cascade| cascade.is_unlogged)?;
     Some(Finding::bad(
         Severity::Warn,
-        "PEER1836",
+        ErrorCode::CascadesToKafka,
         format!("table {} of the source", table.name),
         format!(
             "foreign key `{}` cascades from {}, and the server does not log that: Kafka gets no records of those changes",
@@ -155,7 +156,7 @@ async fn check_table(
             if let Some(meant) = meant(session, name).await? {
                 fix = format!("did you mean {meant}? Else {fix}");
             }
-            findings.push(refused("PEER1362", &object, &error, &fix));
+            findings.push(refused(ErrorCode::SourceTable, &object, &error, &fix));
             return Ok(None);
         }
         Err(error) => return Err(error),
@@ -166,14 +167,14 @@ async fn check_table(
     match reading {
         Ok(_) => {}
         Err(error) if error.disposition() == Disposition::Fatal => {
-            findings.push(refused("PEER1362", &object, &error, &right));
+            findings.push(refused(ErrorCode::SourceTable, &object, &error, &right));
             return Ok(None);
         }
         Err(error) => return Err(error),
     }
     let table = tables.pop();
     findings.push(match table.as_ref().and_then(|table| table.key.as_ref()) {
-        Some(key) => Finding::ok("PEER1362", object, format!("InnoDB, key {}", key.index)),
+        Some(key) => Finding::ok(ErrorCode::SourceTable, object, format!("InnoDB, key {}", key.index)),
         None => keyless(name, table.as_ref().map_or(&[], |table| &table.columns), object),
     });
     Ok(table)
@@ -204,7 +205,14 @@ async fn meant(session: &mut Session, name: &TableName) -> Result<Option<TableNa
 fn keyless(name: &TableName, columns: &[Column], object: String) -> Finding {
     let fix = add_key(name, columns);
     let expected = "a primary key, or a unique key of NOT NULL columns: without one the copy is one piece and cannot be resumed";
-    Finding::bad(Severity::Warn, "PEER1362", object, "InnoDB, no key", expected, fix)
+    Finding::bad(
+        Severity::Warn,
+        ErrorCode::SourceTable,
+        object,
+        "InnoDB, no key",
+        expected,
+        fix,
+    )
 }
 
 /// A keyless table that changes during its copy is read behind a lock.
@@ -217,12 +225,12 @@ pub(super) fn check_locks(tables: &ReadableTables, grants: &Grants) -> Finding {
         .map(|table| &table.source)
         .collect();
     let Some(first) = lacking.first() else {
-        return Finding::ok("PEER1829", object, "granted, or not needed");
+        return Finding::ok(ErrorCode::LockTablesPrivilege, object, "granted, or not needed");
     };
     let names: Vec<String> = lacking.iter().map(ToString::to_string).collect();
     Finding::bad(
         Severity::Warn,
-        "PEER1829",
+        ErrorCode::LockTablesPrivilege,
         object,
         format!("not granted for {}, without a key", list(&names)),
         "the right to lock a table without a key, should it change while it is copied",
@@ -244,7 +252,7 @@ pub(super) fn check_labels(tables: &ReadableTables) -> Option<Finding> {
     (!names.is_empty()).then(|| {
         Finding::bad(
             Severity::Warn,
-            "PEER2066",
+            ErrorCode::AmbiguousEnumLabel,
             "labels of ENUM and SET columns",
             format!("a `?` in those of {}", list(&names)),
             "labels that the server can show: it shows an emoji as `?`, and the target would get that",
@@ -283,10 +291,10 @@ pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], 
     let found: Vec<String> = triggers.chain(events).collect();
     if found.is_empty() {
         return Ok(vec![match grants.lacking(&["TRIGGER", "EVENT"], tables) {
-            None => Finding::ok("PEER1809", object, "none"),
+            None => Finding::ok(ErrorCode::SourceTriggersAndEvents, object, "none"),
             Some(fix) => unseen(
                 Severity::Warn,
-                "PEER1809",
+                ErrorCode::SourceTriggersAndEvents,
                 object,
                 "what stays behind when the target takes over",
                 fix,
@@ -295,7 +303,7 @@ pub(super) async fn check_programs(session: &mut Session, tables: &[TableName], 
     }
     Ok(vec![Finding::bad(
         Severity::Warn,
-        "PEER1809",
+        ErrorCode::SourceTriggersAndEvents,
         object,
         list(&found),
         "none: the rows they write are replicated, they themselves are not made on the target",
@@ -321,7 +329,11 @@ pub(super) async fn check_parents(session: &mut Session, tables: &[TableName]) -
         .filter(|(schema, table, _, above, parent)| knows(schema, table) && !knows(above, parent))
         .collect();
     if outside.is_empty() {
-        return Ok(vec![Finding::ok("PEER1810", object, "every parent table is in the job")]);
+        return Ok(vec![Finding::ok(
+            ErrorCode::ParentTableNotInJob,
+            object,
+            "every parent table is in the job",
+        )]);
     }
     let drops = outside.iter().map(|(schema, table, key, ..)| {
         format!(
@@ -341,7 +353,7 @@ pub(super) async fn check_parents(session: &mut Session, tables: &[TableName]) -
     let expected = "parent tables in the job: on the target the rows may refer to nothing";
     Ok(vec![Finding::bad(
         Severity::Warn,
-        "PEER1810",
+        ErrorCode::ParentTableNotInJob,
         object,
         list(&found),
         expected,
@@ -359,7 +371,7 @@ pub(super) fn check_sight(spec: &JobSpec, grants: &Grants) -> Option<Finding> {
     (!fixes.is_empty()).then(|| {
         unseen(
             Severity::Warn,
-            "PEER2061",
+            ErrorCode::InvisibleTables,
             "tables under the job's patterns",
             hidden,
             fixes.join("; "),
@@ -372,12 +384,16 @@ pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> 
     let object = "tables of online schema changes";
     let left = tables::left_to_tools(session, spec).await?;
     if left.is_empty() {
-        return Ok(Finding::ok("PEER1830", object, "none under the job's patterns"));
+        return Ok(Finding::ok(
+            ErrorCode::OnlineDdlTables,
+            object,
+            "none under the job's patterns",
+        ));
     }
     let names: Vec<String> = left.iter().map(ToString::to_string).collect();
     Ok(Finding::bad(
         Severity::Warn,
-        "PEER1830",
+        ErrorCode::OnlineDdlTables,
         object,
         format!("{}: a pattern of the job fits, and they stay behind", list(&names)),
         "none, or tables of a change that is going on: what they hold arrives with the rename that ends it",
@@ -389,11 +405,11 @@ pub(super) async fn check_tool_tables(session: &mut Session, spec: &JobSpec) -> 
 pub(super) fn check_places(tables: &ReadableTables) -> Finding {
     let object = "files of the source's tables";
     if tables.placed.is_empty() {
-        return Finding::ok("PEER1812", object, "where the server keeps its own");
+        return Finding::ok(ErrorCode::TableLocation, object, "where the server keeps its own");
     }
     Finding::bad(
         Severity::Warn,
-        "PEER1812",
+        ErrorCode::TableLocation,
         object,
         format!("{} with DATA DIRECTORY", list(&tables.placed)),
         "tables that can be made on any server",

@@ -6,6 +6,7 @@
 use mysql_async::prelude::Queryable;
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::table::definition;
 use crate::core::table::schema::{ColumnKind, TableSchema};
@@ -45,7 +46,7 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, tables: &[Table
             if let Some(code) = warning(session, table, &value).await? {
                 findings.push(Finding::bad(
                     severity,
-                    "PEER2047",
+                    ErrorCode::GeneratedColumnFails,
                     format!("generated column `{}` of {}", column.name, table.name),
                     format!("rows from which it cannot be made without a warning ({code})"),
                     "rows that a strict server takes, as the target is",
@@ -70,7 +71,7 @@ async fn check_images(session: &mut Session, tables: &[TableSchema]) -> Result<O
     Ok((found != "FULL").then(|| {
         Finding::bad(
             Severity::Fail,
-            "PEER2048",
+            ErrorCode::PlainColumnsNeedFullRows,
             format!("plain_columns of {}", table.name),
             format!("binlog_row_image = {found} on the source"),
             "FULL: the values of generated columns come from whole rows",

@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, SinkSpec};
 use crate::core::placement::reach::address;
 use crate::core::stream::gtid_set::GtidSet;
@@ -15,7 +16,6 @@ use crate::mysql::session::Session;
 use crate::mysql::source::binlog::heartbeat;
 use crate::mysql::source::session;
 
-const STANDBY: &str = "PEER2065";
 /// How long one of them may take: a small part of what the whole check has.
 const INSPECTION_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -41,8 +41,15 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
         };
         let object = format!("standby {}", address(server));
         findings.push(match verdict {
-            Ok(()) => Finding::ok(STANDBY, object, "the job can go on there"),
-            Err((found, fix)) => Finding::bad(Severity::Warn, STANDBY, object, found, "a replica that can take over", fix),
+            Ok(()) => Finding::ok(ErrorCode::UnfitStandby, object, "the job can go on there"),
+            Err((found, fix)) => Finding::bad(
+                Severity::Warn,
+                ErrorCode::UnfitStandby,
+                object,
+                found,
+                "a replica that can take over",
+                fix,
+            ),
         });
     }
     findings

@@ -20,7 +20,7 @@ use crate::core::table::schema::TableName;
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::{SinkArgs, SourcePeer};
 use crate::flow::sink::{OwnershipStore, Sink};
-use crate::mysql::error::{Error, is_mended_at_the_server};
+use crate::mysql::error::Error;
 use crate::mysql::preflight;
 use crate::mysql::session::Session;
 use crate::mysql::source::replica_set::ReplicaSet;
@@ -49,7 +49,7 @@ pub(crate) async fn of_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) -> Re
     };
     let reported = timeout(EXAMINE_LIMIT, ask(args, &peer)).await;
     match reported {
-        Ok(Ok(Some(report))) if report.class == Disposition::Fatal || is_mended_at_the_server(&report.code) => {
+        Ok(Ok(Some(report))) if report.class == Disposition::Fatal || report.code.is_fixable_on_server() => {
             Err(FlowError::Reported {
                 peer: peer.id,
                 report: Box::new(report),

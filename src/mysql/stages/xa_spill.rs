@@ -216,6 +216,7 @@ mod tests {
     use std::sync::LazyLock;
 
     use super::*;
+    use crate::core::error_code::ErrorCode;
     use crate::core::row::change::Row;
     use crate::core::stream::gtid_set::SourceId;
     use crate::core::table::schema::SchemaId;
@@ -299,7 +300,7 @@ mod tests {
         put(1, 150).await.unwrap();
         put(2, 150).await.unwrap();
         let error = put(3, 150).await.unwrap_err();
-        assert_eq!(error.code(), "PEER1410");
+        assert_eq!(error.code(), ErrorCode::XaTooLarge);
         assert!(error.to_string().contains(":3"), "{error}");
     }
 }

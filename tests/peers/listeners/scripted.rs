@@ -38,6 +38,7 @@ use peer::core::apply::conflict::{Conflict, ConflictList, RowDisplay, SourceChan
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::check::report::{CheckLine, Checks, Side};
 use peer::core::disposition::Disposition;
+use peer::core::error_code::ErrorCode;
 use peer::core::fault::{Fault, Faults};
 use peer::core::ids::{Epoch, JobName};
 use peer::core::job::status::{ErrorReport, SinkStatus, TableProgress};
@@ -101,7 +102,7 @@ fn remark() -> CheckLine {
         peer: "sh-1".to_owned(),
         finding: Finding::bad(
             Severity::Warn,
-            "PEER1851",
+            ErrorCode::SourceReachability,
             "peers that reach the source",
             "sh-1 only",
             "two peers",
@@ -177,7 +178,7 @@ fn orders() -> StatusView {
     view.errors.push(ErrorReport {
         at: "2026-01-02T03:04:05Z".to_owned(),
         class: Disposition::Retry,
-        code: "PEER1301".to_owned(),
+        code: ErrorCode::DatabaseUnreachable,
         text: "the target did not answer within 5 s, and this sentence is long enough to need a second line".to_owned(),
         fix: "start it".to_owned(),
         faults: Vec::new(),
@@ -205,7 +206,7 @@ fn planned(text: &str) -> PlanView {
     };
     let fault = || {
         Fault::new(
-            "PEER1705",
+            ErrorCode::SourceChanged,
             "job orders",
             "source c:3306",
             "source a:3306",
@@ -416,7 +417,7 @@ fn submitted(submit: &Submit) -> Result<SubmitView, CommandError> {
     let text = &readable(&submit.file)?.text;
     if !submit.update && text.contains("other") {
         return Err(CommandError::exists(Fault::new(
-            "PEER1203",
+            ErrorCode::WireVersionMismatch,
             "job `orders`",
             "another content",
             "the same content",
@@ -488,10 +489,14 @@ fn conflicts_of_orders() -> ConflictsView {
 
 fn checked(text: &str) -> CheckView {
     let mut checks = Checks::default();
-    checks.add(Side::Source, "sh-1", [Finding::ok("PEER1353", "log_bin", "ON")]);
+    checks.add(
+        Side::Source,
+        "sh-1",
+        [Finding::ok(ErrorCode::BinlogDisabled, "log_bin", "ON")],
+    );
     if text.contains("other") {
         let fix = "SET PERSIST binlog_format = 'ROW'";
-        let bad = Finding::bad(Severity::Fail, "PEER1356", "binlog_format", "MIXED", "ROW", fix);
+        let bad = Finding::bad(Severity::Fail, ErrorCode::BinlogFormat, "binlog_format", "MIXED", "ROW", fix);
         checks.add(Side::Source, "sh-1", [bad]);
     }
     checks.0.push(remark());
@@ -513,7 +518,7 @@ fn granted(job: &JobOrText) -> Result<GrantsView, CommandError> {
 fn readable(job: &JobText) -> Result<&JobText, CommandError> {
     let fault = |key: &str| {
         Fault::new(
-            "PEER1101",
+            ErrorCode::JobFileSyntax,
             format!("`{key}`"),
             "unknown key",
             "a key of job.toml",

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use crate::core::check::circular::{self, rings_with};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{CheckQuestion, CheckReport, SourceFacts};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::scope::selection::target_schemas;
 use crate::core::table::schema::TableName;
@@ -156,7 +157,14 @@ async fn deep_cascade(session: &mut Session, source: &SourceFacts) -> Result<Opt
             found,
             expected,
             fix,
-        }) => Ok(Some(Finding::bad(Severity::Fail, "PEER2049", object, found, expected, fix))),
+        }) => Ok(Some(Finding::bad(
+            Severity::Fail,
+            ErrorCode::IncompleteCascade,
+            object,
+            found,
+            expected,
+            fix,
+        ))),
         other => other.map(|()| None),
     }
 }
@@ -165,7 +173,7 @@ fn left_out(source: &SourceFacts) -> Option<Finding> {
     (source.left_out > 0).then(|| {
         Finding::bad(
             Severity::Warn,
-            "PEER1828",
+            ErrorCode::TablesNotChecked,
             "tables of the target",
             format!("{} of the job's tables were not looked at", source.left_out),
             "a look at each",

@@ -1,6 +1,7 @@
 //! The target's server: whether it may be written, who else writes it, and what a failure of it would cost.
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
@@ -17,20 +18,24 @@ pub(super) async fn check_writable(session: &mut Session, spec: &JobSpec, grants
         .await?;
     let object = "target";
     let found = match flags {
-        Some((false, false)) => return Ok(Finding::ok("PEER1363", object, "writable")),
+        Some((false, false)) => return Ok(Finding::ok(ErrorCode::TargetReadOnly, object, "writable")),
         Some((_, true)) => "super_read_only = ON",
         // Around a cut-over, jobs write where applications may not. For a new copy, such a server is more likely a replica that was named by mistake.
         _ if grants.has_or_super("CONNECTION_ADMIN")
             && (matches!(spec.source.start, StartPoint::Gtid(_)) || !super::tables_begun(session, spec).await.is_empty()) =>
         {
-            return Ok(Finding::ok("PEER1363", object, "read-only, but not for this account"));
+            return Ok(Finding::ok(
+                ErrorCode::TargetReadOnly,
+                object,
+                "read-only, but not for this account",
+            ));
         }
         _ => "read_only = ON",
     };
     let fix = "SET GLOBAL super_read_only = OFF; SET GLOBAL read_only = OFF; -- or point the endpoint at the writable server";
     Ok(Finding::bad(
         Severity::Fail,
-        "PEER1363",
+        ErrorCode::TargetReadOnly,
         object,
         found,
         "read_only = OFF",
@@ -45,11 +50,11 @@ pub(super) async fn check_durability(session: &mut Session) -> Result<Vec<Findin
         let found = global_number(session, name).await?.unwrap_or(1);
         let object = format!("{name} of the target");
         findings.push(if found == 1 {
-            Finding::ok("PEER1814", object, "1")
+            Finding::ok(ErrorCode::TargetDurability, object, "1")
         } else {
             Finding::bad(
                 Severity::Warn,
-                "PEER1814",
+                ErrorCode::TargetDurability,
                 object,
                 found.to_string(),
                 "1: a crash of the server may lose committed transactions otherwise",
@@ -71,7 +76,7 @@ pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Res
     if threads > 0 {
         return Ok(Finding::bad(
             Severity::Warn,
-            "PEER1815",
+            ErrorCode::TargetIsReplica,
             object,
             format!("it replicates from another server, with {threads} threads"),
             "one writer of each table: rows of both may clash",
@@ -82,13 +87,13 @@ pub(super) async fn check_replica(session: &mut Session, grants: &Grants) -> Res
         let hidden = "replication threads: another server that writes the same tables";
         return Ok(unseen(
             Severity::Warn,
-            "PEER1815",
+            ErrorCode::TargetIsReplica,
             object,
             hidden,
             grant("PROCESS", "*.*", grants),
         ));
     }
-    Ok(Finding::ok("PEER1815", object, "none runs"))
+    Ok(Finding::ok(ErrorCode::TargetIsReplica, object, "none runs"))
 }
 
 /// Replicas of the target, and jobs that go on from it, live from its binlog.
@@ -105,10 +110,10 @@ pub(super) async fn check_own_binlog(session: &mut Session) -> Result<Vec<Findin
         let found = global(session, name).await?.unwrap_or_default();
         let object = format!("{name} of the target");
         findings.push(if found == "ON" {
-            Finding::ok("PEER1816", object, found)
+            Finding::ok(ErrorCode::TargetBinlog, object, found)
         } else {
             let expected = "ON: without it no replica and no job can follow the target, nor the source after a switch";
-            Finding::bad(Severity::Warn, "PEER1816", object, found, expected, fix)
+            Finding::bad(Severity::Warn, ErrorCode::TargetBinlog, object, found, expected, fix)
         });
     }
     Ok(findings)
@@ -130,10 +135,16 @@ pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants
         let hidden: Vec<&&str> = schemas.iter().filter(|schema| !grants.has("EVENT", schema)).collect();
         let fixes = hidden.iter().map(|schema| grant("EVENT", &grants.scope(schema), grants));
         return Ok(vec![match hidden.is_empty() {
-            true => Finding::ok("PEER1813", object, "none is enabled"),
+            true => Finding::ok(ErrorCode::TargetEvents, object, "none is enabled"),
             false => {
                 let fix = fixes.collect::<Vec<_>>().join("; ");
-                unseen(Severity::Warn, "PEER1813", object, "events that write beside the job", fix)
+                unseen(
+                    Severity::Warn,
+                    ErrorCode::TargetEvents,
+                    object,
+                    "events that write beside the job",
+                    fix,
+                )
             }
         }]);
     }
@@ -147,7 +158,7 @@ pub(super) async fn check_events(session: &mut Session, schemas: &[&str], grants
     let expected = "none: what they write clashes with what the source's write";
     Ok(vec![Finding::bad(
         Severity::Warn,
-        "PEER1813",
+        ErrorCode::TargetEvents,
         object,
         found,
         expected,

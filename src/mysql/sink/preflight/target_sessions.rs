@@ -2,6 +2,7 @@
 //! privilege among sessions of one account.
 
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::JobSpec;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
@@ -18,15 +19,19 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, grants: &Grants
     let object = "sessions of the job on the target";
     let foreign = foreign(session, spec).await?;
     if foreign.is_empty() {
-        return Ok(Finding::ok("PEER1831", object, "none of another account"));
+        return Ok(Finding::ok(ErrorCode::ForeignSessions, object, "none of another account"));
     }
     let found = format!("{} of another account than `{}`", list(&foreign), spec.sink.endpoint().user);
     if KILLERS.iter().any(|right| grants.has_global(right)) {
-        return Ok(Finding::ok("PEER1831", object, format!("{found}, which it may end")));
+        return Ok(Finding::ok(
+            ErrorCode::ForeignSessions,
+            object,
+            format!("{found}, which it may end"),
+        ));
     }
     Ok(Finding::bad(
         Severity::Warn,
-        "PEER1831",
+        ErrorCode::ForeignSessions,
         object,
         found,
         "sessions of one account, or the right to end them: a peer that takes the job over ends them first, and fails without",

@@ -6,6 +6,7 @@ use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::overlap::{self, Certainty, OverlappingTable, Own};
 use crate::core::check::report::{SourceFacts, TableFacts};
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{ExistingTable, JobSpec, MysqlSink, StartPoint};
 use crate::core::table::fit;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -46,7 +47,7 @@ pub(super) async fn check(
         let name = &table.target;
         if !found.contains_key(name) {
             let object = format!("table {name} of the target");
-            findings.push(Finding::ok("PEER1824", object, "not there, it will be made"));
+            findings.push(Finding::ok(ErrorCode::TargetTable, object, "not there, it will be made"));
             continue;
         }
         there.push(name);
@@ -85,7 +86,7 @@ async fn check_table(
     let schemas = match read {
         Ok(schemas) => schemas,
         Err(error) if error.disposition() == Disposition::Fatal => {
-            return Ok(refused("PEER1824", &object, &error, &error.fix()));
+            return Ok(refused(ErrorCode::TargetTable, &object, &error, &error.fix()));
         }
         Err(error) => return Err(error),
     };
@@ -101,7 +102,7 @@ async fn check_table(
     if !different.is_empty() {
         return Ok(Finding::bad(
             Severity::Fail,
-            "PEER1824",
+            ErrorCode::TargetTable,
             object,
             list(&different),
             format!("the columns and the key of {}, or wider ones", table.source),
@@ -127,14 +128,14 @@ async fn check_table(
         }
         return Ok(Finding::bad(
             Severity::Fail,
-            "PEER1824",
+            ErrorCode::TargetTable,
             object,
             "rows in it",
             "no table, or an empty one: it is about to be copied",
             format!("{away}; -- or TRUNCATE TABLE it, or start = \"now\" when it equals the source"),
         ));
     }
-    Ok(Finding::ok("PEER1824", object, "there, and of the same form"))
+    Ok(Finding::ok(ErrorCode::TargetTable, object, "there, and of the same form"))
 }
 
 /// What the job does, as it says, with the rows that are there.
@@ -152,7 +153,14 @@ async fn thrown_away(session: &mut Session, name: &TableName, object: String, co
     let found = format!("{rows} rows in it: {consequence} (existing_table)");
     let fix = format!("keep what you need of it first: {}", move_aside(name));
     let expected = "rows that nobody needs";
-    Ok(Finding::bad(Severity::Warn, "PEER1824", object, found, expected, fix))
+    Ok(Finding::bad(
+        Severity::Warn,
+        ErrorCode::TargetTable,
+        object,
+        found,
+        expected,
+        fix,
+    ))
 }
 
 /// A table that the job writes already may be of another form: when the job is to have other columns of it, it is made anew.
@@ -212,7 +220,11 @@ async fn check_triggers(session: &mut Session, there: &[&TableName], are_dropped
         found.extend(session.rows::<(String, String)>(sql).await?);
     }
     if found.is_empty() {
-        return Ok(vec![Finding::ok("PEER1823", object, "none on the job's tables")]);
+        return Ok(vec![Finding::ok(
+            ErrorCode::TargetTriggers,
+            object,
+            "none on the job's tables",
+        )]);
     }
     let names: Vec<String> = found.iter().map(|(schema, name)| format!("{schema}.{name}")).collect();
     let drops: Vec<String> = found
@@ -228,7 +240,7 @@ async fn check_triggers(session: &mut Session, there: &[&TableName], are_dropped
     };
     Ok(vec![Finding::bad(
         severity,
-        "PEER1823",
+        ErrorCode::TargetTriggers,
         object,
         list(&names),
         expected,
@@ -241,7 +253,13 @@ fn check_trigger_right(source: &SourceFacts, grants: &Grants) -> Option<Finding>
     let tables: Vec<TableName> = source.tables.iter().map(|table| table.target.clone()).collect();
     let fix = grants.lacking(&["TRIGGER"], &tables)?;
     let hidden = "triggers, which would write the rows of the source's triggers a second time";
-    Some(unseen(Severity::Fail, "PEER1823", "triggers of the target", hidden, fix))
+    Some(unseen(
+        Severity::Fail,
+        ErrorCode::TargetTriggers,
+        "triggers of the target",
+        hidden,
+        fix,
+    ))
 }
 
 /// Tables outside of the job that refer to tables of it: the job neither asks nor carries out their rules.
@@ -264,7 +282,7 @@ async fn check_children(session: &mut Session, there: &[&TableName], grants: &Gr
             true => "none from outside of the job",
             false => "none from tables that this account sees",
         };
-        return Ok(vec![Finding::ok("PEER1825", object, found)]);
+        return Ok(vec![Finding::ok(ErrorCode::ExternalForeignKeys, object, found)]);
     }
     let names: Vec<String> = found.iter().map(|(schema, table, _)| format!("{schema}.{table}")).collect();
     let drops: Vec<String> = found
@@ -279,7 +297,7 @@ async fn check_children(session: &mut Session, there: &[&TableName], grants: &Gr
         .collect();
     Ok(vec![Finding::bad(
         Severity::Warn,
-        "PEER1825",
+        ErrorCode::ExternalForeignKeys,
         object,
         format!("{} refer to tables of the job", list(&names)),
         "no table outside of the job: its rows may be left without their parents",
@@ -313,10 +331,10 @@ async fn check_key_rule(session: &mut Session, source: &SourceFacts) -> Result<V
         findings.push(if is_on && !keyless.is_empty() {
             let found = format!("ON, and no key in {}", list(&keyless));
             let fix = format!("SET PERSIST {name} = OFF; -- or give the source's table a primary key");
-            Finding::bad(severity, "PEER1817", object, found, effect, fix)
+            Finding::bad(severity, ErrorCode::TargetRequiresPrimaryKey, object, found, effect, fix)
         } else {
             Finding::ok(
-                "PEER1817",
+                ErrorCode::TargetRequiresPrimaryKey,
                 object,
                 if is_on { "ON, and every table has a key" } else { "OFF" },
             )

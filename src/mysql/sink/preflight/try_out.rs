@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{SourceFacts, TableFacts};
+use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::table::definition;
@@ -41,7 +42,11 @@ pub(super) async fn check(
     let there = tables_there(session, &source.tables).await?;
     let missing: Vec<&TableFacts> = source.tables.iter().filter(|table| !there.contains(&table.target)).collect();
     if missing.is_empty() {
-        findings.push(Finding::ok("PEER2041", OBJECT, "the target has every table"));
+        findings.push(Finding::ok(
+            ErrorCode::DefinitionRejected,
+            OBJECT,
+            "the target has every table",
+        ));
         return Ok(findings);
     }
     findings.extend(check_rights(&missing, grants));
@@ -71,7 +76,7 @@ fn findings_of(answers: &Answers, schemas: &[TableSchema], tables: usize) -> Vec
     if answers.untried > 0 {
         findings.push(Finding::bad(
             Severity::Warn,
-            "PEER2042",
+            ErrorCode::DefinitionsNotTried,
             OBJECT,
             format!(
                 "not tried: {} of {tables} tables, which are too many for one check",
@@ -83,7 +88,7 @@ fn findings_of(answers: &Answers, schemas: &[TableSchema], tables: usize) -> Vec
     }
     if answers.taken > 0 {
         let found = format!("made empty there and dropped: {} of {tables} tables", answers.taken);
-        findings.push(Finding::ok("PEER2041", OBJECT, found));
+        findings.push(Finding::ok(ErrorCode::DefinitionRejected, OBJECT, found));
     }
     findings
 }
@@ -99,7 +104,7 @@ fn refusal(refused: &Refused, name: &TableName) -> Finding {
     let object = format!("table {name}, made empty on the target");
     Finding::bad(
         Severity::Fail,
-        "PEER2041",
+        ErrorCode::DefinitionRejected,
         object,
         found,
         "a definition that the server takes",
@@ -116,7 +121,7 @@ fn not_tried(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
     let expected = "an empty table of each definition, made there and dropped: else the job may fail on one when it starts";
     Finding::bad(
         Severity::Warn,
-        "PEER2042",
+        ErrorCode::DefinitionsNotTried,
         OBJECT,
         format!("not tried: {error}"),
         expected,
@@ -181,7 +186,7 @@ fn check_rights(missing: &[&TableFacts], grants: &Grants) -> Vec<Finding> {
             let object = format!("privilege {privilege} on the target");
             Finding::bad(
                 Severity::Fail,
-                "PEER2043",
+                ErrorCode::CreateTablePrivilege,
                 object,
                 format!("{found} {}", list(&names)),
                 expected,
@@ -217,7 +222,7 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
                 let word = if kind == "CHECK" { "CHECK" } else { "FOREIGN KEY" };
                 findings.push(Finding::bad(
                     Severity::Fail,
-                    "PEER2044",
+                    ErrorCode::ConstraintNameTaken,
                     format!("constraint `{name}` of {}", table.target),
                     format!("table {schema}.{other} of the target has one of that name"),
                     "a name of its own in the schema",
@@ -257,7 +262,7 @@ fn zoned(tables: &[TableFacts]) -> Vec<Finding> {
     if !checks.is_empty() {
         findings.push(Finding::bad(
             Severity::Warn,
-            "PEER2045",
+            ErrorCode::TimestampCheckNotEnforced,
             "checks of TIMESTAMP columns",
             format!("{}: made as NOT ENFORCED on the target", list(&checks)),
             "checks without a TIMESTAMP: what they say depends on the time zone of who writes, and the rows have passed them on the source",
@@ -267,7 +272,7 @@ fn zoned(tables: &[TableFacts]) -> Vec<Finding> {
     if !columns.is_empty() {
         findings.push(Finding::bad(
             Severity::Warn,
-            "PEER2046",
+            ErrorCode::GeneratedFromTimestamp,
             "columns generated from a TIMESTAMP",
             list(&columns),
             "the source's values: the target makes them anew, in UTC",
