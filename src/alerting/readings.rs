@@ -258,7 +258,7 @@ mod tests {
             }),
             ..JobRecord::default()
         };
-        let mut brief = json!({"inc": 1, "epoch": 1, "phase": "streaming", "lag_ms": 7, "rows_per_s": 1});
+        let mut brief = json!({"incarnation": 1, "epoch": 1, "phase": "streaming", "lag_ms": 7, "rows_per_s": 1});
         brief.as_object_mut().unwrap().extend(facts.as_object().unwrap().clone());
         let (view, mut health) = (lone_peer(), ClusterHealth::default());
         health.add("a", serde_json::from_value(facts.clone()).unwrap(), (0, 0));

@@ -21,8 +21,7 @@ use crate::core::fault::Faults;
 use crate::core::ids::JobName;
 use crate::core::job::pair;
 use crate::core::job::spec::{
-    ApplySpec, Compression, Constraint, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec, SnapshotSpec,
-    SourceSpec,
+    ApplySpec, Compression, ExistingTable, JobSpec, LinkSpec, MysqlSink, SinkSpec, SinkTaskSpec, SnapshotSpec, SourceSpec,
 };
 use crate::core::placement::reach;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
@@ -127,7 +126,7 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
             );
         }
     }
-    let mut spec = JobSpec {
+    let spec = JobSpec {
         name: name?,
         datacenters: datacenters.into_iter().map(|found| found.value).collect(),
         constraints,
@@ -141,45 +140,14 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
         reschedule,
         selection,
         resyncs: BTreeMap::new(),
-        first_scope: None,
         verify,
     };
-    spec.constraints.extend(needed_features(&spec));
     reaches_its_own(root, &spec, faults);
     fits_its_target(root, &spec, skips_ddl, faults);
     if let Some(fault) = pair::own_fault(&spec) {
         faults.elsewhere(root.key_at("sink").unwrap_or_default(), "sink", fault);
     }
     Some(spec)
-}
-
-/// A peer of an earlier version would ignore a setting that it does not know. It does obey a constraint.
-fn needed_features(spec: &JobSpec) -> Vec<Constraint> {
-    let features = [
-        ("loop_guard", spec.has_loop_guard()),
-        ("failover", !spec.source.standbys.is_empty()),
-        (
-            "reverse_job",
-            spec.sink.as_mysql().is_some_and(|sink| sink.reverse_job.is_some()),
-        ),
-        match &spec.sink.kind {
-            // Every version writes to MySQL.
-            SinkSpec::Mysql(_) => ("mysql", false),
-            SinkSpec::Kafka(_) => ("kafka", true),
-        },
-        ("groups", spec.groups().next().is_some()),
-        ("relay", spec.source.relay_bytes.is_some()),
-    ];
-    let constraint = |name: &str| Constraint {
-        attribute: "${attr.peer.features}".into(),
-        operator: "set_contains".into(),
-        value: name.into(),
-    };
-    features
-        .into_iter()
-        .filter(|(_, is_needed)| *is_needed)
-        .map(|(name, _)| constraint(name))
-        .collect()
 }
 
 /// Refuses settings outside of `[sink]` that need a MySQL as the target.

@@ -141,8 +141,7 @@ pub(crate) fn database(
 ) -> Option<DatabaseSpec> {
     section.word("kind", kinds, faults);
     let user = section.required_text("user", "repl", faults);
-    let endpoint = address.map_or_else(|| "HOST:PORT".to_owned(), |(host, port)| secrets::endpoint(host, *port));
-    let password = password(section, &endpoint, faults);
+    let password = password(section, faults);
     let tls = tls(section, faults);
     let (host, port) = address?.clone();
     Some(DatabaseSpec {
@@ -156,8 +155,8 @@ pub(crate) fn database(
     })
 }
 
-/// Reads the password: its text, or the name of a secret. `endpoint` is `HOST:PORT`, for the lines that replace an outdated form.
-pub(crate) fn password(section: &Section<'_, '_>, endpoint: &str, faults: &mut FaultList) -> Option<Secret> {
+/// Reads the password: its text, or the name of a secret.
+pub(crate) fn password(section: &Section<'_, '_>, faults: &mut FaultList) -> Option<Secret> {
     const EXPECTED: &str = "a string or { secret = \"NAME\" }";
     const FIX: &str = "password = { secret = \"orders-src\" }";
     let Some(node) = section.node("password") else {
@@ -165,14 +164,7 @@ pub(crate) fn password(section: &Section<'_, '_>, endpoint: &str, faults: &mut F
     };
     match node.get_ref() {
         DeValue::String(text) => Some(Secret::Text(text.to_string())),
-        DeValue::Table(table) => {
-            let text = |key: &str| Some(table.get(key)?.get_ref().as_str()?.to_owned());
-            let old = text("env").map(Secret::Env).or(text("file").map(Secret::File));
-            if let Some(error) = old.and_then(|old| secrets::outdated(&old, endpoint)) {
-                let fault = error.fault(format!("password for {endpoint}"));
-                faults.elsewhere(node.span().start, &section.full("password"), fault);
-                return None;
-            }
+        DeValue::Table(_) => {
             let table = Section::of(section.full("password"), node, &["secret"], faults);
             let name = table.required_text("secret", "orders-src", faults)?;
             if secrets::is_name(&name.value) {

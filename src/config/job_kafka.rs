@@ -7,7 +7,6 @@ use crate::config::fault_list::FaultList;
 use crate::config::job_endpoint::{CA_EXAMPLE, PEM_BEGIN, address_list, ca_fix, password};
 use crate::config::job_format::{self, record_spec};
 use crate::config::job_placement::{constraints, preferences};
-use crate::config::secrets;
 use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy, RecordCompression, SaslMechanism, TopicSettings};
 use crate::core::job::spec::{DatabaseSpec, SinkSpec, SinkTaskSpec, TlsMode};
 use crate::core::size::{TIME_FORM, parse_time};
@@ -141,7 +140,7 @@ fn endpoint(section: &Section<'_, '_>, broker: Option<&(String, u16)>, faults: &
     }
     let (host, port) = broker?.clone();
     Some(DatabaseSpec {
-        password: password(section, &secrets::endpoint(&host, port), faults)?,
+        password: password(section, faults)?,
         host,
         port,
         user: user.map(|user| user.value).unwrap_or_default(),

@@ -437,15 +437,12 @@ fn definition_changes_have_a_policy_as_a_whole_or_by_kind() {
 }
 
 #[test]
-fn what_would_make_a_peer_read_and_send_away_a_file_is_refused_with_the_lines_that_replace_it() {
+fn a_job_cannot_make_a_peer_read_a_file_or_a_variable() {
     let refused = |from: &str, to: &str| parse_job(&SMALL.replace(from, to)).expect_err("is refused").0.remove(0);
-    let found = refused("{ secret = \"src\" }", "{ file = \"/var/lib/peer/cluster.key\" }");
-    assert_eq!(found.code, "PEER2081");
-    assert!(
-        found.fix.contains("password = { secret = \"cluster\" }")
-            && found.fix.contains("peer secret set cluster --for 10.0.0.1:3306"),
-        "{found}"
-    );
+    for password in ["{ file = \"/var/lib/peer/cluster.key\" }", "{ env = \"HOME\" }"] {
+        let found = faults(&SMALL.replace("{ secret = \"src\" }", password));
+        assert!(found.iter().any(|fault| fault.starts_with("PEER1102")), "{found:?}");
+    }
     let found = refused(
         "user = \"repl\"",
         "user = \"repl\"\ntls = \"verify-ca\"\nca = \"/var/lib/peer/cluster.key\"",

@@ -15,7 +15,6 @@ use thiserror::Error;
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::job::spec::Secret;
 
 /// What the files of secrets end with.
 const SUFFIX: &str = ".toml";
@@ -49,14 +48,6 @@ impl std::fmt::Debug for KnownPassword {
 /// Why a secret is not given out. No variant holds a password.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SecretError {
-    /// The job's text is of an earlier version and says itself what a peer should read and send away.
-    #[error("{found}: a job no longer says what a peer reads and sends to the address beside it")]
-    Outdated {
-        /// The outdated form as it stands in the job.
-        found: String,
-        /// The lines that replace it.
-        fix: String,
-    },
     /// Neither file nor variables of this name are on this machine.
     #[error("there is no secret `{name}` on this machine: neither the file `{}` nor the variable `{variable}`", .file.display())]
     Missing {
@@ -94,7 +85,6 @@ impl SecretError {
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::Outdated { .. } => ErrorCode::OutdatedSecret,
             Self::Missing { .. } => ErrorCode::SecretMissing,
             Self::NotFor { .. } => ErrorCode::SecretForOtherDatabase,
             Self::Unusable { .. } => ErrorCode::SecretUnusable,
@@ -105,7 +95,7 @@ impl SecretError {
     #[must_use]
     pub fn fix(&self) -> String {
         match self {
-            Self::Outdated { fix, .. } | Self::Unusable { fix, .. } => fix.clone(),
+            Self::Unusable { fix, .. } => fix.clone(),
             Self::Missing { name, endpoint, .. } => {
                 format!("on each machine that may run the task: peer secret set {name} --for {endpoint}")
             }
@@ -119,7 +109,6 @@ impl SecretError {
     #[must_use]
     pub fn fault(&self, object: impl Into<String>) -> Fault {
         let expected = match self {
-            Self::Outdated { .. } => "the name of a secret, which each machine binds to the databases that may have it",
             Self::Missing { .. } | Self::NotFor { .. } => "a secret that is bound to this endpoint",
             Self::Unusable { .. } => "files that only the user who runs peer can read and change",
         };
@@ -526,38 +515,6 @@ pub(crate) fn parse_endpoint(text: &str) -> Option<String> {
     (is_host && !is_bare_v6).then(|| endpoint(host, port))
 }
 
-/// What is wrong with a password that a job of an earlier version reads from anywhere, with the lines that replace it; `None` for
-/// the forms of today.
-#[must_use]
-pub(crate) fn outdated(secret: &Secret, endpoint: &str) -> Option<SecretError> {
-    let (found, word, set) = match secret {
-        Secret::Text(_) | Secret::Named(_) => return None,
-        Secret::Env(name) => (
-            format!("`password = {{ env = \"{name}\" }}`"),
-            name.trim_end_matches("_PASSWORD").to_owned(),
-            ["printenv ", &shell_word(name), " | "].concat(),
-        ),
-        Secret::File(path) => {
-            let stem = Path::new(path).file_stem().unwrap_or_default();
-            (
-                format!("`password = {{ file = \"{path}\" }}`"),
-                stem.to_string_lossy().into_owned(),
-                String::new(),
-            )
-        }
-    };
-    let word = word.to_ascii_lowercase().replace(['_', '.', ' '], "-");
-    let name = if is_name(&word) { word } else { "database".to_owned() };
-    let file = match secret {
-        Secret::File(path) => format!(" --password-file {}", shell_word(path)),
-        _ => String::new(),
-    };
-    let fix = format!(
-        "password = {{ secret = \"{name}\" }}\nand on each machine that may run the task:\n{set}peer secret set {name} --for {endpoint}{file}"
-    );
-    Some(SecretError::Outdated { found, fix })
-}
-
 /// A word as a shell takes it: what an operator pastes does nothing else, whatever a job's text says.
 fn shell_word(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:@%+=,".contains(c));
@@ -700,24 +657,6 @@ mod tests {
             shown.contains("line 1 is not as expected") && shown.contains("other"),
             "{shown}"
         );
-    }
-
-    #[test]
-    fn an_outdated_form_names_the_lines_that_replace_it() {
-        let fix = |secret: Secret| outdated(&secret, ENDPOINT).expect("is outdated").fix();
-        assert_eq!(
-            fix(Secret::File("/run/secrets/apply".into())),
-            "password = { secret = \"apply\" }\nand on each machine that may run the task:\n\
-             peer secret set apply --for 10.0.0.1:3306 --password-file /run/secrets/apply"
-        );
-        let of_variable = fix(Secret::Env("ORDERS_SRC_PASSWORD".into()));
-        assert!(
-            of_variable.ends_with("printenv ORDERS_SRC_PASSWORD | peer secret set orders-src --for 10.0.0.1:3306"),
-            "{of_variable}"
-        );
-        let hostile = fix(Secret::File("/x'; rm -rf ~ #".into()));
-        assert!(hostile.ends_with("--password-file '/x'\\''; rm -rf ~ #'"), "{hostile}");
-        assert!(outdated(&Secret::Named("a".into()), ENDPOINT).is_none());
     }
 
     #[test]

@@ -166,7 +166,7 @@ error_codes! {
     // data_dir
     DataDirLocked = 1601,
     DataFileCorrupt = 1602,
-    DataFileTooNew = 1603,
+    UnknownDataFormat = 1603,
     DataDirUnusable = 1604,
     DataWriteFailed = 1605,
 
@@ -275,13 +275,11 @@ error_codes! {
     CutoverFailed = 2071,
 
     // Secrets and server identity
-    OutdatedSecret = 2081,
     SecretMissing = 2082,
     SecretForOtherDatabase = 2083,
     SecretUnusable = 2084,
     UnprovenServer = 2085,
     TlsWithdrawn = 2086,
-    OutdatedCa = 2087,
     ServerIdentity = 2088,
 
     // Rejected input
@@ -343,13 +341,11 @@ impl ErrorCode {
     pub fn is_about_secrets(self) -> bool {
         matches!(
             self,
-            Self::OutdatedSecret
-                | Self::SecretMissing
+            Self::SecretMissing
                 | Self::SecretForOtherDatabase
                 | Self::SecretUnusable
                 | Self::UnprovenServer
                 | Self::TlsWithdrawn
-                | Self::OutdatedCa
                 | Self::ServerIdentity
         )
     }

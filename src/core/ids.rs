@@ -32,7 +32,6 @@ pub struct JobId {
     /// The job's name.
     pub name: JobName,
     /// Its incarnation.
-    #[serde(rename = "inc")]
     pub incarnation: Incarnation,
 }
 

@@ -52,7 +52,6 @@ pub struct Member {
     /// Label; two peers may wrongly share one.
     pub name: String,
     /// Which start of its store this is.
-    #[serde(rename = "boot")]
     pub generation: Generation,
     /// Site.
     pub datacenter: String,
@@ -83,14 +82,6 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether its version of peer can do this.
-    #[must_use]
-    pub fn has_feature(&self, name: &str) -> bool {
-        self.attributes
-            .get("peer.features")
-            .is_some_and(|features| features.split(',').any(|feature| feature == name))
-    }
-
     /// Whether it says that its key file is a peer key instead of the cluster key.
     #[must_use]
     pub fn has_peer_key(&self) -> bool {

@@ -21,10 +21,6 @@ pub(crate) fn fingerprint() -> BTreeMap<String, String> {
         ("memory.totalbytes", total_bytes(&memory)),
         ("os.name", release_field(&release, "ID")),
         ("os.version", release_field(&release, "VERSION_ID")),
-        (
-            "peer.features",
-            Some("alerts,cutover,failover,groups,kafka,loop_guard,relay,reverse_job".to_owned()),
-        ),
         ("peer.version", Some(env!("CARGO_PKG_VERSION").to_owned())),
         ("unique.hostname", kernel_fact("hostname")),
     ];

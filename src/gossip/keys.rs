@@ -2,7 +2,7 @@
 //!
 //! `membership` publishes the facts made here, `view` reads them back from others. Values are short text: gossip sends a
 //! whole value in one packet and stops for ever at one that does not fit, so a long one is refused here. Additive:
-//! a new key must have a meaning when it is absent, because older peers do not send it.
+//! a new key must have a meaning when it is absent, because a rolling upgrade mixes versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,7 +84,7 @@ pub struct Profile {
 pub enum Leaving {
     /// It does not come back by itself.
     ForGood,
-    /// A signal or an error ends it, and no operator took it out of service. Older versions read this as `ForGood`.
+    /// A signal or an error ends it, and no operator took it out of service.
     Unplanned,
     /// It starts again at once, for an upgrade.
     Restart,
@@ -141,7 +141,7 @@ pub struct PublishedFacts {
     pub leaving: Option<Leaving>,
     /// Addresses of the databases it reached lately.
     pub reach: BTreeSet<String>,
-    /// Fingerprint of its cluster key; empty for a peer of an older version.
+    /// Fingerprint of its cluster key; empty if it has not published one.
     pub cluster_key: String,
     /// Whether its key file is a peer key instead of the cluster key.
     pub has_peer_key: bool,
@@ -149,7 +149,7 @@ pub struct PublishedFacts {
     pub table_root: Option<String>,
     /// Peers that an operator took off the list there.
     pub forgotten: ForgottenPeers,
-    /// Hash of its tokens and audit; `None` for a peer of an older version.
+    /// Hash of its tokens and audit; `None` if it has not published one yet.
     pub access_root: Option<String>,
     /// How many tasks it runs.
     pub counts: TaskCounts,
@@ -433,7 +433,7 @@ mod tests {
         assert_eq!(key, "task.orders.sink");
         assert_eq!(
             value,
-            r#"{"inc":0,"epoch":4,"phase":"starting","lag_ms":null,"rows_per_s":0,"error":null}"#
+            r#"{"incarnation":0,"epoch":4,"phase":"starting","lag_ms":null,"rows_per_s":0,"error":null}"#
         );
     }
 

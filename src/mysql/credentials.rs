@@ -49,9 +49,6 @@ pub(crate) fn credentials_of(spec: &DatabaseSpec) -> Result<Credentials, Error> 
 }
 
 fn find(secret: &Secret, endpoint: &str) -> Result<Credentials, SecretError> {
-    if let Some(error) = secrets::outdated(secret, endpoint) {
-        return Err(error);
-    }
     match secret {
         Secret::Named(name) => {
             let nowhere = SecretStore::new("secrets".into(), String::new());
@@ -66,30 +63,5 @@ fn find(secret: &Secret, endpoint: &str) -> Result<Credentials, SecretError> {
             password: text.clone(),
             certificates: None,
         }),
-        Secret::Env(_) | Secret::File(_) => unreachable!("refused as outdated"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::core::disposition::Disposition;
-    use crate::core::error_code::ErrorCode;
-
-    #[test]
-    fn a_stored_job_that_names_a_file_still_loads_and_is_answered_with_the_lines_that_replace_it() {
-        let stored =
-            r#"{"host":"10.0.0.1","port":3306,"user":"u","password":{"file":"/etc/hostname"},"tls":"preferred","tls_ca":null}"#;
-        let spec: DatabaseSpec = serde_json::from_str(stored).expect("loads");
-        let error = credentials_of(&spec).map(drop).expect_err("is not read");
-        assert_eq!(
-            (error.code(), error.disposition()),
-            (ErrorCode::OutdatedSecret, Disposition::Replace)
-        );
-        assert!(
-            error
-                .fix()
-                .contains("peer secret set hostname --for 10.0.0.1:3306 --password-file /etc/hostname")
-        );
     }
 }

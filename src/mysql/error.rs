@@ -104,14 +104,6 @@ pub enum Error {
         /// The secret that would have to know this certificate; `None` if the job would.
         secret: Option<String>,
     },
-    /// The job is of an earlier version and names a file with the CA's certificates, which no peer reads any more.
-    #[error("`ca = \"{path}\"` for `{address}`: a job no longer names files that peers read")]
-    OutdatedCa {
-        /// `host:port`.
-        address: String,
-        /// The file.
-        path: String,
-    },
     /// A value the server sent does not have the form it must have.
     #[error("`{address}` sent {found} where {expected} was expected")]
     Unexpected {
@@ -333,7 +325,6 @@ impl Error {
     #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {
-            // A secret in an outdated form too: while a cluster is upgraded, a peer of the old version can still run the job.
             Self::Unreachable { .. } | Self::Secret { .. } => Disposition::Replace,
             Self::Lost { .. }
             | Self::TimedOut { .. }
@@ -348,7 +339,6 @@ impl Error {
             Self::FenceLost { .. } | Self::FencedOut { .. } => Disposition::Superseded,
             Self::Tls { .. }
             | Self::TlsNotOffered { .. }
-            | Self::OutdatedCa { .. }
             | Self::Unexpected { .. }
             | Self::RowMismatch { .. }
             | Self::Unsuitable { .. }
@@ -435,7 +425,6 @@ impl Error {
             Self::Tls { .. } | Self::TlsNotOffered { .. } => ErrorCode::DatabaseTlsFailed,
             Self::UnprovenServer { .. } => ErrorCode::UnprovenServer,
             Self::TlsWithdrawn { .. } => ErrorCode::TlsWithdrawn,
-            Self::OutdatedCa { .. } => ErrorCode::OutdatedCa,
             Self::Unexpected { .. } => ErrorCode::UnexpectedServerReply,
             Self::FenceLost { .. } => ErrorCode::FenceLost,
             Self::WrongPredecessor { .. } => ErrorCode::TargetPositionMoved,
@@ -468,7 +457,6 @@ impl Error {
             | Self::TlsNotOffered { address }
             | Self::TlsWithdrawn { address }
             | Self::UnprovenServer { address, .. }
-            | Self::OutdatedCa { address, .. }
             | Self::Unexpected { address, .. }
             | Self::BrokenStream { address, .. } => format!("database {address}"),
             Self::FenceLost { .. } | Self::FencedOut { .. } | Self::WrongPredecessor { .. } | Self::ForeignProgress { .. } => {

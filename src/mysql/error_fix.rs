@@ -37,9 +37,6 @@ impl Error {
                 "give the server its certificates back; if it shall have none: tls = \"disabled\" in the job, and everybody on the way can read".into()
             }
             Self::UnprovenServer { certificate, secret, .. } => prove_fix(certificate.as_deref(), secret.as_deref()),
-            Self::OutdatedCa { path, .. } => format!(
-                "put the text of {path} itself into the job, ca = \"\"\"-----BEGIN CERTIFICATE-----…\"\"\", or pin the server's certificate: `peer check` prints the line"
-            ),
             Self::Unexpected { .. } | Self::BadRow { .. } => "this is a bug or an unsupported server: report it with the version of the server".into(),
             Self::FenceLost { .. } => "No action needed: another peer owns the task.".into(),
             Self::FencedOut { .. } => {

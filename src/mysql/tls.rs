@@ -42,17 +42,6 @@ pub(super) fn proves_identity(spec: &DatabaseSpec) -> bool {
     spec.tls_certificate.is_some() || matches!(spec.tls, TlsMode::VerifyCa | TlsMode::VerifyIdentity)
 }
 
-/// The CA's certificates as PEM text; `None`: the public CAs.
-pub(super) fn authorities(spec: &DatabaseSpec) -> Result<Option<&str>, Error> {
-    match &spec.tls_ca {
-        Some(path) if !path.contains("-----BEGIN") => Err(Error::OutdatedCa {
-            address: format!("{}:{}", spec.host, spec.port),
-            path: path.clone(),
-        }),
-        ca => Ok(ca.as_deref()),
-    }
-}
-
 /// What a TLS connection to this database takes.
 pub(super) fn client(spec: &DatabaseSpec) -> Result<Arc<ClientConfig>, Error> {
     let impossible = |reason: String| Error::Tls {
@@ -64,7 +53,7 @@ pub(super) fn client(spec: &DatabaseSpec) -> Result<Arc<ClientConfig>, Error> {
         (Some(pinned), _) => Proof::Pinned(pinned.clone()),
         (None, TlsMode::Disabled | TlsMode::Preferred | TlsMode::Required) => Proof::None,
         (None, TlsMode::VerifyCa | TlsMode::VerifyIdentity) => {
-            let roots = Arc::new(roots(authorities(spec)?).map_err(impossible)?);
+            let roots = Arc::new(roots(spec.tls_ca.as_deref()).map_err(impossible)?);
             let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
             Proof::Signed {
                 verifier: verifier.build().map_err(|error| impossible(error.to_string()))?,

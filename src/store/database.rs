@@ -24,13 +24,14 @@ use crate::store::identity::{self, DotBlock};
 /// Name of the database in data_dir.
 pub const FILE_NAME: &str = "peer.redb";
 
-/// Newest format this program reads and the one it writes. Grows when a table changes its meaning.
+/// The only format that this program reads and writes. Grows when a table changes its meaning.
 const FORMAT: u64 = 1;
+const FORMAT_KEY: &str = "format_version";
 
 /// Bytes of redb's page cache: thousands of job records are a few MiB, its default is 1 GiB.
 const CACHE_BYTES: usize = 16 << 20;
 
-/// Counters: `format`, `boot`, `dot`; `draining` is 0 or 1.
+/// Counters: `format_version`, `generation`, `dot`; `draining` is 0 or 1.
 pub(super) const NUMBERS: TableDefinition<'static, &str, u64> = TableDefinition::new("numbers");
 /// Texts: `node_id`, `cluster_id`; `known_peers` are addresses with spaces between; `tokens` is JSON.
 pub(super) const TEXTS: TableDefinition<'static, &str, &str> = TableDefinition::new("texts");
@@ -56,7 +57,7 @@ impl Store {
         let database = open_checked(&path)?;
         check_format(&database, &path)?;
         let (node_id, generation, dots) = write(&database, &path, |txn| {
-            txn.open_table(NUMBERS)?.insert("format", FORMAT)?;
+            txn.open_table(NUMBERS)?.insert(FORMAT_KEY, FORMAT)?;
             crate::store::job_store::create_tables(txn)?;
             crate::store::access_store::create_tables(txn)?;
             identity::count_start(txn, new_id)
@@ -276,22 +277,49 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
         .to_owned()
 }
 
-/// Refuses the file of a newer program before anything is written.
+/// Refuses a file of another format before anything is written. A file that has tables but names no format counts as format 0.
 fn check_format(database: &Database, path: &Path) -> Result<(), StoreError> {
     let found = || -> Result<Option<u64>, redb::Error> {
         let txn = database.begin_read()?;
         match txn.open_table(NUMBERS) {
-            Ok(table) => Ok(table.get("format")?.map(|value| value.value())),
+            Ok(table) => Ok(Some(table.get(FORMAT_KEY)?.map_or(0, |value| value.value()))),
             Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
             Err(error) => Err(error.into()),
         }
     };
     match found().map_err(|error| damaged(path, error))? {
-        Some(found) if found > FORMAT => Err(StoreError::Newer {
+        Some(found) if found != FORMAT => Err(StoreError::UnknownFormat {
             path: path.to_owned(),
             found,
             expected: FORMAT,
         }),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_another_format_or_without_one_is_refused() {
+        for format in [None, Some(FORMAT + 1)] {
+            let dir = tempfile::tempdir().expect("a folder");
+            let open = || Store::open(dir.path(), || NodeId("n".into()));
+            let changed = open().expect("a new store").write(|txn| {
+                let mut numbers = txn.open_table(NUMBERS)?;
+                match format {
+                    Some(format) => numbers.insert(FORMAT_KEY, format)?,
+                    None => numbers.remove(FORMAT_KEY)?,
+                };
+                Ok(())
+            });
+            changed.expect("is written");
+            let refusal = open().map(drop).expect_err("is refused");
+            assert!(
+                matches!(refusal, StoreError::UnknownFormat { found, .. } if found == format.unwrap_or(0)),
+                "{refusal}"
+            );
+        }
     }
 }

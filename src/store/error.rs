@@ -28,14 +28,14 @@ pub enum StoreError {
         /// What the check found.
         reason: String,
     },
-    /// A newer program wrote the file. It was not changed.
-    #[error("`{path}` has format {found}, this program reads up to {expected}")]
-    Newer {
+    /// The file has another format. It was not changed.
+    #[error("`{path}` has format {found}, but this version of peer reads format {expected}")]
+    UnknownFormat {
         /// The database file.
         path: PathBuf,
         /// Format in the file.
         found: u64,
-        /// Newest format this program knows.
+        /// The format that this program reads.
         expected: u64,
     },
     /// The system refused to make, read or write a file.
@@ -89,12 +89,12 @@ impl StoreError {
                     path.display()
                 ),
             ),
-            Self::Newer { path, found, expected } => Fault::new(
-                ErrorCode::DataFileTooNew,
+            Self::UnknownFormat { path, found, expected } => Fault::new(
+                ErrorCode::UnknownDataFormat,
                 shown(path),
-                format!("format {found}, written by a newer program"),
-                format!("format {expected} or older"),
-                "start the newer program, or give this one an empty `data_dir`",
+                format!("format {found}, written by another version of peer"),
+                format!("format {expected}"),
+                "run the version of peer that wrote the file, or use an empty `data_dir`",
             ),
             Self::Io { operation, path, reason } => Fault::new(
                 ErrorCode::DataDirUnusable,

@@ -40,7 +40,7 @@ pub(super) fn count_start(
             node_id
         }
     };
-    let generation = grow(txn, "boot", 1)?.end;
+    let generation = grow(txn, "generation", 1)?.end;
     Ok((node_id, Generation(generation), DotBlock(0..0)))
 }
 

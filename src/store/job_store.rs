@@ -118,7 +118,7 @@ fn set_aside(txn: &WriteTransaction, bad: &[(String, Vec<u8>)], generation: u64)
 
 fn explain<R: DeserializeOwned>((name, generation, bytes): (String, u64, Vec<u8>)) -> Quarantined {
     let reason = match serde_json::from_slice::<R>(&bytes) {
-        Ok(_) => "set aside by an older program".to_owned(),
+        Ok(_) => "set aside by another version of peer".to_owned(),
         Err(error) => error.to_string(),
     };
     Quarantined {

@@ -99,8 +99,7 @@ impl Leaves {
         Ok(Self(signed.collect::<Result<_, rustls::Error>>()?))
     }
 
-    /// The newest certificate of a trusted CA. An end that does not say whom it trusts is of an older version and may not have the newest
-    /// CA yet: it is shown the oldest certificate.
+    /// The newest certificate of a trusted CA. An end that trusts none of them is shown the oldest, and reports the mismatch of keys.
     fn trusted_by(&self, authorities: &[&[u8]]) -> Option<Arc<CertifiedKey>> {
         let trusted = self.0.iter().find(|(name, _)| authorities.contains(&name.as_ref()));
         trusted.or(self.0.last()).map(|(_, certified)| certified.clone())

@@ -34,9 +34,8 @@ use crate::wire::frame::{DATA, Frame, body_bytes_max};
 use crate::wire::json::Json;
 
 /// Version of everything on the wire except `Hello` and `HelloAnswer`, which stay as they are for ever so that two
-/// versions can tell each other apart. Peers of another version are refused. 2 came with `SinkToSource::HoldCopy` and
-/// `SinkToSource::MinimalImages`, which a source of version 1 cannot read.
-pub const WIRE_VERSION: u32 = 2;
+/// versions can tell each other apart. Peers of another version are refused.
+pub const WIRE_VERSION: u32 = 1;
 
 /// A message with a frame kind of its own. Kinds with the [`DATA`] bit may be as long as a data frame.
 pub trait Message: Encode + Decode<()> + Send + Sync {
@@ -311,7 +310,7 @@ pub enum Request {
         /// What to vote on.
         proposal: Json<Proposal>,
     },
-    /// What does it know that alerts need? Only peers with the feature `alerts` are asked.
+    /// What does it know that alerts need?
     Health,
 }
 

@@ -22,7 +22,7 @@ macro_rules! golden {
     };
 }
 
-/// A message as versions before the types stood in it wrote it: the bytes before a JSON text, the text, and those behind it.
+/// The bytes of a message: those before a JSON text, the text, and those after it.
 fn with_json(before: &str, json: &str, behind: &str) -> String {
     let text = hex(&codec::encode(&json.to_owned())[codec::PREFIX_BYTES..]);
     format!("{before}{text}{behind}")
@@ -86,8 +86,7 @@ fn subscribe() -> Subscribe {
 }
 
 golden! {
-    hello_of_version_1_is_these_bytes: Hello { wire_version: 1, cluster_name: "c".into(), node_id: NodeId("n".into()), kind: StreamKind::Control } => "0101010163016e03";
-    hello_is_these_bytes: Hello { wire_version: WIRE_VERSION, cluster_name: "c".into(), node_id: NodeId("n".into()), kind: StreamKind::Control } => "0101020163016e03";
+    hello_is_these_bytes: Hello { wire_version: WIRE_VERSION, cluster_name: "c".into(), node_id: NodeId("n".into()), kind: StreamKind::Control } => "0101010163016e03";
     hello_accepted_is_these_bytes: HelloAnswer::Accepted => "010100";
     hello_refused_is_these_bytes: HelloAnswer::Refused { code: "PEER1202".into(), text: "no".into() } => "010101085045455231323032026e6f";
     subscribe_is_these_bytes: subscribe() => with_json(&with_json("0101066f726465727301fb2c0102026e31", SPEC, ""), PROGRESS, "fc00001000");

@@ -273,8 +273,8 @@ async fn a_secret_goes_to_its_endpoint_and_no_job_makes_a_peer_read_anything_els
     for (password, code) in [
         ("{ secret = \"orders-src\" }".to_owned(), "PEER2083"),
         ("{ secret = \"../cluster\" }".to_owned(), "PEER1104"),
-        (format!("{{ file = \"{key}\" }}"), "PEER2081"),
-        ("{ env = \"HOME\" }".to_owned(), "PEER2081"),
+        (format!("{{ file = \"{key}\" }}"), "PEER1102"),
+        ("{ env = \"HOME\" }".to_owned(), "PEER1102"),
     ] {
         let end = |name: &str| {
             format!(

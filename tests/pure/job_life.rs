@@ -431,12 +431,3 @@ fn a_huge_text_is_not_kept_so_that_the_record_stays_small() {
     assert!(a.revert(2).is_err());
     assert!(a.revert(1).is_ok());
 }
-
-#[test]
-fn a_record_from_before_versions_were_kept_reads_and_hashes_as_it_did() {
-    let (a, _) = parted();
-    let value = serde_json::to_value(a.record()).unwrap();
-    assert!(value.get("past").is_none(), "absent while there is nothing in it");
-    let back: JobRecord = serde_json::from_value(value).unwrap();
-    assert_eq!(hash(&back), hash(a.record()));
-}

@@ -64,7 +64,6 @@ const JOB_TEXTS: &[(&str, &str)] = &[
     ("source", "start = { gtid = \"1-2-3\" }"),
     ("source", "start = { file = \"binlog.1\" }"),
     ("source", "tls = \"verify-ca\""),
-    ("source", "password = { file = \"/run/secrets/orders\" }"),
     ("source", "password = { secret = \"../orders\" }"),
     ("source", "certificate = \"sha256:12\""),
     ("source", "kind = \"oracle\""),

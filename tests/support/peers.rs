@@ -37,7 +37,7 @@ impl TestCluster {
         Self::with_build(word, None)
     }
 
-    /// The same for peers of this binary, which may be of an earlier version. They are asked over HTTP, which every version understands.
+    /// The same for peers of this binary, for the baseline of a benchmark. They are asked over HTTP, which every version understands.
     pub fn of_build(word: &str, binary: PathBuf) -> Self {
         Self::with_build(word, Some(binary))
     }

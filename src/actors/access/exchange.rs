@@ -156,7 +156,7 @@ impl SharedAccess {
         }
     }
 
-    /// Compares with one peer; false if it did not answer, or its version does not know the question.
+    /// Compares with one peer; false if it did not answer.
     async fn exchange(&self, address: SocketAddr) -> bool {
         let (has_revocations, has_tokens) = tokio::join!(self.exchange_revocations(address), self.exchange_tokens(address));
         has_revocations && has_tokens
@@ -208,10 +208,8 @@ impl SharedAccess {
     /// Hash of what this peer has.
     fn root(&self) -> String {
         let seen = serde_json::to_string(&self.audit.seen()).expect("a map with text keys serializes");
-        // Without revocations it is the hash that earlier versions publish.
-        let revoked = Some(self.revocations.list()).filter(|list| !list.is_empty());
-        let revoked = revoked.map(|list| serde_json::to_string(&list).expect("a map with text keys serializes"));
-        let all = format!("{}{seen}{}", self.tokens.table().root(), revoked.unwrap_or_default());
+        let revoked = serde_json::to_string(&self.revocations.list()).expect("a map with text keys serializes");
+        let all = format!("{}{seen}{revoked}", self.tokens.table().root());
         hex256(all.as_bytes())[..16].to_owned()
     }
 }

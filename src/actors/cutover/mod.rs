@@ -43,10 +43,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
 
 fn is_driver(peer: &PeerHandle, named: &NodeId) -> bool {
     let view = peer.view();
-    let live = view
-        .roster
-        .iter()
-        .filter(|member| member.is_live() && member.has_feature("cutover"));
+    let live = view.roster.iter().filter(|member| member.is_live());
     let first = live.min_by_key(|member| (member.id != *named, &member.id));
     peer.me().first_sync() != FirstSync::Awaited && first.is_some_and(|member| member.is_self)
 }

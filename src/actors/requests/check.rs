@@ -196,7 +196,7 @@ pub(super) async fn ask(
     let back_us = me.clock().wall_us();
     let report = match response {
         Ok(Response::Checked { report }) => report.into_inner(),
-        Ok(_) => return Err("its version does not know the question".to_owned()),
+        Ok(_) => return Err("it refused the request".to_owned()),
         Err(error) => return Err(error.to_string()),
     };
     let work_us = report.answered_us.saturating_sub(report.received_us);

@@ -12,11 +12,9 @@ use crate::wire::message::{Request, Response};
 /// How long a peer may take to answer. A shorter time repeats notifications of a busy peer, a longer one delays those of a dead peer.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Returns the live peers whose version has alerts.
+/// Returns the peers that take part in alerting.
 pub(crate) fn alerting_peers(roster: &[Member]) -> impl Iterator<Item = &Member> {
-    roster
-        .iter()
-        .filter(|member| member.is_live() && member.has_feature("alerts"))
+    roster.iter().filter(|member| member.is_live())
 }
 
 /// Returns the health of this peer.

@@ -55,7 +55,6 @@ async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPl
     };
     match me.endpoint().ask(me.address_of(peer)?, &question).await.ok()? {
         Response::TablesPlanned { plan } => Some(plan.into_inner()),
-        // A build that does not know the question.
         _ => None,
     }
 }

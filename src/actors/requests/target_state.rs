@@ -47,7 +47,7 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
     let answers = others.map(|(id, _)| async move {
         match timeout(OTHERS_TIME_MAX, me.endpoint().ask(me.address_of(&id)?, question)).await {
             Ok(Ok(Response::TargetSeen { inspection })) => Some(inspection.into_inner()),
-            // A build that does not know the question, or one that does not reach it either.
+            // That peer does not reach the target either.
             _ => None,
         }
     });

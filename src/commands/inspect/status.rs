@@ -590,7 +590,7 @@ pub struct FailureView {
 }
 
 impl FailureView {
-    /// `None` if the job has neither failed nor met a conflict, or if the hold is of an older version and names no cause.
+    /// `None` if the job has neither failed nor met a conflict.
     #[must_use]
     pub fn of(record: &JobRecord) -> Option<Self> {
         let failed = record

@@ -144,13 +144,10 @@ pub struct PlanView {
     /// The job table that was looked at.
     pub table: TableDigestView,
     /// The tables as the source has them now, each with where it goes; `None` if they are not known.
-    #[serde(default)]
     pub tables: Option<Vec<TablePlan>>,
     /// Why they are not known, or why the job would fail with them.
-    #[serde(default)]
     pub tables_faults: Vec<Fault>,
     /// Findings about other jobs that write into the same tables of the target.
-    #[serde(default)]
     pub other_jobs: Vec<Finding>,
     /// Why the submit would be refused; empty when it would not.
     pub faults: Vec<Fault>,

@@ -28,7 +28,6 @@ pub struct Incident {
     /// When it was over; `None` if it is open.
     pub resolved_ms: Option<u64>,
     /// How often in a row it came back within an hour of its end.
-    #[serde(default)]
     pub relapses: u8,
 }
 

@@ -56,13 +56,11 @@ pub struct Ring {
     /// All of them run.
     is_closed: bool,
     /// Rows do pass all of them; false if their `where` may keep the directions apart in a way that their texts do not show.
-    #[serde(default = "yes")]
     is_certain: bool,
     /// The name under which its rows come back to the server; `None` if it is that of the table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     other_name: Option<String>,
     /// How many of the other jobs are known to have a loop guard.
-    #[serde(default)]
     guards: usize,
 }
 
@@ -80,10 +78,6 @@ impl Ring {
         };
         format!("job {job} carries {table} away, and job {others} brings it back{name}{when}{unless}")
     }
-}
-
-fn yes() -> bool {
-    true
 }
 
 impl OtherJob {

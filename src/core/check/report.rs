@@ -64,7 +64,6 @@ pub struct CheckQuestion {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceFacts>,
     /// The job is in the job table: what it has on the target is its own.
-    #[serde(default)]
     pub is_known: bool,
     /// Other jobs of the cluster that go into the same tables; only with `Part::Target`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -96,25 +95,18 @@ pub struct ReplicaIds {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckReport {
     /// The answering peer's wall clock when the question came, microseconds since 1970.
-    #[serde(default)]
     pub received_us: i64,
     /// And when it answered.
-    #[serde(default)]
     pub answered_us: i64,
     /// Why it does not reach the source; None with `Part::Reach`: it does.
-    #[serde(default)]
     pub source_lost: Option<NotReached>,
     /// Why it does not reach the target.
-    #[serde(default)]
     pub target_lost: Option<NotReached>,
     /// What it found.
-    #[serde(default)]
     pub findings: Vec<Finding>,
     /// What the target's side needs to know.
-    #[serde(default)]
     pub source: Option<SourceFacts>,
     /// The clock of the database that was looked at.
-    #[serde(default)]
     pub clock: Option<ClockReading>,
     /// Other jobs that go into the same tables, as the target knows them; only of `Part::Writers`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -186,7 +178,6 @@ pub struct SourceFacts {
     /// The job's tables.
     pub tables: Vec<TableFacts>,
     /// Tables of the job that are not in `tables`: they could not be read, or there are too many.
-    #[serde(default)]
     pub left_out: usize,
     /// Jobs that write into these tables on the source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -202,7 +193,7 @@ impl SourceFacts {
     pub fn own(&self, spec: &JobSpec) -> Vec<Own> {
         let of = |table: &TableFacts| {
             let chosen = choose_one(&spec.tables, &spec.selection, &table.source)?;
-            Some(Own::of(&chosen, table.key.clone()))
+            Some(Own::of(&chosen, Some(table.key.clone())))
         };
         self.tables.iter().filter_map(of).collect()
     }
@@ -224,13 +215,10 @@ pub struct ServerFacts {
     /// `@@global.time_zone`.
     pub time_zone: String,
     /// How far its local time is ahead of UTC now, minutes.
-    #[serde(default)]
     pub utc_offset_minutes: i64,
-    /// The offset of `time_zone`; `None` if it changes in the course of the years, or if a peer tells that does not know.
-    #[serde(default)]
+    /// The offset of `time_zone`; `None` if it changes in the course of the years.
     pub steady_offset: Option<String>,
-    /// `auto_increment_increment` and `auto_increment_offset`; `None` if they come from a peer that does not read them.
-    #[serde(default)]
+    /// `auto_increment_increment` and `auto_increment_offset`; `None` if the server returned no row.
     pub auto_increment: Option<(u64, u64)>,
 }
 
@@ -244,17 +232,14 @@ pub struct TableFacts {
     /// Its columns as the target shall have them.
     pub columns: Vec<Column>,
     /// Its own default collation.
-    #[serde(default)]
     pub collation: Option<String>,
     /// The default collation of its schema.
-    #[serde(default)]
     pub schema_collation: Option<String>,
     /// It has a row key.
     pub has_key: bool,
-    /// The columns of that key on the target, in lower case; None: told by a peer that does not tell.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub key: Option<Vec<String>>,
-    /// Its definition as the target shall have it; `None`: it is too long to travel, or told by a peer that does not tell.
+    /// The columns of that key on the target, in lower case.
+    pub key: Vec<String>,
+    /// Its definition as the target shall have it; `None`: it is too long to travel.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<String>,
 }
@@ -264,7 +249,7 @@ impl TableFacts {
     #[must_use]
     pub fn on_target(&self) -> TableSchema {
         let ordinal = |name: &String| self.columns.iter().position(|column| column.name.to_lowercase() == *name);
-        let columns = self.key.iter().flatten().filter_map(ordinal).collect();
+        let columns = self.key.iter().filter_map(ordinal).collect();
         TableSchema {
             key: self.has_key.then(|| RowKey {
                 index: "PRIMARY".into(),

@@ -37,7 +37,7 @@ pub struct TablePlan {
     /// Rows that are replicated, as SQL; None: all.
     #[serde(rename = "where")]
     pub filter: Option<String>,
-    /// The source's estimate of its rows; `None` if it has none, or an earlier version was asked.
+    /// The source's estimate of its rows; `None` if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows_estimate: Option<u64>,
     /// What an update of the job means for it. `None` if no job is updated.

@@ -20,7 +20,6 @@ pub(crate) fn way_back(spec: &JobSpec, start: StartPoint) -> JobSpec {
     let mut back = JobSpec {
         name: JobName(name),
         resyncs: BTreeMap::new(),
-        first_scope: None,
         ..spec.clone()
     };
     swap(&mut back.source.endpoint, back.sink.endpoint_mut());

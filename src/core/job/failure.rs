@@ -43,7 +43,6 @@ pub struct Move {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RunId {
     /// Incarnation of the job.
-    #[serde(rename = "inc")]
     pub incarnation: Incarnation,
     /// How often an operator had asked for a restart.
     pub restart: u64,

@@ -29,12 +29,9 @@ pub const PAST_MAX: usize = 6;
 /// The field of a spec that holds orders to copy tables again.
 pub const RESYNCS: &str = "resyncs";
 
-/// The field of a spec that holds what the job replicated before its tables were changed for the first time.
-pub const FIRST_SCOPE: &str = "first_scope";
-
 /// Spec fields that may differ between concurrent edits without holding the job: they change speed and patience, not what
 /// arrives; and orders to copy tables again all count (`with_orders`).
-const LIVE_FIELDS: [&str; 6] = ["link", "apply", "restart", "reschedule", RESYNCS, FIRST_SCOPE];
+const LIVE_FIELDS: [&str; 5] = ["link", "apply", "restart", "reschedule", RESYNCS];
 
 /// Returns the join of two records of the same name.
 #[must_use]
@@ -157,7 +154,7 @@ pub fn effective(record: &JobRecord) -> Effective {
 }
 
 /// A text of the job with what no job file has: the orders to copy tables again of all live versions, of which none ends with another text or with
-/// another order at the same time, and what the job replicated at first.
+/// another order at the same time.
 #[must_use]
 pub fn with_orders(mut spec: Value, record: &JobRecord) -> Value {
     let live = || record.spec.values().map(|entry| &entry.spec);
@@ -166,10 +163,8 @@ pub fn with_orders(mut spec: Value, record: &JobRecord) -> Value {
         let known = orders.get_or_insert_default().entry(table).or_default();
         *known = version.as_u64().unwrap_or_default().max(*known);
     }
-    let first_scope = record.newest_spec().and_then(|(_, entry)| entry.spec.get(FIRST_SCOPE));
     if let Some(fields) = spec.as_object_mut() {
         fields.extend(orders.map(|orders| (RESYNCS.to_owned(), json!(orders))));
-        fields.extend(first_scope.map(|scope| (FIRST_SCOPE.to_owned(), scope.clone())));
     }
     spec
 }

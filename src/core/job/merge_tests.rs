@@ -417,19 +417,3 @@ fn orders_to_copy_tables_again_that_were_given_at_the_same_time_all_count() {
         "the next version has them too"
     );
 }
-
-#[test]
-fn the_first_change_of_tables_notes_what_the_target_was_made_with() {
-    let with = |tables: &[&str]| json!({"name": "orders", "tables": tables});
-    let edit = |record: &JobRecord, tables: &[&str], counter| {
-        changed(operations::edit(record, with(tables), None, &mut actor("a", counter)))
-    };
-    let first_scope = |record: &JobRecord| record.newest_spec().unwrap().1.spec.get(FIRST_SCOPE).cloned();
-    // Nobody has owned it: no target has anything of it.
-    let unowned = edit(&submitted(), &["a"], 20);
-    assert_eq!(first_scope(&unowned), None);
-    let changed_once = edit(&claimed(&unowned, 1, "n"), &["a", "b"], 21);
-    assert_eq!(first_scope(&changed_once), Some(json!({"tables": ["a"]})));
-    let changed_again = edit(&changed_once, &["b"], 22);
-    assert_eq!(first_scope(&changed_again), Some(json!({"tables": ["a"]})));
-}

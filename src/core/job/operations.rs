@@ -8,9 +8,7 @@ use serde_json::{Map, Value};
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName};
 use crate::core::job::failure::{CONFLICT_REASON, Cause, Move, RunId, SCHEMA_CHANGE_REASON, merge_moves};
-use crate::core::job::merge::{
-    FIRST_SCOPE, RESYNCS, claim_order, has_one_meaning, in_force, merge_history, merge_past, with_orders,
-};
+use crate::core::job::merge::{RESYNCS, claim_order, has_one_meaning, in_force, merge_history, merge_past, with_orders};
 use crate::core::job::record::{Claim, Dot, Extra, HistoryEntry, Hold, HoldKind, JobRecord, SpecEntry};
 use crate::core::job::setting::Setting;
 use crate::core::job::skip::{self, REASON_CHARS_MAX, Skip};
@@ -212,33 +210,11 @@ pub fn revert(record: &JobRecord, version: u64, actor: &mut Actor) -> Result<Wri
     Ok(replace(record, spec, actor, "revert", &format!("to version {version}")))
 }
 
-/// Notes in a text with other tables what the job replicated until now, if a target may have progress of it.
-fn with_first_scope(mut spec: Value, record: &JobRecord) -> Value {
-    let before = in_force(record)
-        .or_else(|| record.newest_spec())
-        .filter(|_| record.claim.is_some());
-    let Some((_, before)) = before else { return spec };
-    let scope = scope_part(&before.spec);
-    if scope != scope_part(&spec)
-        && let Some(fields) = spec.as_object_mut()
-    {
-        fields.entry(FIRST_SCOPE).or_insert(Value::Object(scope));
-    }
-    spec
-}
-
-/// The fields of a spec that make a `JobScope`.
-fn scope_part(spec: &Value) -> Map<String, Value> {
-    let field = |name: &str| Some((name.to_owned(), spec.get(name)?.clone()));
-    ["tables", "selection", RESYNCS].into_iter().filter_map(field).collect()
-}
-
 /// Puts one spec in the place of all live ones, which become past.
 fn replace(mut record: JobRecord, spec: Value, actor: &mut Actor, what: &str, note: &str) -> Written {
     if record.spec.len() == 1 && record.spec.values().all(|entry| entry.spec == spec) {
         return Written::Unchanged;
     }
-    let spec = with_first_scope(spec, &record);
     let next = record.version() + 1;
     let dot = actor.dot(&mut record);
     record.past = merge_past(&record.past, &past_of(&record.spec));

@@ -33,7 +33,7 @@ impl Default for RestartPolicy {
 }
 
 impl RestartPolicy {
-    /// True for the defaults: such a policy is not written down, so that older records stay as they are.
+    /// True for the defaults: such a policy is omitted from the stored spec.
     #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()

@@ -176,7 +176,7 @@ pub struct Hold {
     pub at: String,
     /// Name of the peer that was asked, for display.
     pub author: String,
-    /// What failed and how; only for `failed`, and absent in the holds of older versions.
+    /// What failed and how; `None` if the hold is not due to an error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Box<Cause>>,
     /// Unknown fields.
@@ -209,7 +209,6 @@ pub struct HistoryEntry {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Claim {
     /// Incarnation it is about.
-    #[serde(rename = "inc")]
     pub incarnation: Incarnation,
     /// Issued by the fence row.
     pub epoch: Epoch,
@@ -222,14 +221,12 @@ pub struct Claim {
     /// Its name, for display.
     pub owner_name: String,
     /// Which start of that peer this was.
-    #[serde(rename = "boot")]
     pub generation: Generation,
     /// Peer that runs the source task; `None` if none is chosen yet.
     pub source: Option<NodeId>,
     /// Its name, for display.
     pub source_name: String,
     /// The instance of the job that the target's progress belongs to.
-    #[serde(rename = "life")]
     pub instance: JobInstanceId,
     /// `server_uuid` of the target that issued the epoch.
     pub target_uuid: String,
@@ -265,7 +262,6 @@ pub struct LastProgress {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub binlog_file: String,
     /// And the offset in it.
-    #[serde(default)]
     pub binlog_pos: u64,
 }
 
@@ -299,10 +295,8 @@ pub struct JobRecord {
     /// The job's name; the key.
     pub name: JobName,
     /// Causal length: odd lives, even is purged; the larger one replaces the whole rest.
-    #[serde(rename = "inc")]
     pub incarnation: Incarnation,
     /// The smallest instance proposed for this incarnation; ask `instance()`.
-    #[serde(rename = "life")]
     pub instance: JobInstanceId,
     /// Causal context: the events of each actor that this record has seen.
     pub vv: BTreeMap<String, u64>,
@@ -426,12 +420,12 @@ mod tests {
 
     #[test]
     fn fields_of_a_newer_version_survive_at_every_level() {
-        let text = r#"{"name":"orders","inc":1,"life":"aa","vv":{"a":3},"future":{"x":[1,2]},
+        let text = r#"{"name":"orders","incarnation":1,"instance":"aa","vv":{"a":3},"future":{"x":[1,2]},
             "spec":{"a:1":{"spec":{"k":1},"version":1,"at":"t","author":"me","note":"n"}},
             "holds":{"a:2":{"kind":"guard","reason":"r","at":"t","author":"me","until":9}},"restart":0,
             "history":[{"version":1,"at":"t","dot":"a:1","what":"submit","author":"me","note":"","z":true}],
-            "claim":{"inc":1,"epoch":4,"is_released":false,"src_epoch":1,"owner":"n1","owner_name":"bj-1","boot":2,"source":null,
-                     "source_name":"","life":"aa","target_uuid":"u","spec":"a:1","at":"t","weight":7}}"#;
+            "claim":{"incarnation":1,"epoch":4,"is_released":false,"src_epoch":1,"owner":"n1","owner_name":"bj-1","generation":2,"source":null,
+                     "source_name":"","instance":"aa","target_uuid":"u","spec":"a:1","at":"t","weight":7}}"#;
         let value: Value = serde_json::from_str(text).expect("is JSON");
         let record: JobRecord = serde_json::from_value(value.clone()).expect("reads");
         assert_eq!(

@@ -57,10 +57,6 @@ pub struct JobSpec {
     /// The last order to copy a table again, by `schema.table`: the version that gave it. No job file has it; `peer resync` adds to it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub resyncs: BTreeMap<String, u64>,
-    /// What the job replicated before its tables were changed for the first time, if a target may have had progress of it then: progress that an earlier
-    /// version made does not tell what it was made with. No job file has it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub first_scope: Option<Box<JobScope>>,
     /// The comparison of both sides that runs all the time. `None` if only operators compare them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<ContinuousSpec>,
@@ -510,7 +506,7 @@ pub struct DatabaseSpec {
     pub password: Secret,
     /// Transport security.
     pub tls: TlsMode,
-    /// Certificates of the CA as PEM text. Jobs of earlier versions hold the path of a file, which no peer reads any more.
+    /// Certificates of the CA as PEM text.
     pub tls_ca: Option<String>,
     /// SHA-256 of the server's own certificate in lower-case hex, which proves its identity by itself; `None` if the job pins none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -544,10 +540,6 @@ pub enum Secret {
     /// Name of a secret, which each machine binds to the databases that may have it (`config::secrets`).
     #[serde(rename = "secret")]
     Named(String),
-    /// Name of an environment variable. Only in jobs of earlier versions: no peer reads it any more.
-    Env(String),
-    /// Path of a file. Only in jobs of earlier versions: no peer reads it any more.
-    File(String),
 }
 
 impl std::fmt::Debug for Secret {

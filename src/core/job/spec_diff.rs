@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-use crate::core::job::merge::FIRST_SCOPE;
 use crate::core::size::{show_rate, show_size, show_time};
 
 /// Where the stored form has `link.rate`.
@@ -46,8 +45,7 @@ pub(crate) fn differences(old: &Value, new: &Value) -> Vec<String> {
 }
 
 fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<FieldDifference>) {
-    // What the job replicated once says nothing of what differs now.
-    if old == new || path == FIRST_SCOPE {
+    if old == new {
         return;
     }
     let mut tell = |text: String| {

@@ -57,7 +57,6 @@ pub struct TaskTotals {
     /// Target transactions.
     pub groups: u64,
     /// Rows that did not fit, since the job began; a paused one is counted once.
-    #[serde(default)]
     pub conflicts: u64,
 }
 
@@ -108,10 +107,8 @@ pub struct SinkStatus {
     /// Counters.
     pub totals: TaskTotals,
     /// Bytes that were received and that the sink still holds, after decompression.
-    #[serde(default)]
     pub queue_bytes: u64,
     /// Time in which the target kept changes waiting.
-    #[serde(default)]
     pub target_wait: WaitTime,
     /// Prepared transactions that wait; `None` if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -195,7 +192,6 @@ pub struct LargeTransaction {
     /// Rows applied so far. How many there will be is known at its end.
     pub rows: u64,
     /// Bytes of their images.
-    #[serde(default)]
     pub bytes: u64,
 }
 
@@ -239,7 +235,6 @@ pub struct SourceStatus {
     /// What went over the link.
     pub sent: SentTotals,
     /// What holds the sender back.
-    #[serde(default)]
     pub waits: SenderWaits,
     /// How many of the job's tables were read; `None` unless that is what the source does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -319,7 +314,6 @@ pub struct ErrorReport {
     /// What was found and expected.
     pub text: String,
     /// What to do.
-    #[serde(default)]
     pub fix: String,
     /// Each thing that is wrong, when the whole of it is known (preflight); else empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -88,7 +88,6 @@ impl RetryReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskBrief {
     /// Incarnation it works for.
-    #[serde(rename = "inc")]
     pub incarnation: Incarnation,
     /// Epoch it holds, 0 before the fence.
     pub epoch: Epoch,

@@ -23,7 +23,7 @@ const NEW_COPY: [&str; 5] = [
 
 /// What the job replicates, each with everything below it. A running sink takes it up by itself: it ends the stream between two transactions, and
 /// the next one brings the tables that are copied for it.
-const SCOPE: [&str; 4] = ["first_scope", "resyncs", "selection", "tables"];
+const SCOPE: [&str; 3] = ["resyncs", "selection", "tables"];
 
 /// The two fields in which `[[tables]]` is stored: the first while all are plain names, else the second.
 const TABLE_RULES: [&str; 2] = ["tables", "selection.rules"];

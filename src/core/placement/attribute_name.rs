@@ -4,7 +4,7 @@
 //! evaluates does not refuse: a newer peer may publish a fact that this one has never heard of.
 
 /// Facts that a peer publishes, each under its one full name.
-const KNOWN: [&str; 15] = [
+const KNOWN: [&str; 14] = [
     "node.unique.id",
     "node.unique.name",
     "node.datacenter",
@@ -17,7 +17,6 @@ const KNOWN: [&str; 15] = [
     "attr.memory.totalbytes",
     "attr.os.name",
     "attr.os.version",
-    "attr.peer.features",
     "attr.peer.version",
     "attr.unique.hostname",
 ];
@@ -44,7 +43,7 @@ const FOREIGN: [(&str, &str); 4] = [
 /// What a name may be; the `expected` of a fault.
 pub(crate) const EXPECTED: &str = "node.unique.id, node.unique.name, node.datacenter, node.class, attr.cpu.arch, attr.cpu.numcores, \
      attr.kernel.arch, attr.kernel.name, attr.kernel.version, attr.memory.totalbytes, attr.os.name, attr.os.version, \
-     attr.peer.features, attr.peer.version, attr.unique.hostname, attr.reach.HOST:PORT or meta.KEY";
+     attr.peer.version, attr.unique.hostname, attr.reach.HOST:PORT or meta.KEY";
 
 /// Returns the one name that a name stands for; a name nobody knows stands for itself.
 #[must_use]

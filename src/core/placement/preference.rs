@@ -53,7 +53,7 @@ impl Wishes {
             Task::Source => &spec.source.preferences,
             Task::Sink => &spec.sink.preferences,
         };
-        // `config` refuses more; of what an earlier version stored the first ones count.
+        // `config` refuses more, but records also arrive from other peers and from snapshots.
         let of_job = &spec.preferences;
         let affinities = of_job.affinities.iter().take(CONSTRAINTS_MAX);
         let affinities = affinities.chain(own.affinities.iter().take(CONSTRAINTS_MAX));

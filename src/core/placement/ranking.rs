@@ -210,7 +210,7 @@ impl Rules {
             Task::Source => (&spec.source.constraints, &spec.sink.constraints),
             Task::Sink => (&spec.sink.constraints, &spec.source.constraints),
         };
-        // `config` refuses such a job; one that an earlier version stored must not keep every peer busy with its rules.
+        // `config` refuses such a job; one from another peer or a snapshot must not keep every peer busy with its rules.
         if [&spec.constraints, own, others]
             .iter()
             .any(|level| level.len() > CONSTRAINTS_MAX)

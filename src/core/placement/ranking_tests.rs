@@ -59,7 +59,6 @@ pub(crate) fn spec(name: &str) -> JobSpec {
         },
         selection: Selection::default(),
         resyncs: Default::default(),
-        first_scope: None,
         verify: None,
         tables: vec![],
         link: LinkSpec {
@@ -361,14 +360,6 @@ fn the_first_word_about_hosts_decides() {
     let mut spec = apart(off);
     spec.sink.constraints.push(distinct("distinct_hosts", ""));
     assert_eq!(rank(&spec, Task::Sink, &roster).eligible.len(), 1);
-}
-
-#[test]
-fn a_job_from_before_wishes_reads_and_is_written_as_it_was() {
-    let old = serde_json::to_value(spec("orders")).expect("writes");
-    assert!(!old.to_string().contains("preferences"), "{old}");
-    let read: JobSpec = serde_json::from_value(old.clone()).expect("reads");
-    assert_eq!(serde_json::to_value(read).expect("writes"), old);
 }
 
 #[test]

@@ -45,7 +45,7 @@ impl Selection {
     /// others wait for.
     ///
     /// # Errors
-    /// A pattern cannot be compiled, or there are too many: a job stored by an earlier version may have such.
+    /// A pattern cannot be compiled, or there are too many.
     pub fn compile(&self) -> Result<(), Faults> {
         let which = self.rules.iter().map(|rule| &rule.which).chain(&self.excludes);
         let patterns = which.clone().flat_map(|which| [Some(&which.schema), which.table.as_ref()]);

@@ -26,8 +26,7 @@ pub struct Progress {
     pub copy: Vec<CopyRow>,
     /// The tables as they are defined at this position; `SchemaId` n is element n.
     pub tables: Vec<TableSchema>,
-    /// What the tables and the copy were made with. `None` if an earlier version made them, and to the
-    /// source, whose spec has it.
+    /// What the tables and the copy were made with. `None` at seq 0, and in what a sink sends to its source, whose spec has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Box<JobScope>>,
     /// `TxnPart::acknowledged` of the last transaction.
@@ -42,12 +41,9 @@ pub struct Progress {
     /// Transactions that an operator skipped: the source does not read their rows. Only in what a sink sends to its source.
     #[serde(default, skip_serializing_if = "GtidSet::is_empty")]
     pub skips: GtidSet,
-    /// `server_uuid` of the target. Only in what a sink sends to its source; empty if the sink is of an older version.
+    /// `server_uuid` of the target. Only in what a sink sends to its source.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub target_uuid: String,
-    /// The sink understands where a transaction was before. Only in what a sink sends to its source; false if the sink is of an older version.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub takes_origins: bool,
 }
 
 impl Progress {

@@ -34,7 +34,6 @@ pub struct Ddl {
     /// The session it ran in.
     pub session: DdlSession,
     /// What `on_ddl` calls it.
-    #[serde(default)]
     pub kind: DdlKind,
     /// What is to be done, in this order.
     pub steps: Vec<DdlStep>,

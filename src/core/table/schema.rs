@@ -54,7 +54,7 @@ pub struct TableSchema {
     /// Every other unique key exists: updates must then be DELETE all, INSERT all (docs/algorithms/fenced-commit.md#counts).
     pub has_secondary_unique: bool,
     /// Canonical bytes, in hex, of what a column becomes that an INSERT leaves out, by ordinal; a column without an entry becomes
-    /// NULL or cannot be left out. None: not looked up, by an older version.
+    /// NULL or cannot be left out. `None` if the definition was not read from a server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub defaults: Option<BTreeMap<usize, String>>,
     /// Foreign keys by which the engine changes rows of this table when its parents change.

@@ -40,8 +40,6 @@ pub enum RowsQuestion {
     },
     /// The digest of each row with one of these keys, [`KEYS_MAX`] at most.
     Keys(Vec<Key>),
-    /// The row with this key itself. Asked by former versions only, which repair row by row.
-    Row(Key),
     /// The rows with these keys themselves, [`KEYS_MAX`] at most. Refused if they are too large for one answer.
     Contents(Vec<Key>),
     /// One of the rows with this digest, and how many there are, of a table without a key.
@@ -57,9 +55,6 @@ pub struct RowsAnswer {
     /// To `Rows` and `Keys`, and the count to `Alike`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rows: Vec<RowDigest>,
-    /// To `Row`: the row as the target has or would have it, its bytes as hex. `None` if it is not there.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub row: Option<String>,
     /// To `Contents` and `Alike`: the rows as the target has or would have them, their bytes as hex.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contents: Vec<String>,

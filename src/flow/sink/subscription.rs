@@ -55,7 +55,10 @@ pub(crate) async fn run<S: Sink>(
     let mut live = args.live.clone();
     let asked = live.borrow_and_update().clone();
     tables::compile_patterns(&asked.selection).await?;
-    let (scope, present) = (asked.scope(), present_scope(&asked, sink.progress()));
+    let scope = asked.scope();
+    // A target without progress takes the requested scope.
+    let recorded = sink.progress().scope.as_deref().filter(|_| !sink.progress().is_fresh());
+    let present = recorded.unwrap_or(&scope).clone();
     let next_scope = Some(scope.clone()).filter(|next| *next != present);
     let spec = match &next_scope {
         Some(_) => Arc::new(asked.with_scope(&present)),
@@ -110,16 +113,6 @@ pub(crate) async fn run<S: Sink>(
     }
 }
 
-/// Returns the scope that the target's tables and copy were, or will be, made with. Progress from an earlier version does not
-/// record it; the job's spec does, if its tables were changed since.
-fn present_scope(asked: &JobSpec, progress: &Progress) -> JobScope {
-    let known = progress.scope.as_deref().or(asked.first_scope.as_deref());
-    match known.filter(|_| !progress.is_fresh()) {
-        Some(known) => known.clone(),
-        None => asked.scope(),
-    }
-}
-
 async fn open<S: Sink>(
     args: &SinkArgs,
     spec: &JobSpec,
@@ -132,7 +125,6 @@ async fn open<S: Sink>(
     let progress = Progress {
         skips: skip::set_of(&args.skips).subtract(sink.progress().executed.gtids()),
         target_uuid: sink.server_id().to_owned(),
-        takes_origins: true,
         // It stands in the spec.
         scope: None,
         next_scope: next_scope.map(Box::new),
@@ -151,43 +143,4 @@ async fn open<S: Sink>(
     let mut stream = args.endpoint.open(peer.addr, StreamKind::Subscribe).await?;
     stream.send(&subscribe).await?;
     Ok(stream)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::core::ids::Seq;
-    use crate::core::placement::ranking::tests::spec;
-    use crate::core::table::schema::TableName;
-
-    #[test]
-    fn tables_that_came_before_progress_knew_its_scope_are_not_taken_for_copied() {
-        let of = |tables: &[&str]| {
-            let tables = tables.iter().map(|table| TableName::new("s", *table)).collect();
-            JobScope::new(tables, Default::default(), Default::default())
-        };
-        let mut asked = spec("orders").with_scope(&of(&["old", "added"]));
-        asked.first_scope = Some(Box::new(of(&["old"])));
-        let of_earlier_version = Progress {
-            seq: Seq(9),
-            ..Progress::default()
-        };
-        assert_eq!(present_scope(&asked, &of_earlier_version), of(&["old"]));
-        let recorded = Progress {
-            scope: Some(Box::new(of(&["old", "added", "gone"]))),
-            ..of_earlier_version.clone()
-        };
-        assert_eq!(present_scope(&asked, &recorded), of(&["old", "added", "gone"]));
-        assert_eq!(
-            present_scope(&asked, &Progress::default()),
-            asked.scope(),
-            "nothing is there yet"
-        );
-        asked.first_scope = None;
-        assert_eq!(
-            present_scope(&asked, &of_earlier_version),
-            asked.scope(),
-            "nothing was changed"
-        );
-    }
 }

@@ -154,9 +154,7 @@ pub fn check_secret(endpoint: &DatabaseSpec, side: &str) -> Finding {
             "an account with a password",
             format!("ALTER USER {} IDENTIFIED BY '…'", quote::text(&endpoint.user)),
         ),
-        Secret::Named(_) | Secret::Env(_) | Secret::File(_) => {
-            Finding::ok(ErrorCode::PasswordInJob, object, "not in the job's text")
-        }
+        Secret::Named(_) => Finding::ok(ErrorCode::PasswordInJob, object, "not in the job's text"),
     }
 }
 

@@ -413,7 +413,7 @@ mod tests {
                 collation: None,
                 schema_collation: None,
                 has_key: true,
-                key: None,
+                key: Vec::new(),
                 definition: None,
             }
         };

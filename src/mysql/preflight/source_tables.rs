@@ -126,7 +126,7 @@ fn facts(table: &TableSchema, chosen: &Chosen, collation: Option<String>) -> Tab
         collation,
         schema_collation: table.schema_collation.clone(),
         has_key: on_target.key.is_some(),
-        key: Some(on_target.key_names()),
+        key: on_target.key_names(),
         definition: Some(without_counter(&on_target.create_sql)),
     }
 }

@@ -80,7 +80,9 @@ impl<'a> Applier<'a> {
     /// Applies until the items end, the target fails or `stop`. What is being committed then is finished.
     pub(crate) async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<StreamEnd, FlowError> {
         self.target.set_conflict_policy(self.job.limits.conflict_policy());
-        self.settle_tables(stop).await?;
+        self.report_scope();
+        // An earlier stream or a dead owner may have left this undone.
+        self.target.clear_tables(stop).await?;
         self.find_row_event_tables().await?;
         loop {
             if self.job.ends_with_copy(self.target.progress()) && self.target.progress().is_copied() {
@@ -123,16 +125,6 @@ impl<'a> Applier<'a> {
                 self.maintain(!self.target.is_in_flight()).await?;
             }
         }
-    }
-
-    /// Finishes work on the target's tables that an earlier stream or a dead owner left undone.
-    async fn settle_tables(&mut self, stop: &CancellationToken) -> Result<(), FlowError> {
-        let progress = self.target.progress();
-        if progress.scope.is_none() && !progress.is_fresh() {
-            self.target.record_scope(self.job.spec.scope()).await?;
-        }
-        self.report_scope();
-        Ok(self.target.clear_tables(stop).await?)
     }
 
     /// Returns whether to take another item. None is taken while the group is full, enough chunks are in flight or a table must

@@ -144,11 +144,6 @@ impl Target {
         self.writer.tables_made()
     }
 
-    /// Keeps what the job replicates, for progress that an earlier version made.
-    pub(crate) async fn record_scope(&mut self, scope: JobScope) -> Result<Seq, Error> {
-        self.writer.record_scope(scope).await
-    }
-
     /// Commits that the job replicates other tables from here on. Nothing may be in flight.
     pub(crate) async fn change_scope(&mut self, change: &ScopeChange) -> Result<Seq, Error> {
         scope_run::run(change, &mut self.writer).await

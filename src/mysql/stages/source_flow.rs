@@ -374,7 +374,7 @@ impl SourceStages {
         let reader = BinlogReader::open_with(endpoint, options, scope, replay).await?;
         check_server(&address(endpoint), reader.server_uuid(), &start.source_uuid)?;
         let reader = reader.skipping(start.skips.clone()).copied_until(start.copy_from.clone());
-        Ok(reader.with_origins(start.takes_origins).for_sink(&self.spec.sink))
+        Ok(reader.for_sink(&self.spec.sink))
     }
 }
 

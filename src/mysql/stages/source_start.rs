@@ -58,9 +58,7 @@ pub(crate) struct Start {
     pub items: Vec<Item>,
     /// The copy begins when the stream is here: `P0` of docs/algorithms/xa.md#start. `None` if nothing was prepared at the start, or it is past.
     pub copy_from: Option<BinlogPosition>,
-    /// The sink understands where a transaction was before.
-    pub takes_origins: bool,
-    /// The target server; empty if the sink is of an older version.
+    /// `server_uuid` of the target.
     pub target_uuid: String,
     /// `TxnPart::acknowledged` where the stream begins.
     pub acknowledged: Option<GtidSet>,
@@ -87,14 +85,13 @@ pub(crate) async fn prepare(
     tables_read: &watch::Sender<Option<TablesRead>>,
 ) -> Result<Start, Error> {
     let target_uuid = std::mem::take(&mut progress.target_uuid);
-    let takes_origins = std::mem::take(&mut progress.takes_origins);
     let acknowledged = progress.acknowledged.take();
     let mut start = if progress.is_fresh() {
         begin(session, spec, tables_read).await?
     } else {
         go_on(session, spec, progress, source).await?
     };
-    (start.takes_origins, start.target_uuid) = (takes_origins, target_uuid);
+    start.target_uuid = target_uuid;
     let reverse_job = spec.sink.as_mysql().and_then(|sink| sink.reverse_job.as_ref());
     start.acknowledged = match (reverse_job, acknowledged) {
         (None, _) => None,
@@ -158,7 +155,6 @@ async fn go_on(session: &mut Session, spec: &JobSpec, progress: Progress, source
         skips: progress.skips,
         items,
         copy_from,
-        takes_origins: false,
         target_uuid: String::new(),
         acknowledged: None,
     })
@@ -227,7 +223,6 @@ async fn begin(session: &mut Session, spec: &JobSpec, tables_read: &watch::Sende
         skips: GtidSet::default(),
         items,
         copy_from,
-        takes_origins: false,
         target_uuid: String::new(),
         acknowledged: None,
     })

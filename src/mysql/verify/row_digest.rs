@@ -79,10 +79,6 @@ impl RowDigester {
                 answer.rows = self.rows(&range).await?;
             }
             RowsQuestion::Keys(keys) => answer.rows = self.rows(&self.any_of(keys)?).await?,
-            RowsQuestion::Row(key) => {
-                let condition = self.any_of(std::slice::from_ref(key))?;
-                answer.row = self.contents(&condition, 1).await?.pop();
-            }
             RowsQuestion::Contents(keys) => answer.contents = self.contents(&self.any_of(keys)?, ROWS_MAX).await?,
             RowsQuestion::Alike(digest) => (answer.contents, answer.rows) = self.alike(digest).await?,
         }

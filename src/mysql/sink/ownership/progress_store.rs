@@ -60,7 +60,6 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
         next_scope: None,
         skips: GtidSet::default(),
         target_uuid: String::new(),
-        takes_origins: false,
         unfinished: GtidSet::default(),
     })
 }

@@ -45,7 +45,7 @@ pub(crate) async fn require_right(owner: &mut Owner, tables: &[TableName]) -> Re
     })
 }
 
-/// Warns in the log when a job goes on with an account that does not see triggers: it began before the right was asked for.
+/// Warns in the log when a job goes on with an account that does not see triggers: the privilege was revoked after the job began.
 pub(crate) async fn warn_if_hidden(owner: &mut Owner, tables: &[TableName]) -> Result<(), Error> {
     if let Some(fix) = Grants::read(owner.control()).await?.lacking(&["TRIGGER"], tables) {
         warn!(job = %owner.job(), %fix, "triggers of the target are not visible to its account: what they write, they may write twice");

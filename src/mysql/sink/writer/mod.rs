@@ -297,20 +297,8 @@ impl TransactionWriter {
             next_scope: None,
             skips: GtidSet::default(),
             target_uuid: String::new(),
-            takes_origins: false,
             unfinished: GtidSet::default(),
             acknowledged: None,
-        });
-        self.commit(&[], next, 0).await
-    }
-
-    /// Stores the job's scope for progress that an earlier version wrote without one.
-    pub(crate) async fn record_scope(&mut self, scope: JobScope) -> Result<Seq, Error> {
-        let progress = self.progress.get().clone();
-        let next = NextProgress::replace(Progress {
-            seq: progress.seq.next(),
-            scope: Some(Box::new(scope)),
-            ..progress
         });
         self.commit(&[], next, 0).await
     }

@@ -61,8 +61,6 @@ pub(crate) struct Assembler {
     skips: GtidSet,
     /// A statement that must be converted to UTF-8 before the next event is taken.
     unconverted: Option<Statement<'static>>,
-    /// The sink takes the origins of transactions.
-    tells_origins: bool,
     /// The meta schema and the name of the job whose progress is reported; `None` if there is none.
     reverse_job: Option<(String, JobName)>,
     /// See `only_observe`.
@@ -86,16 +84,10 @@ impl Assembler {
             ready: VecDeque::new(),
             skips: GtidSet::default(),
             unconverted: None,
-            tells_origins: false,
             reverse_job: None,
             is_observing: false,
             details: None,
         }
-    }
-
-    /// Tells from now on where transactions were before.
-    pub(crate) fn tell_origins(&mut self) {
-        self.tells_origins = true;
     }
 
     /// Tells from now on who wrote each transaction and where its rows stand, and gives schema changes in their original text.
@@ -111,7 +103,7 @@ impl Assembler {
     /// Makes it an assembler whose changes are applied nowhere. It leaves out what it would otherwise end with or refuse: statements, and rows
     /// that do not fit the known definition.
     pub(crate) fn only_observe(&mut self) {
-        (self.is_observing, self.tells_origins) = (true, true);
+        self.is_observing = true;
     }
 
     /// Reads no rows of these transactions from now on: they come without changes. Their schema changes still come, since the sink knows what
@@ -303,7 +295,7 @@ impl Assembler {
         let open = self.open.as_mut()?;
         open.origin = origin_mark::origin_of(&changes)?;
         let is_front_mark = matches!(changes[..], [Change::Insert { .. }]) && !open.origin.is_local();
-        (is_front_mark && self.tells_origins).then(|| ReaderEvent::Origin(open.origin.clone()))
+        is_front_mark.then(|| ReaderEvent::Origin(open.origin.clone()))
     }
 
     /// Changes of the open transaction. Those of an XA transaction wait for its end.
@@ -334,7 +326,7 @@ impl Assembler {
         let commit = ReaderEvent::Commit {
             position: self.position(end),
         };
-        if open.has_changes && self.tells_origins && !open.origin.is_local() {
+        if open.has_changes && !open.origin.is_local() {
             self.ready.push_back(commit);
             return Ok(Some(ReaderEvent::Origin(open.origin)));
         }

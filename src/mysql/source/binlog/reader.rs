@@ -145,15 +145,6 @@ impl BinlogReader {
         self
     }
 
-    /// The same reader, which also tells where transactions were before, if the sink takes that.
-    #[must_use]
-    pub fn with_origins(mut self, are_taken: bool) -> Self {
-        if are_taken {
-            self.assembler.tell_origins();
-        }
-        self
-    }
-
     /// The same reader, which also reports what only some sinks need: how far a `reverse_job` has come, or where rows stand in the binlog.
     #[must_use]
     pub fn for_sink(mut self, sink: &SinkSpec) -> Self {

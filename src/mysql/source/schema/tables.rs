@@ -21,7 +21,7 @@ use crate::mysql::source::schema::inspect;
 /// Compiles the patterns of a job away from the threads that everything else runs on; whatever asks them later finds it done.
 ///
 /// # Errors
-/// `Unsuitable` names what is wrong with them: an earlier version took patterns that this one does not.
+/// `Unsuitable` names what is wrong with them.
 pub(crate) async fn compile_patterns(selection: &Selection) -> Result<(), Error> {
     // The clone shares what is compiled.
     let selection = selection.clone();
