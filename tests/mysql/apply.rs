@@ -13,6 +13,7 @@ use peer::core::stream::gtid_set::GtidSet;
 use peer::core::stream::item::{Chunk, CopyPlan, TxnPart};
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
+use peer::flow::sink::Sink;
 use peer::mysql::error::Error;
 use peer::mysql::session::Session;
 use peer::mysql::sink::rows::apply_session::ApplySession;
@@ -137,8 +138,8 @@ impl Mirror {
 
     async fn cut(&mut self, statements: &[&str]) -> Group {
         let mut parts = self.changes(statements).await;
-        self.target.find_row_event_tables().await.expect("looked");
-        let minimal = self.target.minimal_change().expect("just looked");
+        self.target.writer().find_row_event_tables().await.expect("looked");
+        let minimal = self.target.writer().tables().minimal_change().expect("just looked");
         for change in parts.iter_mut().flat_map(|part| &mut part.changes) {
             let id = change.table();
             if minimal.contains(&id) {
@@ -159,7 +160,7 @@ impl Mirror {
     }
 
     fn nothing_was_refused(&mut self) {
-        let change = self.target.minimal_change();
+        let change = self.target.writer().tables().minimal_change();
         assert!(
             change.as_ref().is_none_or(|tables| !tables.is_empty()),
             "row events were given up"
@@ -168,14 +169,14 @@ impl Mirror {
 
     async fn apply_large(&mut self, statements: [&str; 2]) {
         let parts = self.changes(&statements).await;
-        self.target.find_row_event_tables().await.expect("looked");
-        self.target.begin_large().await.expect("begun");
+        self.target.writer().find_row_event_tables().await.expect("looked");
+        self.target.large().begin().await.expect("begun");
         for part in &parts[..parts.len() - 1] {
             let part = fold(&self.tables, vec![part.clone()]);
-            self.target.submit_part(part.into()).await.expect("a part");
+            self.target.large().submit(part.into()).await.expect("a part");
         }
         let last = fold(&self.tables, parts[parts.len() - 1..].to_vec());
-        self.target.commit_large(last.into()).await.expect("committed");
+        self.target.large().commit(last.into()).await.expect("committed");
     }
 
     async fn compare(&self) {
@@ -408,31 +409,35 @@ async fn a_group_of_thousands_of_rows_goes_in_several_packets() {
 async fn a_large_transaction_is_there_whole_or_not_at_all() {
     let bed = Bed::new("large").await;
     let mut target = bed.started("a").await;
-    target.begin_large().await.expect("begun");
+    target.large().begin().await.expect("begun");
     target
-        .submit_part(bed.group(11, vec![insert(1, 1)]).into())
+        .large()
+        .submit(bed.group(11, vec![insert(1, 1)]).into())
         .await
         .expect("a part");
     assert!(bed.rows().await.is_empty());
-    target.abort_large().await.expect("aborted");
+    target.large().abort().await.expect("aborted");
     assert!(bed.rows().await.is_empty());
-    target.begin_large().await.expect("begun");
+    target.large().begin().await.expect("begun");
     target
-        .submit_part(bed.group(11, vec![insert(1, 1), insert(2, 1)]).into())
+        .large()
+        .submit(bed.group(11, vec![insert(1, 1), insert(2, 1)]).into())
         .await
         .expect("a part");
     target.ping().await.expect("alive");
     let seq = target
-        .commit_large(bed.group(11, vec![update(1, 1, 5)]).into())
+        .large()
+        .commit(bed.group(11, vec![update(1, 1, 5)]).into())
         .await
         .expect("committed");
     assert_eq!((seq, bed.rows().await), (Seq(2), [(1, 5), (2, 1)].into()));
-    target.begin_large().await.expect("begun");
+    target.large().begin().await.expect("begun");
     target
-        .submit_part(bed.group(12, vec![delete(9, 9)]).into())
+        .large()
+        .submit(bed.group(12, vec![delete(9, 9)]).into())
         .await
         .expect("on its way");
-    let error = target.complete_part().await.expect_err("refused");
+    let error = target.large().complete().await.expect_err("refused");
     assert!(mismatch(&error).0.starts_with("delete"));
     target
         .apply_group(&bed.group(12, vec![delete(2, 1)]))
@@ -569,7 +574,7 @@ async fn a_row_that_a_minimal_image_misses_is_a_conflict_and_nothing_of_its_tran
     let group = mirror.cut(&["UPDATE S.t SET v = 1"]).await;
     mirror.target.apply_group(&group).await.expect_err("a row is missing");
     assert!(
-        mirror.target.needs_whole_images() && mirror.target.conflicts() == 0,
+        mirror.target.writer().tables().needs_whole_images() && mirror.target.conflicts() == 0,
         "people see whole rows"
     );
     mirror.executed = before;
@@ -595,7 +600,11 @@ async fn row_events_that_the_target_refuses_while_their_rows_fit_go_as_sql() {
         .expect("applied");
     let sum = format!("SELECT SUM(v) FROM {}.t", mirror.bed.schema.base);
     assert_eq!(servers().target.number(&sum).await, 820);
-    assert_eq!(mirror.target.minimal_change(), Some(vec![]), "no more events, so whole rows");
+    assert_eq!(
+        mirror.target.writer().tables().minimal_change(),
+        Some(vec![]),
+        "no more events, so whole rows"
+    );
 }
 
 /// Those who restore to a point in time, and those who read the target's binlog, go by it.
@@ -692,13 +701,15 @@ async fn an_account_without_the_privilege_for_row_events_applies_a_large_transac
     let mut target = bed.started("a").await;
     for number in [11, 12] {
         let id = i32::try_from(number).expect("small");
-        target.begin_large().await.expect("begun");
+        target.large().begin().await.expect("begun");
         target
-            .submit_part(bed.group(number, vec![insert(id, 1)]).into())
+            .large()
+            .submit(bed.group(number, vec![insert(id, 1)]).into())
             .await
             .expect("a part");
         target
-            .commit_large(bed.group(number, vec![update(id, 1, 2)]).into())
+            .large()
+            .commit(bed.group(number, vec![update(id, 1, 2)]).into())
             .await
             .expect("committed");
     }
@@ -734,7 +745,7 @@ async fn a_copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
     };
     target.apply_chunk(&last).await.expect("applied");
     assert!(target.progress().copy[0].is_done);
-    target.reset(SchemaId(0)).await.expect("emptied");
+    target.writer().reset(SchemaId(0)).await.expect("emptied");
     assert!(bed.rows().await.is_empty());
     target.close().await;
     let copy = bed.acquire("c").await.progress().copy[0].clone();

@@ -9,6 +9,7 @@ use peer::core::ids::Seq;
 use peer::core::row::change::Key;
 use peer::core::stream::item::Chunk;
 use peer::core::table::schema::SchemaId;
+use peer::flow::sink::Sink;
 use peer::mysql::error::Error;
 use peer::mysql::sink::writer::commit_queue::Work;
 

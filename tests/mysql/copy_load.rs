@@ -72,7 +72,7 @@ impl Copying {
         let before = loads().await;
         let work = Work::Chunk(self.chunk.clone(), None);
         self.target.submit(work, 0).await.expect("submitted");
-        self.target.ended().await;
+        self.target.queue_mut().ended().await;
         let completed = self.target.completed().await;
         let begun = loads().await - before;
         completed.map(|_| begun)

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use peer::core::apply::group::Group;
 use peer::core::disposition::Disposition;
 use peer::core::ids::{Epoch, Incarnation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
-use peer::flow::sink::OwnershipStore;
+use peer::flow::sink::{OwnershipStore, Sink};
 use peer::mysql::error::Error;
 use peer::mysql::sink::ownership::store::Ownership;
 use peer::mysql::sink::target::Target;
@@ -255,18 +255,19 @@ async fn a_takeover_ends_an_older_session_that_holds_locks() {
     let bed = Bed::new("takeover").await;
     let mut old = bed.started("a").await;
     old.apply_group(&bed.group(11, vec![insert(1, 1)])).await.expect("applied");
-    old.begin_large().await.expect("begun");
-    old.submit_part(bed.group(12, vec![update(1, 1, 2)]).into())
+    old.large().begin().await.expect("begun");
+    old.large()
+        .submit(bed.group(12, vec![update(1, 1, 2)]).into())
         .await
         .expect("a part");
-    old.complete_part().await.expect("it has run");
+    old.large().complete().await.expect("it has run");
     let started = Instant::now();
     let mut new = bed.acquire("b").await;
     assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     new.apply_group(&bed.group(12, vec![update(1, 1, 3)]))
         .await
         .expect("the lock is gone");
-    let error = old.commit_large(bed.group(12, vec![]).into()).await.expect_err("ended");
+    let error = old.large().commit(bed.group(12, vec![]).into()).await.expect_err("ended");
     assert!(error.is_connection_gone(), "{error:?}");
     assert_eq!(bed.rows().await, [(1, 3)].into());
 }
@@ -399,13 +400,13 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
 async fn a_released_job_has_no_owner_and_keeps_its_epoch() {
     let bed = Bed::new("release").await;
     let mut target = bed.started("a").await;
-    target.send_heartbeat().await.expect("beats");
+    target.writer().owner().send_heartbeat().await.expect("beats");
     for number in 1..=3 {
         let source = target.record_source(&NodeId("far".into())).await;
         assert_eq!(source.expect("recorded"), SourceEpoch(number));
     }
     target.ping().await.expect("pings");
-    let row = target.fence().await.expect("read").expect("a row");
+    let row = target.writer().owner().fence().await.expect("read").expect("a row");
     assert_eq!((row.owner, row.owner_name.as_str()), (Some(NodeId("a".into())), "a.example"));
     assert_eq!((row.src_epoch, row.source), (SourceEpoch(3), Some(NodeId("far".into()))));
     assert!(row.quiet.expect("a time") < Duration::from_secs(30));

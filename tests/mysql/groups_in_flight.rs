@@ -10,6 +10,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use peer::core::ids::Seq;
 use peer::core::row::change::Change;
+use peer::flow::sink::Sink;
 use peer::mysql::sink::target::Target;
 use peer::mysql::sink::writer::commit_queue::Work;
 
@@ -65,8 +66,8 @@ async fn groups_that_depend_on_each_other_end_as_on_the_source() {
         .await
         .unwrap();
     for step in 0..60 {
-        while !target.has_room() {
-            target.ended().await;
+        while !target.queue().has_room() {
+            target.queue_mut().ended().await;
             assert_eq!(target.completed().await.unwrap().len(), 1, "nothing is applied twice");
         }
         let number = 12 + u64::try_from(step).unwrap();
@@ -106,7 +107,7 @@ async fn p1_what_fails_only_beside_another_is_applied_behind_it() {
     // The numbers say that it may run beside the other, and it finds no row 5.
     submit(&mut target, group(&bed, 13, 0, vec![update(5, 5, 6)])).await;
     submit(&mut target, group(&bed, 14, 13, vec![update(5, 6, 7)])).await;
-    tokio::time::timeout(Duration::from_millis(200), target.ended())
+    tokio::time::timeout(Duration::from_millis(200), target.queue_mut().ended())
         .await
         .expect_err("the first one is blocked");
     blocked.query_drop("ROLLBACK").await.unwrap();

@@ -165,8 +165,8 @@ pub async fn submit(target: &mut Target, work: Work) {
 /// Waits for everything that is in flight, and returns the numbers of its commits.
 pub async fn complete(target: &mut Target) -> Result<Vec<Seq>, Error> {
     let mut seqs = Vec::new();
-    while target.is_in_flight() {
-        target.ended().await;
+    while !target.queue().is_empty() {
+        target.queue_mut().ended().await;
         seqs.extend(target.completed().await?.into_iter().map(|completed| completed.seq));
     }
     Ok(seqs)

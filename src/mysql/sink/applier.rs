@@ -32,8 +32,10 @@ use crate::flow::byte_channel::Weighed;
 use crate::flow::error::FlowError;
 use crate::flow::sink::meter::Committed;
 use crate::flow::sink::receiver::Arrived;
-use crate::flow::sink::{ApplyJob, ItemReceiver, SinkReporter, StreamEnd};
+use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
 use crate::mysql::error::Error;
+use crate::mysql::sink::ddl::run::{self, DdlRun};
+use crate::mysql::sink::ddl::scope_run;
 use crate::mysql::sink::maintenance::Maintenance;
 use crate::mysql::sink::target::{Target, TargetEvent};
 use crate::mysql::sink::writer::commit_queue::Work;
@@ -64,7 +66,7 @@ impl<'a> Applier<'a> {
         for (id, table) in (0..).map(SchemaId).zip(&target.progress().tables) {
             grouper.set_table(id, table.on_target().into_owned());
         }
-        target.set_skips(job.skips.clone());
+        target.writer().set_skips(job.skips.clone());
         Self {
             first_tables: target.progress().is_fresh().then(Vec::new),
             target,
@@ -79,10 +81,10 @@ impl<'a> Applier<'a> {
 
     /// Applies until the items end, the target fails or `stop`. What is being committed then is finished.
     pub(crate) async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<StreamEnd, FlowError> {
-        self.target.set_conflict_policy(self.job.limits.conflict_policy());
+        self.target.writer().tables().set_policy(self.job.limits.conflict_policy());
         self.report_scope();
         // An earlier stream or a dead owner may have left this undone.
-        self.target.clear_tables(stop).await?;
+        scope_run::clear_tables(self.target.writer(), stop).await?;
         self.find_row_event_tables().await?;
         loop {
             if self.job.ends_with_copy(self.target.progress()) && self.target.progress().is_copied() {
@@ -107,7 +109,7 @@ impl<'a> Applier<'a> {
                 }
                 arrived = items.recv(), if takes_items => arrived.map(Weighed::into_item),
                 () = self.maintenance.due() => {
-                    self.maintain(!self.target.is_in_flight()).await?;
+                    self.maintain(self.target.queue().is_empty()).await?;
                     continue;
                 }
             };
@@ -122,7 +124,7 @@ impl<'a> Applier<'a> {
                 return Ok(StreamEnd::SchemaChanged);
             }
             if self.maintenance.is_due() {
-                self.maintain(!self.target.is_in_flight()).await?;
+                self.maintain(self.target.queue().is_empty()).await?;
             }
         }
     }
@@ -131,8 +133,7 @@ impl<'a> Applier<'a> {
     /// not be written to, nor after the copy of a copy-only job.
     fn takes_items(&self) -> bool {
         let is_over = self.job.ends_with_copy(self.target.progress()) && self.target.progress().has_all_rows();
-        let is_full = self.grouper.is_full() || (self.target.has_chunks_in_flight() && !self.target.has_room_for_chunk());
-        !is_full && !self.target.is_building_exclusively() && !is_over
+        !self.grouper.is_full() && !self.target.is_busy() && !is_over
     }
 
     async fn apply(&mut self, arrived: Arrived, items: &mut ItemReceiver, stop: &CancellationToken) -> Result<(), FlowError> {
@@ -180,10 +181,10 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         if let Some(next) = known.and_then(|known| row_counter::moved(known, &table)) {
-            return Ok(self.target.raise_counter(&table, next).await?);
+            return Ok(self.target.writer().raise_counter(&table, next).await?);
         }
         self.grouper.set_table(id, table.on_target().into_owned());
-        self.target.name_table(id, &table).await?;
+        self.target.writer().name_table(id, &table).await?;
         self.find_row_event_tables().await
     }
 
@@ -197,7 +198,7 @@ impl<'a> Applier<'a> {
         let Some(tables) = self.first_tables.take() else {
             return Err(FlowError::out_of_order("a start", "no start: the target has progress"));
         };
-        let (made, of, meter) = (self.target.tables_made(), tables.len(), self.report.meter());
+        let (made, of, meter) = (self.target.writer().tables_made(), tables.len(), self.report.meter());
         // A job may have thousands of tables, and nothing else shows that it gets on.
         let seq = {
             let mut starting = std::pin::pin!(self.target.start(executed, source_uuid, tables, copy, self.job.spec.scope()));
@@ -211,7 +212,7 @@ impl<'a> Applier<'a> {
         };
         meter.works_on(None);
         let seq = seq?;
-        self.target.clear_tables(stop).await?;
+        scope_run::clear_tables(self.target.writer(), stop).await?;
         self.find_row_event_tables().await?;
         self.report.meter().started(executed.gtids(), &self.target.progress().copy);
         self.report_scope();
@@ -221,7 +222,7 @@ impl<'a> Applier<'a> {
 
     async fn reset(&mut self, id: SchemaId) -> Result<(), FlowError> {
         self.commit_empty().await?;
-        let seq = self.target.reset(id).await?;
+        let seq = self.target.writer().reset(id).await?;
         self.report_copy(id);
         self.report_commit(seq, &GtidSet::default(), 0, 0, None);
         Ok(())
@@ -229,14 +230,14 @@ impl<'a> Applier<'a> {
 
     /// Finds out which tables of the target take row events.
     async fn find_row_event_tables(&mut self) -> Result<(), FlowError> {
-        self.target.find_row_event_tables().await?;
+        self.target.writer().find_row_event_tables().await?;
         self.accept_minimal_images();
         Ok(())
     }
 
     /// Tells the source, when it changed, of which tables minimal images are enough.
     fn accept_minimal_images(&mut self) {
-        if let Some(minimal) = self.target.minimal_change() {
+        if let Some(minimal) = self.target.writer().tables().minimal_change() {
             self.grouper.set_folded(&minimal);
             self.report.accept_minimal_images(minimal);
         }
@@ -244,9 +245,9 @@ impl<'a> Applier<'a> {
 
     /// Takes over what the job says now of rows that do not fit.
     async fn follow_policy(&mut self) -> Result<(), FlowError> {
-        let were_needed = self.target.needs_whole_images();
-        self.target.set_conflict_policy(self.job.limits.conflict_policy());
-        if self.target.needs_whole_images() && !were_needed {
+        let were_needed = self.target.writer().tables().needs_whole_images();
+        self.target.writer().tables().set_policy(self.job.limits.conflict_policy());
+        if self.target.writer().tables().needs_whole_images() && !were_needed {
             self.complete_all().await?;
             return Err(FlowError::Ended {
                 while_: "rows came with minimal images that are to be compared from now on",
@@ -267,10 +268,10 @@ impl<'a> Applier<'a> {
         self.grouper.set_limits(self.job.limits.now());
         self.follow_policy().await?;
         if let Some(acknowledged) = &first.acknowledged {
-            self.target.follow_local_writes(self.job, acknowledged).await?;
+            self.target.writer().follow_local_writes(self.job, acknowledged).await?;
         }
         let is_whole = first.is_first && first.is_last;
-        if self.target.has_chunks_in_flight() {
+        if self.target.queue().has_chunks() {
             if is_whole && first.changes.is_empty() {
                 // This empty transaction is committed with the next chunk, as if it had come before all chunks in flight.
                 self.credit += credit;
@@ -312,7 +313,7 @@ impl<'a> Applier<'a> {
             let found = format!("part of {} (first: {})", part.gtid, part.is_first);
             return Err(FlowError::out_of_order(found, "parts of one transaction behind each other"));
         }
-        if self.target.is_skipped(&part.gtid) {
+        if self.target.writer().committed().is_skipped(&part.gtid) {
             // The skipped transaction still becomes part of progress, and its skip is recorded.
             part.changes.clear();
         }
@@ -347,7 +348,7 @@ impl<'a> Applier<'a> {
     /// Applies the transaction that was begun in parts, all in one target transaction.
     async fn large_transaction(&mut self, items: &mut ItemReceiver, stop: &CancellationToken) -> Result<(), FlowError> {
         self.read_local_writes().await?;
-        self.target.begin_large().await?;
+        self.target.large().begin().await?;
         let meter = self.report.meter();
         let (mut rows, mut bytes) = (0, 0);
         loop {
@@ -357,7 +358,7 @@ impl<'a> Applier<'a> {
                 bytes += part.bytes;
                 let gtid = part.parts.last().map(|part| part.gtid.to_string());
                 meter.written(&part, self.grouper.tables());
-                self.target.submit_part(Arc::new(part)).await?;
+                self.target.large().submit(Arc::new(part)).await?;
                 meter.large(gtid.map(|gtid| LargeTransaction { gtid, rows, bytes }));
                 self.give_credit();
             }
@@ -366,7 +367,7 @@ impl<'a> Applier<'a> {
                 self.empty.join(&mut last);
                 rows += last.changes;
                 let last = Arc::new(last);
-                let seq = self.target.commit_large(Arc::clone(&last)).await?;
+                let seq = self.target.large().commit(Arc::clone(&last)).await?;
                 meter.large(None);
                 self.report_group(seq, &last, rows);
                 self.give_credit();
@@ -375,7 +376,7 @@ impl<'a> Applier<'a> {
             let Some(part) = self.next_part(items, stop).await? else {
                 meter.large(None);
                 self.grouper.abandon();
-                return Ok(self.target.abort_large().await?);
+                return Ok(self.target.large().abort().await?);
             };
             self.push(part)?;
             if self.maintenance.is_due() {
@@ -389,7 +390,7 @@ impl<'a> Applier<'a> {
         if self.grouper.takes(first) {
             return Ok(());
         }
-        if self.target.may_submit_groups() && self.target.has_room() {
+        if self.target.may_submit_groups() && self.target.queue().has_room() {
             return self.submit().await;
         }
         self.commit_all().await
@@ -401,7 +402,7 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         if !self.grouper.is_full() {
-            return match items.is_empty() && !self.target.is_in_flight() {
+            return match items.is_empty() && self.target.queue().is_empty() {
                 true => self.commit().await,
                 false => Ok(()),
             };
@@ -409,7 +410,7 @@ impl<'a> Applier<'a> {
         if !self.target.may_submit_groups() {
             return self.commit_all().await;
         }
-        if self.target.has_room() {
+        if self.target.queue().has_room() {
             self.submit().await?;
         }
         Ok(())
@@ -442,7 +443,7 @@ impl<'a> Applier<'a> {
 
     /// Waits until the target's own changes are known, so that little of that wait is left for the time in which rows are locked.
     async fn read_local_writes(&mut self) -> Result<(), FlowError> {
-        if let Some(reading) = self.target.reading_local_writes().await? {
+        if let Some(reading) = self.target.writer().reading_local_writes().await? {
             self.beside(reading).await?;
         }
         Ok(())
@@ -484,9 +485,9 @@ impl<'a> Applier<'a> {
 
     /// Everything that was in flight is committed when this returns.
     async fn complete_all(&mut self) -> Result<(), FlowError> {
-        while self.target.is_in_flight() {
+        while !self.target.queue().is_empty() {
             tokio::select! {
-                () = self.target.ended() => self.completed().await?,
+                () = self.target.queue_mut().ended() => self.completed().await?,
                 () = self.maintenance.due() => self.maintain(false).await?,
             }
         }
@@ -507,7 +508,7 @@ impl<'a> Applier<'a> {
 
     /// Submits a chunk, or applies it alone when others like it were refused.
     async fn chunk(&mut self, chunk: Chunk, credit: u64) -> Result<(), FlowError> {
-        if !self.target.has_chunks_in_flight() {
+        if !self.target.queue().has_chunks() {
             self.commit_all().await?;
         }
         self.credit += credit;
@@ -541,9 +542,9 @@ impl<'a> Applier<'a> {
         let sink = self.job.spec.require_mysql("on_ddl").map_err(Error::unsuitable)?;
         let action = sink.on_ddl.action(ddl.kind);
         let seq = match action {
-            _ if self.target.is_returning(ddl) => self.run_schema_change(ddl, None).await?,
-            _ if self.target.is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
-            DdlAction::Skip => self.target.skip_ddl(ddl, &self.wanted()).await?,
+            _ if self.target.writer().is_returning(&ddl.origin) => self.run_schema_change(ddl, None).await?,
+            _ if self.target.writer().committed().is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
+            DdlAction::Skip => run::skip(ddl, &self.wanted(), self.target.writer()).await?,
             DdlAction::Apply => self.run_schema_change(ddl, None).await?,
             DdlAction::Pause => self.run_schema_change(ddl, Some(self.job.restarts)).await?,
         };
@@ -563,7 +564,7 @@ impl<'a> Applier<'a> {
         // gets them after its new copy, unless their build is already due.
         let is_needed = |row: &CopyRow| change.leaving.contains(&row.table) || row.is_done && change.concerns(&row.table);
         self.build_indexes(&is_needed).await?;
-        let seq = self.target.change_scope(change).await?;
+        let seq = scope_run::run(change, self.target.writer()).await?;
         self.report.meter().started(&GtidSet::default(), &self.target.progress().copy);
         self.report_scope();
         self.report_commit(seq, &GtidSet::default(), 0, 0, None);
@@ -578,7 +579,7 @@ impl<'a> Applier<'a> {
     async fn build_indexes(&mut self, is_needed: &(dyn Fn(&CopyRow) -> bool + Sync)) -> Result<(), FlowError> {
         while let Some(mut build) = self.target.build_before(is_needed).await? {
             self.beside(build.ended()).await?;
-            let indexed = self.target.commit_build(build).await?;
+            let indexed = build.commit(self.target.writer()).await?;
             self.report_indexed(indexed);
         }
         Ok(())
@@ -597,7 +598,7 @@ impl<'a> Applier<'a> {
         let reason = match ddl_without_effect(ddl, &self.target.progress().tables) {
             Ok(left) => {
                 info!(gtid = %ddl.gtid, "a schema change was skipped");
-                return Ok(self.target.skip_ddl(&left, &self.wanted()).await?);
+                return Ok(run::skip(&left, &self.wanted(), self.target.writer()).await?);
             }
             Err(reason) => reason,
         };
@@ -617,17 +618,17 @@ impl<'a> Applier<'a> {
 
     async fn run_schema_change(&mut self, ddl: &Ddl, asks: Option<u64>) -> Result<Seq, FlowError> {
         self.report.meter().works_on(Some(ddl.headline()));
-        let mut run = self.target.begin_ddl(ddl, asks, &self.wanted()).await?;
+        let mut run = DdlRun::begin(ddl, asks, &self.wanted(), self.target.writer()).await?;
         self.beside(run.predict()).await??;
-        self.target.record_ddl_intent(&mut run).await?;
+        run.record_intent(self.target.writer()).await?;
         let outcome = match self.beside(run.run()).await? {
             Ok(outcome) => outcome,
             Err(error) => {
-                self.target.record_ddl_refusal(&run).await?;
+                run.record_refusal(self.target.writer()).await?;
                 return Err(error.into());
             }
         };
-        Ok(self.target.commit_ddl(run, &outcome).await?)
+        Ok(run.commit(&outcome, self.target.writer()).await?)
     }
 
     /// Waits for work on a session of its own, possibly for hours, and keeps the owner's other sessions and its heartbeat up meanwhile.

@@ -21,7 +21,7 @@ use crate::mysql::sink::tables::ddl_session;
 
 /// The newest owner of a job, until another one takes the fence.
 #[derive(Debug)]
-pub(crate) struct Owner {
+pub struct Owner {
     control: Session,
     meta: Meta,
     job: JobId,
@@ -197,12 +197,12 @@ impl Owner {
     }
 
     /// The fence row as it is now.
-    pub(crate) async fn fence(&mut self) -> Result<Option<FenceRow>, Error> {
+    pub async fn fence(&mut self) -> Result<Option<FenceRow>, Error> {
         fence::read(&mut self.control, &self.meta, &self.job).await
     }
 
     /// Tells others that this owner is alive although it commits nothing.
-    pub(crate) async fn send_heartbeat(&mut self) -> Result<(), Error> {
+    pub async fn send_heartbeat(&mut self) -> Result<(), Error> {
         let sql = heartbeat_statement(&self.meta, &self.job, self.epoch);
         self.control.execute(sql).await.map(drop)
     }

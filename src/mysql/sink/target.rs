@@ -6,27 +6,19 @@
 //! what was committed.
 
 use std::convert::Infallible;
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::core::apply::conflict::ConflictPolicy;
 use crate::core::apply::group::Group;
 use crate::core::check::finding::Finding;
 use crate::core::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
-use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, MysqlSink};
-use crate::core::ownership::fence::{AcquireRequest, FenceRow};
+use crate::core::ownership::fence::AcquireRequest;
 use crate::core::scope::job_scope::JobScope;
-use crate::core::scope::wanted::Wanted;
-use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::item::{Chunk, CopyPlan};
 use crate::core::stream::position::Position;
 use crate::core::stream::progress::{CopyRow, Progress};
-use crate::core::stream::schema_change::{Ddl, DdlOutcome};
-use crate::core::stream::scope_change::ScopeChange;
-use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::error::FlowError;
 use crate::flow::sink::meter::SinkMeter;
 use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
@@ -34,22 +26,20 @@ use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::sink::applier::Applier;
 use crate::mysql::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes, drop_plain_indexes};
-use crate::mysql::sink::ddl::run::{self, DdlRun};
-use crate::mysql::sink::ddl::scope_run;
 use crate::mysql::sink::lock_waits;
 use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::sink::preflight;
 use crate::mysql::sink::target_reachability;
 use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::sink::writer::commit_queue::{CommitQueue, CompletedWork, Work};
-use crate::mysql::sink::writer::multipart_transaction::MultipartTransaction;
+use crate::mysql::sink::writer::multipart_transaction::{MultipartState, MultipartTransaction};
 
 /// A target this task owns.
 #[derive(Debug)]
 pub struct Target {
     writer: TransactionWriter,
     queue: CommitQueue,
-    large: MultipartTransaction,
+    large: MultipartState,
     indexes: PendingIndexes,
 }
 
@@ -68,59 +58,28 @@ impl Target {
         Ok(Self {
             writer: TransactionWriter::acquire(spec, &request).await?,
             queue: CommitQueue::default(),
-            large: MultipartTransaction::default(),
+            large: MultipartState::default(),
             indexes: PendingIndexes::default(),
         })
     }
 
-    /// The epoch this task writes with.
+    /// The connection that commits one transaction at a time. It may write only while the queue is empty.
+    pub fn writer(&mut self) -> &mut TransactionWriter {
+        &mut self.writer
+    }
+
     #[must_use]
-    pub fn epoch(&self) -> Epoch {
-        self.writer.epoch()
+    pub fn queue(&self) -> &CommitQueue {
+        &self.queue
     }
 
-    /// The target server.
-    #[must_use]
-    pub fn server_uuid(&self) -> &str {
-        self.writer.server_uuid()
+    pub fn queue_mut(&mut self) -> &mut CommitQueue {
+        &mut self.queue
     }
 
-    /// What is committed.
-    #[must_use]
-    pub fn progress(&self) -> &Progress {
-        self.writer.committed().get()
-    }
-
-    /// Conflicts of this incarnation so far.
-    #[must_use]
-    pub fn conflicts(&self) -> u64 {
-        self.writer.committed().conflicts().last
-    }
-
-    /// The fence row as it is now.
-    pub async fn fence(&mut self) -> Result<Option<FenceRow>, Error> {
-        self.writer.owner().fence().await
-    }
-
-    /// Records the peer that is about to run the source task, and returns the number of that task.
-    pub async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, Error> {
-        self.writer.owner().record_source(source).await
-    }
-
-    /// Sets how rows are checked from now on, and what is done with those that do not fit.
-    pub fn set_conflict_policy(&mut self, policy: ConflictPolicy) {
-        self.writer.tables().set_policy(policy);
-    }
-
-    /// Sets the transactions that an operator skipped.
-    pub fn set_skips(&mut self, skips: Skips) {
-        self.writer.set_skips(skips);
-    }
-
-    /// An operator skipped this transaction.
-    #[must_use]
-    pub fn is_skipped(&self, gtid: &Gtid) -> bool {
-        self.writer.committed().is_skipped(gtid)
+    /// The source transaction that is too large for one group.
+    pub fn large(&mut self) -> MultipartTransaction<'_> {
+        MultipartTransaction::new(&mut self.large, &mut self.writer, &mut self.queue)
     }
 
     /// Makes the tables, then commits where the source begins, the definitions (element n is table n) and what is to be copied.
@@ -138,33 +97,6 @@ impl Target {
         Ok(seq)
     }
 
-    /// How many tables `start` has looked at or made by now.
-    #[must_use]
-    pub fn tables_made(&self) -> Arc<AtomicUsize> {
-        self.writer.tables_made()
-    }
-
-    /// Commits that the job replicates other tables from here on. Nothing may be in flight.
-    pub(crate) async fn change_scope(&mut self, change: &ScopeChange) -> Result<Seq, Error> {
-        scope_run::run(change, &mut self.writer).await
-    }
-
-    /// Empties or recreates the tables that need it before their copy. Nothing may be in flight. After `stop` the rest is left to
-    /// the next owner, and nothing may be copied.
-    pub(crate) async fn clear_tables(&mut self, stop: &CancellationToken) -> Result<(), Error> {
-        scope_run::clear_tables(&mut self.writer, stop).await
-    }
-
-    /// Names a table for the groups that follow. Its definition is only kept in the target by `start`.
-    pub async fn name_table(&mut self, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
-        self.writer.name_table(id, table).await
-    }
-
-    /// Raises the auto-increment counter of a table to `next`. Nothing may be in flight.
-    pub async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
-        self.writer.raise_counter(table, next).await
-    }
-
     /// Commits a group of whole transactions. Nothing may be in flight.
     pub async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
         self.queue.group_went_alone();
@@ -177,37 +109,10 @@ impl Target {
         self.writer.apply_chunk(chunk).await
     }
 
-    /// Empties a table whose copy begins anew. Nothing may be in flight.
-    pub async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
-        self.writer.reset(id).await
-    }
-
-    /// Submitted work is not completed.
-    #[must_use]
-    pub fn is_in_flight(&self) -> bool {
-        !self.queue.is_empty()
-    }
-
-    /// Submitted chunks are not completed.
-    #[must_use]
-    pub fn has_chunks_in_flight(&self) -> bool {
-        self.queue.has_chunks()
-    }
-
     /// Returns whether groups may run in parallel: no commit needs individual handling, and the last ones did not fail.
     #[must_use]
     pub fn may_submit_groups(&self) -> bool {
         !self.queue.is_cautious() && !self.writer.committed().has_notes() && !self.writer.is_paired()
-    }
-
-    /// Follows the target's own changes behind those that the source has.
-    pub(crate) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &GtidSet) -> Result<(), Error> {
-        self.writer.follow_local_writes(job, acknowledged).await
-    }
-
-    /// Returns a wait until they are known up to now; `None` if they are not followed.
-    pub(crate) async fn reading_local_writes(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
-        self.writer.reading_local_writes().await
     }
 
     /// Returns whether a chunk may run in parallel, with the empty transactions `before` it. It may not after recent failures, or
@@ -218,18 +123,6 @@ impl Target {
         !self.queue.is_cautious_with_chunks()
             && !self.writer.committed().old_rows(chunk).are_met()
             && !before.is_some_and(|before| self.writer.committed().has_notes_on(&before.added))
-    }
-
-    /// Another group can be submitted now.
-    #[must_use]
-    pub fn has_room(&self) -> bool {
-        self.queue.has_room()
-    }
-
-    /// Another chunk can be submitted now.
-    #[must_use]
-    pub fn has_room_for_chunk(&self) -> bool {
-        self.queue.has_room_for_chunk()
     }
 
     /// Begins to execute a group that has something to write, or a chunk, beside what is in flight; it commits behind that.
@@ -246,61 +139,14 @@ impl Target {
         }
     }
 
-    /// Waits until `completed` has something to return; for ever when nothing is in flight. Cancel safe.
-    pub async fn ended(&mut self) {
-        self.queue.ended().await;
-    }
-
     /// Returns what is committed now, in order. After a failure that is everything that was in flight.
     pub async fn completed(&mut self) -> Result<Vec<CompletedWork>, Error> {
         self.queue.completed(&mut self.writer).await
     }
 
-    /// Opens the transaction of a large source transaction. Until `commit_large` or `abort_large` no other method may write.
-    pub async fn begin_large(&mut self) -> Result<(), Error> {
-        self.large.begin(&mut self.writer).await
-    }
-
-    /// Sends one part of it to the server, when the one before has completed. After an error nothing of the transaction is left.
-    pub async fn submit_part(&mut self, part: Arc<Group>) -> Result<(), Error> {
-        self.large.submit(part, &mut self.writer, &mut self.queue).await
-    }
-
-    /// Waits for the part that is in flight. After an error nothing of the transaction is left.
-    pub async fn complete_part(&mut self) -> Result<(), Error> {
-        self.large.complete(&mut self.writer).await
-    }
-
-    /// Applies its last part and commits.
-    pub async fn commit_large(&mut self, last: Arc<Group>) -> Result<Seq, Error> {
-        self.large.commit(last, &mut self.writer, &mut self.queue).await
-    }
-
-    /// Rolls it back.
-    pub async fn abort_large(&mut self) -> Result<(), Error> {
-        self.large.abort(&mut self.writer, &mut self.queue).await
-    }
-
-    /// Finds out which tables take row events.
-    pub async fn find_row_event_tables(&mut self) -> Result<(), Error> {
-        self.writer.find_row_event_tables().await
-    }
-
-    /// The tables of which minimal images are enough; `None` if that did not change.
-    pub fn minimal_change(&mut self) -> Option<Vec<SchemaId>> {
-        self.writer.tables().minimal_change()
-    }
-
-    /// Minimal images that came must come again as whole ones.
-    #[must_use]
-    pub fn needs_whole_images(&self) -> bool {
-        self.writer.needs_whole_images()
-    }
-
-    /// Returns whether an index build is running during which nothing may be written.
-    #[must_use]
-    pub fn is_building_exclusively(&self) -> bool {
-        self.indexes.is_exclusive()
+    /// Returns whether the next item must wait: enough chunks are in flight, or an index build forbids writes.
+    pub(super) fn is_busy(&self) -> bool {
+        (self.queue.has_chunks() && !self.queue.has_room_for_chunk()) || self.indexes.is_exclusive()
     }
 
     /// Commits a finished index build and returns its table's copy row, or starts the next build. Nothing may be in flight.
@@ -316,74 +162,13 @@ impl Target {
         self.indexes.build_before(is_needed, &mut self.writer).await
     }
 
-    /// Commits that a table has its indexes.
-    pub(crate) async fn commit_build(&mut self, build: IndexBuild) -> Result<Option<CopyRow>, Error> {
-        build.commit(&mut self.writer).await
-    }
-
-    /// The schema change was on this target before it came to the source.
-    pub(crate) fn is_returning(&self, ddl: &Ddl) -> bool {
-        self.writer.is_returning(&ddl.origin)
-    }
-
-    /// Begins a schema change; `asks` as for `DdlRun::begin`.
-    pub(crate) async fn begin_ddl(&mut self, ddl: &Ddl, asks: Option<u64>, wanted: &Wanted) -> Result<DdlRun, Error> {
-        DdlRun::begin(ddl, asks, wanted, &mut self.writer).await
-    }
-
-    /// Commits that it is about to run.
-    pub(crate) async fn record_ddl_intent(&mut self, run: &mut DdlRun) -> Result<(), Error> {
-        run.record_intent(&mut self.writer).await
-    }
-
-    /// Commits that the target refused it, if it did.
-    pub(crate) async fn record_ddl_refusal(&mut self, run: &DdlRun) -> Result<(), Error> {
-        run.record_refusal(&mut self.writer).await
-    }
-
-    /// Commits that it is done.
-    pub(crate) async fn commit_ddl(&mut self, run: DdlRun, outcome: &DdlOutcome) -> Result<Seq, Error> {
-        run.commit(outcome, &mut self.writer).await
-    }
-
-    /// Commits that a schema change is skipped.
-    pub(crate) async fn skip_ddl(&mut self, ddl: &Ddl, wanted: &Wanted) -> Result<Seq, Error> {
-        run::skip(ddl, wanted, &mut self.writer).await
-    }
-
-    /// Drops triggers that somebody made on the job's tables, or fails because of them.
-    pub async fn check_triggers(&mut self) -> Result<(), Error> {
-        self.writer.check_triggers().await
-    }
-
-    /// Tells others that the owner is alive although it commits nothing.
-    pub async fn send_heartbeat(&mut self) -> Result<(), Error> {
-        self.writer.owner().send_heartbeat().await
-    }
-
     /// Keeps the connections alive; at least each 10 s, a large transaction being open or not. Those in flight look after themselves, and
     /// those that were idle for a while are closed.
     pub async fn ping(&mut self) -> Result<(), Error> {
-        if self.large.is_part_executed() {
-            self.large.complete(&mut self.writer).await?;
-        }
-        self.large.ping().await?;
+        self.large().ping().await?;
         self.writer.owner().control().ping().await?;
         self.writer.session().session().ping().await?;
         self.queue.close_idle(self.writer.owner()).await
-    }
-
-    /// Gives the job up so that another owner need not wait.
-    pub async fn release(mut self) -> Result<(), Error> {
-        let ending = self.indexes.end(self.writer.owner()).await;
-        self.queue.close().await;
-        self.writer.close().await.release(ending).await
-    }
-
-    /// Closes the connections and leaves the fence as it is.
-    pub async fn close(self) {
-        self.queue.close().await;
-        self.writer.close().await.close().await;
     }
 }
 
@@ -415,19 +200,19 @@ impl Sink for Target {
     }
 
     fn epoch(&self) -> Epoch {
-        self.epoch()
+        self.writer.epoch()
     }
 
     fn server_id(&self) -> &str {
-        self.server_uuid()
+        self.writer.server_uuid()
     }
 
     fn progress(&self) -> &Progress {
-        self.progress()
+        self.writer.committed().get()
     }
 
     fn conflicts(&self) -> u64 {
-        self.conflicts()
+        self.writer.committed().conflicts().last
     }
 
     fn deaths_before(&self) -> u32 {
@@ -435,7 +220,7 @@ impl Sink for Target {
     }
 
     async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, FlowError> {
-        Ok(self.record_source(source).await?)
+        Ok(self.writer.owner().record_source(source).await?)
     }
 
     async fn apply(
@@ -445,11 +230,11 @@ impl Sink for Target {
         report: &SinkReporter,
         stop: &CancellationToken,
     ) -> Result<StreamEnd, FlowError> {
-        let were_needed = self.needs_whole_images();
+        let were_needed = self.writer.tables().needs_whole_images();
         let ended = Applier::new(self, job, report).run(items, stop).await;
         self.writer.end_local_writes();
         match ended {
-            Err(error) if self.needs_whole_images() && !were_needed => {
+            Err(error) if self.writer.tables().needs_whole_images() && !were_needed => {
                 report.meter().large(None);
                 Ok(StreamEnd::WholeImagesNeeded(error))
             }
@@ -466,11 +251,14 @@ impl Sink for Target {
         Ok(self.ping().await?)
     }
 
-    async fn release(self) -> Result<(), FlowError> {
-        Ok(self.release().await?)
+    async fn release(mut self) -> Result<(), FlowError> {
+        let ending = self.indexes.end(self.writer.owner()).await;
+        self.queue.close().await;
+        Ok(self.writer.close().await.release(ending).await?)
     }
 
     async fn close(self) {
-        self.close().await;
+        self.queue.close().await;
+        self.writer.close().await.close().await;
     }
 }

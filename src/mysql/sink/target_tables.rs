@@ -73,7 +73,7 @@ impl TargetTable {
 
 /// The tables by their number in the stream.
 #[derive(Debug)]
-pub(crate) struct TargetTables {
+pub struct TargetTables {
     tables: Vec<Option<TargetTable>>,
     /// The same tables, for folding again what did not fit.
     folding: GroupTables,
@@ -176,7 +176,7 @@ impl TargetTables {
     }
 
     /// How rows are checked from now on, and what is done with those that do not fit.
-    pub(crate) fn set_policy(&mut self, policy: ConflictPolicy) {
+    pub fn set_policy(&mut self, policy: ConflictPolicy) {
         self.is_minimal_known &= self.policy == policy;
         // Minimal images that are on their way cannot be compared.
         self.needs_whole_images |= self.may_be_minimal && policy.check == RowCheck::Image;
@@ -279,7 +279,7 @@ impl TargetTables {
 
     /// The tables of which the key and the changed columns are enough; `None` if the source knows them already. There are none while rows are
     /// compared, or rows that do not fit are put in place: that takes whole rows.
-    pub(crate) fn minimal_change(&mut self) -> Option<Vec<SchemaId>> {
+    pub fn minimal_change(&mut self) -> Option<Vec<SchemaId>> {
         if std::mem::replace(&mut self.is_minimal_known, true) {
             return None;
         }
@@ -304,7 +304,7 @@ impl TargetTables {
     }
 
     /// Minimal images that came must come again as whole ones: they do not fit, or rows are to be compared from now on.
-    pub(crate) fn needs_whole_images(&self) -> bool {
+    pub fn needs_whole_images(&self) -> bool {
         self.needs_whole_images
     }
 

@@ -131,7 +131,7 @@ impl Caution {
 
 /// The connections, and what is in flight on them, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct CommitQueue {
+pub struct CommitQueue {
     idle: Vec<(ApplySession, Instant)>,
     in_flight: VecDeque<InFlight>,
     /// The oldest one when its task has ended and nobody has looked at it.
@@ -142,7 +142,7 @@ pub(crate) struct CommitQueue {
 
 impl CommitQueue {
     /// Nothing is in flight.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.in_flight.is_empty() && self.ended.is_none()
     }
 
@@ -158,7 +158,7 @@ impl CommitQueue {
     }
 
     /// Another group can be submitted now.
-    pub(crate) fn has_room(&self) -> bool {
+    pub fn has_room(&self) -> bool {
         self.in_flight.len() < GROUPS_MAX
     }
 
@@ -246,7 +246,7 @@ impl CommitQueue {
     }
 
     /// Waits until the oldest transaction has ended; for ever when none is in flight. Cancel safe.
-    pub(crate) async fn ended(&mut self) {
+    pub async fn ended(&mut self) {
         if self.ended.is_some() {
             return;
         }

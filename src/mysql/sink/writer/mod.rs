@@ -96,7 +96,7 @@ pub(crate) struct CommitFrame {
 
 /// The connection that writes one transaction at a time, and what is known of the job behind it.
 #[derive(Debug)]
-pub(crate) struct TransactionWriter {
+pub struct TransactionWriter {
     owner: Owner,
     session: ApplySession,
     tables: TargetTables,
@@ -169,18 +169,13 @@ impl TransactionWriter {
         self.owner.has_loop_guard() && origin.contains(self.server_uuid())
     }
 
-    /// Minimal images that came must come again as whole ones.
-    pub(crate) fn needs_whole_images(&self) -> bool {
-        self.tables.needs_whole_images()
-    }
-
     /// Sets the transactions that an operator skipped.
-    pub(crate) fn set_skips(&mut self, skips: Skips) {
+    pub fn set_skips(&mut self, skips: Skips) {
         self.progress.set_skips(skips);
     }
 
     /// The owner of the job.
-    pub(crate) fn owner(&mut self) -> &mut Owner {
+    pub fn owner(&mut self) -> &mut Owner {
         &mut self.owner
     }
 
@@ -195,7 +190,7 @@ impl TransactionWriter {
     }
 
     /// The tables of the job.
-    pub(crate) fn tables(&mut self) -> &mut TargetTables {
+    pub fn tables(&mut self) -> &mut TargetTables {
         &mut self.tables
     }
 
@@ -249,7 +244,7 @@ impl TransactionWriter {
     }
 
     /// Finds out which tables take row events.
-    pub(crate) async fn find_row_event_tables(&mut self) -> Result<(), Error> {
+    pub async fn find_row_event_tables(&mut self) -> Result<(), Error> {
         self.tables.find_row_event_tables(&mut self.owner, &mut self.session).await
     }
 
@@ -538,7 +533,7 @@ impl TransactionWriter {
     }
 
     /// Empties a table and its copy row in one transaction: its copy begins anew.
-    pub(crate) async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
+    pub async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
         let (meta, job) = (self.owner.meta().clone(), self.owner.job().clone());
         let source = self.progress.table(id)?.clone();
         let other = shared::other_owner(self.owner.control(), &meta, &job, &self.progress.get().tables, &source).await?;

@@ -18,9 +18,17 @@ use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::sink::writer::commit_queue::CommitQueue;
 use crate::mysql::sink::writer::replay::{ReplayedRows, RowConflicts, SourceTransaction, is_of_a_row};
 
-/// The large transaction that is open, if there is one.
+/// A large transaction on the writer's connection. It borrows a spare connection from the queue.
+#[derive(Debug)]
+pub struct MultipartTransaction<'a> {
+    state: &'a mut MultipartState,
+    writer: &'a mut TransactionWriter,
+    queue: &'a mut CommitQueue,
+}
+
+/// What lasts from one part to the next.
 #[derive(Debug, Default)]
-pub(crate) struct MultipartTransaction {
+pub(crate) struct MultipartState {
     conflicts: RowConflicts,
     in_flight: Option<PartInFlight>,
     /// Stands in for the writer's connection while that executes a part.
@@ -37,33 +45,32 @@ struct PartInFlight {
     has_events: bool,
 }
 
-impl MultipartTransaction {
+impl<'a> MultipartTransaction<'a> {
+    pub(crate) fn new(state: &'a mut MultipartState, writer: &'a mut TransactionWriter, queue: &'a mut CommitQueue) -> Self {
+        Self { state, writer, queue }
+    }
+
     /// Begins one. Until `commit` or `abort` the writer must not write anything else.
-    pub(crate) async fn begin(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
-        self.conflicts = RowConflicts::default();
-        self.is_begun = false;
-        writer.prepare_row_events().await
+    pub async fn begin(&mut self) -> Result<(), Error> {
+        self.state.conflicts = RowConflicts::default();
+        self.state.is_begun = false;
+        self.writer.prepare_row_events().await
     }
 
     /// Sends one part to the server, when the one before has completed. After an error nothing of the transaction is left.
-    pub(crate) async fn submit(
-        &mut self,
-        part: Arc<Group>,
-        writer: &mut TransactionWriter,
-        queue: &mut CommitQueue,
-    ) -> Result<(), Error> {
-        let limits = writer.session().limits();
-        let statements = writer.tables().statements(&part, 1, limits)?;
-        self.complete(writer).await?;
-        if !std::mem::replace(&mut self.is_begun, true) {
-            let next = writer.committed().after(&part);
-            writer.mark_front(&next).await?;
+    pub async fn submit(&mut self, part: Arc<Group>) -> Result<(), Error> {
+        let limits = self.writer.session().limits();
+        let statements = self.writer.tables().statements(&part, 1, limits)?;
+        self.complete().await?;
+        if !std::mem::replace(&mut self.state.is_begun, true) {
+            let next = self.writer.committed().after(&part);
+            self.writer.mark_front(&next).await?;
         }
-        let spare = match self.spare.take() {
+        let spare = match self.state.spare.take() {
             Some(spare) => spare,
-            None => queue.connection(writer.owner()).await?,
+            None => self.queue.connection(self.writer.owner()).await?,
         };
-        let mut session = writer.replace_session(spare);
+        let mut session = self.writer.replace_session(spare);
         let has_events = statements.iter().any(is_row_event);
         let task = tokio::spawn(async move {
             let outcome = match session.session().execute("SAVEPOINT part").await {
@@ -72,7 +79,7 @@ impl MultipartTransaction {
             };
             (session, outcome)
         });
-        self.in_flight = Some(PartInFlight {
+        self.state.in_flight = Some(PartInFlight {
             task: AbortOnDropHandle::new(task),
             part,
             has_events,
@@ -80,103 +87,96 @@ impl MultipartTransaction {
         Ok(())
     }
 
-    /// The part in flight is executed.
-    pub(crate) fn is_part_executed(&self) -> bool {
-        self.in_flight.as_ref().is_some_and(|part| part.task.is_finished())
-    }
-
     /// Waits for the part that is in flight. After an error nothing of the transaction is left.
-    pub(crate) async fn complete(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
-        let Some(PartInFlight { task, part, has_events }) = self.in_flight.take() else {
+    pub async fn complete(&mut self) -> Result<(), Error> {
+        let Some(PartInFlight { task, part, has_events }) = self.state.in_flight.take() else {
             return Ok(());
         };
         let (session, outcome) = joined(task.await);
-        self.spare = Some(writer.replace_session(session));
+        self.state.spare = Some(self.writer.replace_session(session));
         let outcome = match outcome {
-            Ok(()) => writer.check_local_writes(&part).await,
+            Ok(()) => self.writer.check_local_writes(&part).await,
             failed => failed,
         };
         match outcome {
             Ok(()) => Ok(()),
-            Err(failure) if !is_of_a_row(&failure) || writer.tables().ask_for_whole_images(&part) => {
-                Err(writer.undo(failure).await)
+            Err(failure) if !is_of_a_row(&failure) || self.writer.tables().ask_for_whole_images(&part) => {
+                Err(self.writer.undo(failure).await)
             }
-            Err(_) if has_events && !writer.is_paired() => self.apply_as_sql(&part, writer).await,
-            Err(_) => self.apply_row_by_row(&part, writer).await,
+            Err(_) if has_events && !self.writer.is_paired() => self.apply_as_sql(&part).await,
+            Err(_) => self.apply_row_by_row(&part).await,
         }
     }
 
     /// Applies its last part and commits.
-    pub(crate) async fn commit(
-        &mut self,
-        last: Arc<Group>,
-        writer: &mut TransactionWriter,
-        queue: &mut CommitQueue,
-    ) -> Result<Seq, Error> {
-        self.submit(Arc::clone(&last), writer, queue).await?;
-        self.complete(writer).await?;
-        let next = writer.committed().after(&last);
-        let conflicts = std::mem::take(&mut self.conflicts);
+    pub async fn commit(&mut self, last: Arc<Group>) -> Result<Seq, Error> {
+        self.submit(Arc::clone(&last)).await?;
+        self.complete().await?;
+        let next = self.writer.committed().after(&last);
+        let conflicts = std::mem::take(&mut self.state.conflicts);
         let gtid = gtid_of(&last);
         let transaction = SourceTransaction {
             gtid: &gtid,
             position: &last.position,
         };
-        let committed = writer.commit_decided(conflicts, transaction, next, last.commit_us).await;
-        self.end(queue);
+        let committed = self.writer.commit_decided(conflicts, transaction, next, last.commit_us).await;
+        self.end();
         match committed {
             Ok(seq) => Ok(seq),
-            Err(error) => Err(writer.undo(GroupFailure::Other(error)).await),
+            Err(error) => Err(self.writer.undo(GroupFailure::Other(error)).await),
         }
     }
 
     /// Rolls it back.
-    pub(crate) async fn abort(&mut self, writer: &mut TransactionWriter, queue: &mut CommitQueue) -> Result<(), Error> {
-        if let Some(PartInFlight { task, .. }) = self.in_flight.take() {
+    pub async fn abort(&mut self) -> Result<(), Error> {
+        if let Some(PartInFlight { task, .. }) = self.state.in_flight.take() {
             let (session, _) = joined(task.await);
-            self.spare = Some(writer.replace_session(session));
+            self.state.spare = Some(self.writer.replace_session(session));
         }
-        self.end(queue);
-        writer.session().rollback().await
+        self.end();
+        self.writer.session().rollback().await
     }
 
-    /// Keeps the connection alive that stands in for the writer's.
+    /// Completes a part that has been executed, and keeps the spare connection alive.
     pub(crate) async fn ping(&mut self) -> Result<(), Error> {
-        match &mut self.spare {
+        if self.state.in_flight.as_ref().is_some_and(|part| part.task.is_finished()) {
+            self.complete().await?;
+        }
+        match &mut self.state.spare {
             Some(spare) => spare.session().ping().await,
             None => Ok(()),
         }
     }
 
-    fn end(&mut self, queue: &mut CommitQueue) {
-        if let Some(spare) = self.spare.take() {
-            queue.give_back(spare);
+    fn end(&mut self) {
+        if let Some(spare) = self.state.spare.take() {
+            self.queue.give_back(spare);
         }
     }
 
     /// The server refused row events: it says what is wrong with the same rows as SQL.
-    async fn apply_as_sql(&mut self, part: &Group, writer: &mut TransactionWriter) -> Result<(), Error> {
-        writer.session().session().execute("ROLLBACK TO SAVEPOINT part").await?;
-        let limits = writer.session().limits();
-        let statements = writer.tables().sql_statements(part, limits)?;
-        match writer.session().execute(&statements).await {
+    async fn apply_as_sql(&mut self, part: &Group) -> Result<(), Error> {
+        self.writer.session().session().execute("ROLLBACK TO SAVEPOINT part").await?;
+        let limits = self.writer.session().limits();
+        let statements = self.writer.tables().sql_statements(part, limits)?;
+        match self.writer.session().execute(&statements).await {
             Ok(()) => {
-                writer.row_events_were_refused();
+                self.writer.row_events_were_refused();
                 Ok(())
             }
-            Err(failure) if is_of_a_row(&failure) => self.apply_row_by_row(part, writer).await,
-            Err(failure) => Err(writer.undo(failure).await),
+            Err(failure) if is_of_a_row(&failure) => self.apply_row_by_row(part).await,
+            Err(failure) => Err(self.writer.undo(failure).await),
         }
     }
 
-    async fn apply_row_by_row(&mut self, part: &Group, writer: &mut TransactionWriter) -> Result<(), Error> {
-        writer.session().session().execute("ROLLBACK TO SAVEPOINT part").await?;
+    async fn apply_row_by_row(&mut self, part: &Group) -> Result<(), Error> {
+        self.writer.session().session().execute("ROLLBACK TO SAVEPOINT part").await?;
         let gtid = gtid_of(part);
-        let mut conflicts = std::mem::take(&mut self.conflicts);
-        let outcome = writer.write_rows(ReplayedRows::OfStream(part), &mut conflicts).await;
+        let mut conflicts = std::mem::take(&mut self.state.conflicts);
+        let outcome = self.writer.write_rows(ReplayedRows::OfStream(part), &mut conflicts).await;
         let outcome = match outcome {
             Err(error) if conflicts.is_empty() => {
-                return Err(writer.undo(GroupFailure::Other(error)).await.in_transaction(&gtid));
+                return Err(self.writer.undo(GroupFailure::Other(error)).await.in_transaction(&gtid));
             }
             other => other,
         };
@@ -184,13 +184,13 @@ impl MultipartTransaction {
             gtid: &gtid,
             position: &part.position,
         };
-        match writer.decide(conflicts, transaction, outcome).await {
+        match self.writer.decide(conflicts, transaction, outcome).await {
             Ok(decided) => {
-                self.conflicts = decided;
+                self.state.conflicts = decided;
                 Ok(())
             }
             Err(error @ Error::RowMismatch { .. }) => Err(error),
-            Err(error) => Err(writer.undo(GroupFailure::Other(error)).await.in_transaction(&gtid)),
+            Err(error) => Err(self.writer.undo(GroupFailure::Other(error)).await.in_transaction(&gtid)),
         }
     }
 }
