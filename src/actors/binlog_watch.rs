@@ -113,6 +113,10 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
     }
 }
 
+fn is_transient(error: &Error) -> bool {
+    error.is_connection_gone() || error.disposition() == Disposition::Retry
+}
+
 struct WatchedJob {
     peer: PeerHandle,
     job: JobId,
@@ -224,9 +228,7 @@ impl WatchedJob {
                     continue;
                 }
                 Ok(false) => ("it is full".to_owned(), REFUSED_PAUSE),
-                Err(FlowError::Database(error)) if error.is_connection_gone() || error.disposition() == Disposition::Retry => {
-                    (error.to_string(), Duration::ZERO)
-                }
+                Err(error) if error.database_error().is_some_and(is_transient) => (error.to_string(), Duration::ZERO),
                 Err(error) => (error.to_string(), REFUSED_PAUSE),
             };
             self.set_fault(Some(fault));

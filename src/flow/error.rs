@@ -12,8 +12,8 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::NodeId;
 use crate::core::job::status::ErrorReport;
+use crate::core::ownership::fence::LostFence;
 use crate::flow::byte_channel::ChannelClosed;
-use crate::mysql;
 use crate::store::StoreError;
 use crate::transport::error::TransportError;
 use crate::wire::error::WireError;
@@ -24,19 +24,11 @@ pub const BUG_ADVICE: &str = "this is a bug or a mix of versions: report it with
 /// An error of a flow. What was not committed in the target is read again from the progress row.
 #[derive(Debug, Error)]
 pub enum FlowError {
-    /// A database failed.
+    /// A source or a target of any kind failed.
+    #[error("{}", .0.cause)]
+    Database(Box<DatabaseFailure>),
     #[error(transparent)]
-    Database(#[from] mysql::error::Error),
-    /// A target that is no MySQL failed, in the words of its sink.
-    #[error("{}: {}", .fault.object, .fault.found)]
-    Target {
-        /// What failed, and what an operator can do.
-        fault: Box<Fault>,
-        /// What the task must do.
-        disposition: Disposition,
-        /// A login or a right is refused, which may end without a change of the job.
-        is_denied: bool,
-    },
+    FenceLost(#[from] LostFence),
     /// The connection between the peers failed; the stream is gone.
     #[error(transparent)]
     Link(#[from] TransportError),
@@ -124,6 +116,18 @@ pub enum FlowError {
     },
 }
 
+/// What the flow needs to know about an error of a source or a target. Each kind of database converts its own errors to this.
+#[derive(Debug)]
+pub struct DatabaseFailure {
+    pub code: ErrorCode,
+    pub fix: String,
+    pub disposition: Disposition,
+    /// The server refuses access, which can be fixed there without a change of the job.
+    pub is_denied: bool,
+    /// The original error, which provides the text.
+    pub cause: Box<dyn std::error::Error + Send + Sync>,
+}
+
 impl From<Fault> for FlowError {
     fn from(fault: Fault) -> Self {
         Self::Refused(fault.into())
@@ -149,6 +153,15 @@ impl FlowError {
         }
     }
 
+    /// Returns the original error of a database if it has the type `E`.
+    #[must_use]
+    pub fn database_error<E: std::error::Error + 'static>(&self) -> Option<&E> {
+        match self {
+            Self::Database(failure) => failure.cause.downcast_ref(),
+            _ => None,
+        }
+    }
+
     /// Returns the error as it applies to this job. A job that has run before retries until a login, a privilege or a read-only
     /// server is fixed. One that has not (`has_run` is false) fails.
     #[must_use]
@@ -164,8 +177,7 @@ impl FlowError {
     pub fn is_fixable_on_server(&self) -> bool {
         let all = |faults: &[Fault]| faults.iter().all(|fault| fault.code.is_fixable_on_server());
         match self {
-            Self::Database(error) => error.code().is_fixable_on_server(),
-            Self::Target { is_denied, .. } => *is_denied,
+            Self::Database(failure) => failure.is_denied,
             Self::Refused(faults) => all(&faults.0),
             Self::Reported { report, .. } if report.faults.is_empty() => report.code.is_fixable_on_server(),
             Self::Reported { report, .. } => all(&report.faults),
@@ -180,8 +192,8 @@ impl FlowError {
             Self::FirstStart(_) => Disposition::Fatal,
             // Another peer may have the access that this one lacks, and each retry reads the secret again.
             error if error.is_fixable_on_server() => Disposition::Replace,
-            Self::Database(error) => error.disposition(),
-            Self::Target { disposition, .. } => *disposition,
+            Self::Database(failure) => failure.disposition,
+            Self::FenceLost(_) => Disposition::Superseded,
             Self::Link(error) => error.disposition(),
             Self::Wire(error) => error.disposition(),
             Self::Reported { report, .. } => report.class,
@@ -200,8 +212,8 @@ impl FlowError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::FirstStart(error) => error.code(),
-            Self::Database(error) => error.code(),
-            Self::Target { fault, .. } => fault.code,
+            Self::Database(failure) => failure.code,
+            Self::FenceLost(_) => ErrorCode::FenceLost,
             Self::Link(error) => error.fault().code,
             Self::Reported { report, .. } => report.code,
             Self::Refused(faults) => faults.0.first().map_or(ErrorCode::OutOfOrder, |fault| fault.code),
@@ -224,10 +236,10 @@ impl FlowError {
     pub fn fix(&self) -> String {
         match self {
             Self::FirstStart(error) => error.fix(),
-            Self::Database(error) => error.fix(),
+            Self::Database(failure) => failure.fix.clone(),
             Self::Reported { report, .. } => report.fix.clone(),
             Self::Refused(faults) => joined(faults, |fault| fault.fix.clone()),
-            Self::Target { fault, .. } => fault.fix.clone(),
+            Self::FenceLost(_) => LostFence::FIX.into(),
             Self::Link(error) => error.fault().fix,
             Self::Silent { .. } | Self::Ended { .. } | Self::StageEnded(_) | Self::StopTimedOut { .. } => {
                 "No action needed: it will be retried. Check the network between the two peers if this persists.".into()

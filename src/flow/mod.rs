@@ -3,5 +3,6 @@
 pub mod byte_channel;
 pub mod error;
 pub(crate) mod join;
+pub(crate) mod patterns;
 pub mod sink;
 pub mod source;

@@ -13,7 +13,7 @@ use crate::core::kafka::hanging::HangingTransaction;
 use crate::core::kafka::meta::DamagedMeta;
 use crate::core::size::show_time;
 use crate::core::table::schema::TableName;
-use crate::flow::error::{BUG_ADVICE, FlowError};
+use crate::flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use crate::kafka::client::error::ClientError;
 use crate::mysql;
 
@@ -232,11 +232,16 @@ impl From<KafkaError> for FlowError {
     fn from(error: KafkaError) -> Self {
         match error {
             KafkaError::Common(error) => error.into(),
-            error => Self::Target {
-                fault: Box::new(error.fault()),
-                disposition: error.disposition(),
-                is_denied: error.is_denied(),
-            },
+            error => {
+                let fault = error.fault();
+                Self::Database(Box::new(DatabaseFailure {
+                    cause: format!("{}: {}", fault.object, fault.found).into(),
+                    code: fault.code,
+                    fix: fault.fix,
+                    disposition: error.disposition(),
+                    is_denied: error.is_denied(),
+                }))
+            }
         }
     }
 }

@@ -15,7 +15,9 @@ use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::Epoch;
+use crate::core::ownership::fence::LostFence;
 use crate::core::table::schema::TableName;
+use crate::flow::error::{DatabaseFailure, FlowError};
 
 /// An error of one database.
 #[derive(Debug, Error)]
@@ -115,7 +117,7 @@ pub enum Error {
         expected: String,
     },
     /// The fence row names a newer epoch: somebody else owns the job. Nothing was committed.
-    #[error("epoch {held} of the fence is over, found {found:?}")]
+    #[error("{}", LostFence { held: *.held, found: *.found })]
     FenceLost {
         /// The epoch this task held.
         held: Epoch,
@@ -482,6 +484,18 @@ impl Error {
             other => (other.to_string(), String::new()),
         };
         Fault::new(self.code(), object, found, expected, self.fix())
+    }
+}
+
+impl From<Error> for FlowError {
+    fn from(error: Error) -> Self {
+        Self::Database(Box::new(DatabaseFailure {
+            code: error.code(),
+            fix: error.fix(),
+            disposition: error.disposition(),
+            is_denied: error.code().is_fixable_on_server(),
+            cause: Box::new(error),
+        }))
     }
 }
 

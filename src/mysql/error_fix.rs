@@ -4,6 +4,7 @@
 
 use crate::core::apply::conflict::ConflictKind;
 use crate::core::disposition::Disposition;
+use crate::core::ownership::fence::LostFence;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::{Error, REGISTER};
 use crate::mysql::quote;
@@ -38,7 +39,7 @@ impl Error {
             }
             Self::UnprovenServer { certificate, secret, .. } => prove_fix(certificate.as_deref(), secret.as_deref()),
             Self::Unexpected { .. } | Self::BadRow { .. } => "this is a bug or an unsupported server: report it with the version of the server".into(),
-            Self::FenceLost { .. } => "No action needed: another peer owns the task.".into(),
+            Self::FenceLost { .. } => LostFence::FIX.into(),
             Self::FencedOut { .. } => {
                 "No action needed: this peer learns of the stop when it reaches the others. If all peers know of it and `peer resume` does not start the job, run `peer stop JOB --fence` and `peer resume JOB` once more."
                     .into()

@@ -19,7 +19,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("transport", "core wire config telemetry transport"),
     ("store", "core wire config telemetry store"),
     ("gossip", "core wire config telemetry transport gossip"),
-    ("flow", "core wire config telemetry mysql transport store gossip flow"),
+    ("flow", "core wire config telemetry transport store gossip flow"),
     (
         "actors",
         "core wire config telemetry mysql transport store gossip flow kafka actors",
@@ -190,15 +190,6 @@ fn no_layer_reaches_up() {
             .collect()
     });
     assert_clean("a layer imports only itself and the layers below it", &breaches);
-}
-
-#[test]
-fn the_flow_knows_no_kind_of_sink() {
-    let breaches = breaches_in(&sources(), |source, line| {
-        let is_named = source.folder() == "flow" && line.contains("mysql::sink");
-        is_named.then(|| "`mysql::sink`".to_owned()).into_iter().collect()
-    });
-    assert_clean("`flow::sink` is all that the flow knows of sinks", &breaches);
 }
 
 #[test]
@@ -424,11 +415,7 @@ fn imports_between_siblings() -> FolderImports {
             let Some(depth) = own.iter().zip(&other).position(|(a, b)| a != b) else {
                 continue;
             };
-            let (mut from, to) = (own[..=depth].join("/"), other[..=depth].join("/"));
-            // Outside `mysql`, its sink is a layer of its own that stands above the flow.
-            if depth == 0 && source.path.starts_with("mysql/sink/") {
-                from = "mysql/sink".to_owned();
-            }
+            let (from, to) = (own[..=depth].join("/"), other[..=depth].join("/"));
             if root.join(&from).is_dir() && root.join(&to).is_dir() {
                 let import = format!("src/{} imports `{}`", source.path, other.join("::"));
                 imports.entry(from).or_default().entry(to).or_insert(import);

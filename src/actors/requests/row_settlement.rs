@@ -18,6 +18,7 @@ use crate::core::table::schema::TableSchema;
 use crate::core::verify::question::{KEYS_MAX, RowsAnswer, RowsQuestion};
 use crate::core::verify::report::Repair;
 use crate::flow::error::FlowError;
+use crate::mysql::error::Error;
 use crate::mysql::verify::comparison::{AskSource, RowIdentity, RowOutcome, SettleRows, WrongRow, rows_of};
 use crate::mysql::verify::row_repair::{RepairSql, RowRepair};
 
@@ -146,7 +147,7 @@ impl RepairWriter<'_> {
                 Ok(Tried::CopiedAgain) => return Ok(()),
                 Ok(Tried::Changed) => None,
                 Err(error) if error.disposition() == Disposition::Superseded => return Err(error),
-                Err(FlowError::Database(error)) if error.is_connection_gone() => return Err(error.into()),
+                Err(error) if error.database_error().is_some_and(Error::is_connection_gone) => return Err(error),
                 // It still differs, and the others may be repaired.
                 Err(error) => Some(error),
             };

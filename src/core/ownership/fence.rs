@@ -7,6 +7,19 @@ use std::time::Duration;
 
 use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
 
+/// The fence has a newer epoch than the one that a task held, so another peer owns the job. Nothing was committed.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("epoch {held} of the fence is over, found {found:?}")]
+pub struct LostFence {
+    pub held: Epoch,
+    /// `None` if the fence is gone because the job was purged.
+    pub found: Option<Epoch>,
+}
+
+impl LostFence {
+    pub const FIX: &str = "No action needed: another peer owns the task.";
+}
+
 /// Who asks for the fence.
 #[derive(Clone, Debug)]
 pub struct AcquireRequest {

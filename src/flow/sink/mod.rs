@@ -6,6 +6,7 @@
 
 pub(crate) mod live_limits;
 pub mod meter;
+pub(crate) mod prerequisites;
 pub mod receiver;
 pub(crate) mod series;
 pub(crate) mod source_choice;

@@ -15,12 +15,12 @@ use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::progress::Progress;
 use crate::flow::byte_channel::channel;
 use crate::flow::error::FlowError;
+use crate::flow::patterns::compile_patterns;
 use crate::flow::sink::live_limits::LiveLimits;
 use crate::flow::sink::meter::SinkMeter;
 use crate::flow::sink::receiver::{self, ReceiverArgs};
 use crate::flow::sink::task::{SinkArgs, SourcePeer};
 use crate::flow::sink::{ApplyJob, Sink, SinkReporter, StreamEnd};
-use crate::mysql::source::schema::tables;
 use crate::transport::stream::Stream;
 use crate::wire::json::Json;
 use crate::wire::message::{StreamKind, Subscribe};
@@ -54,7 +54,7 @@ pub(crate) async fn run<S: Sink>(
     // What changes after this look is passed on over the stream.
     let mut live = args.live.clone();
     let asked = live.borrow_and_update().clone();
-    tables::compile_patterns(&asked.selection).await?;
+    compile_patterns(&asked.selection).await?;
     let scope = asked.scope();
     // A target without progress takes the requested scope.
     let recorded = sink.progress().scope.as_deref().filter(|_| !sink.progress().is_fresh());

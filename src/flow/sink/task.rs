@@ -22,11 +22,13 @@ use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
 use crate::core::ownership::crash_backoff::hold_after;
-use crate::core::ownership::fence::AcquireRequest;
+use crate::core::ownership::fence::{AcquireRequest, LostFence};
 use crate::core::ownership::nomination::PROTECTION;
 use crate::flow::byte_channel::ChannelClosed;
 use crate::flow::error::FlowError;
+use crate::flow::patterns::compile_patterns;
 use crate::flow::sink::meter::SinkMeter;
+use crate::flow::sink::prerequisites;
 use crate::flow::sink::series::task_label;
 use crate::flow::sink::source_choice::SourceChoice;
 use crate::flow::sink::source_reachability::SourceReachability;
@@ -34,9 +36,6 @@ use crate::flow::sink::subscription::{self, SubscriptionEnd};
 use crate::flow::sink::verify_feed::VerifyFeed;
 use crate::flow::sink::window_budget::WindowBudget;
 use crate::flow::sink::{OwnershipStore, Sink};
-use crate::mysql;
-use crate::mysql::source::schema::tables;
-use crate::mysql::stages::prerequisites;
 use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
 
@@ -197,7 +196,7 @@ async fn prepared<S: Sink>(
     meter: &Arc<SinkMeter>,
     stop: &CancellationToken,
 ) -> Result<(), FlowError> {
-    tables::compile_patterns(&args.spec.selection).await?;
+    compile_patterns(&args.spec.selection).await?;
     tokio::select! {
         () = stop.cancelled() => return Ok(()),
         checked = prerequisites::of_new_job::<S>(args, target) => checked.map_err(|error| error.judged(was_owned(args)))?,
@@ -264,9 +263,7 @@ async fn own<S: Sink>(
         meter.conflicts(sink.conflicts());
         match error.disposition() {
             Disposition::Superseded => sink.close().await,
-            Disposition::Retry
-                if matches!(error, FlowError::Database(_) | FlowError::Target { .. }) && idle < ACQUIRES_IDLE_MAX =>
-            {
+            Disposition::Retry if matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
                 warn!(job = %args.job, epoch = epoch.0, %error, "target failed, taking it over again");
                 meter.stuck(None, format!("the target failed: {error}"));
                 sink.close().await;
@@ -324,7 +321,7 @@ async fn expect_fence<S: Sink>(args: &SinkArgs, target: &S::Spec, held: Epoch) -
     let fence = S::ownership(target).inspect(&args.job).await.map_err(Into::into)?;
     match fence.map(|fence| fence.epoch) {
         Some(found) if found == held => Ok(()),
-        found => Err(mysql::error::Error::FenceLost { held, found }.into()),
+        found => Err(LostFence { held, found }.into()),
     }
 }
 

@@ -5,8 +5,16 @@
 use tokio::sync::watch;
 
 use crate::core::stream::gtid_set::GtidSet;
-use crate::mysql::source::binlog::heartbeat::SourceHeartbeat;
 use crate::wire::message::SourceToSink;
+
+/// One answer of the source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceHeartbeat {
+    /// Everything it has executed.
+    pub executed: GtidSet,
+    /// Its clock, microseconds since the epoch.
+    pub source_now_us: u64,
+}
 
 /// The sender's end of the heartbeat.
 #[derive(Clone, Debug)]

@@ -5,6 +5,7 @@
 //! them all applied, however long the queue is. While the sender waits for anything it sends an empty batch each second, so that the sink can
 //! tell a slow link from a dead one. It does not retry: the sink opens a new stream after a failure.
 
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
@@ -24,7 +25,6 @@ use crate::flow::source::heartbeat::LatestHeartbeat;
 use crate::flow::source::inbox::{Inbox, Piece};
 use crate::flow::source::sender_meter::{SendObstacle, SenderMeter};
 use crate::flow::source::series::SenderSeries;
-use crate::mysql::stages::minimal_cut::MinimalTables;
 use crate::transport::rate_limit::{RateLimit, SendPermit};
 use crate::transport::stream::{FrameReceiver, FrameSender};
 use crate::wire::batch::{BatchEncoder, encode_batch, item_bytes};
@@ -42,6 +42,9 @@ const BATCHES_PER_SECOND: u64 = 20;
 
 /// No batch is cut smaller than this for the sake of the rate: smaller ones do not compress.
 const BATCH_BYTES_MIN: u64 = 4096;
+
+/// Tables of which the sink wants minimal images.
+pub type MinimalTables = HashSet<SchemaId>;
 
 /// What the stages of the source task hand to the sender, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -607,12 +607,13 @@ impl<'a> Applier<'a> {
             statement: ddl.excerpt(),
             reason,
         };
-        match self.run_schema_change(ddl, Some(self.job.restarts)).await {
-            Err(FlowError::Database(Error::DdlWaits { .. })) => Err(refused(reason).into()),
-            Err(FlowError::Database(Error::DdlFailed { reason: answer, .. })) => {
+        let outcome = self.run_schema_change(ddl, Some(self.job.restarts)).await;
+        match outcome.as_ref().err().and_then(FlowError::database_error) {
+            Some(Error::DdlWaits { .. }) => Err(refused(reason).into()),
+            Some(Error::DdlFailed { reason: answer, .. }) => {
                 Err(refused(format!("{reason}, and the target answers {answer}")).into())
             }
-            outcome => outcome,
+            _ => outcome,
         }
     }
 

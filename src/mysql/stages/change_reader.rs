@@ -28,7 +28,7 @@ pub enum SourceError {
 
 impl From<SourceError> for FlowError {
     fn from(SourceError::MySql(error): SourceError) -> Self {
-        Self::Database(error)
+        error.into()
     }
 }
 

@@ -3,7 +3,7 @@
 //! Part of `mysql::stages::merge_stage`, behind the projector: the last thing that happens to a change before it is sent. What a cut change holds
 //! is `core::row::minimal_image`. The sink's wish may change at any time: whole and cut changes of a table may follow each other.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use tokio::sync::watch;
 
@@ -11,11 +11,9 @@ use crate::core::row::change::Change;
 use crate::core::row::minimal_image::MinimalImages;
 use crate::core::stream::item::Item;
 use crate::core::table::schema::{SchemaId, TableSchema};
+use crate::flow::source::sender::MinimalTables;
 use crate::mysql::error::Error;
 use crate::mysql::stages::source_start::schema_id;
-
-/// Tables of which the sink wants minimal images.
-pub type MinimalTables = HashSet<SchemaId>;
 
 /// The tables that can be cut, and the sink's wish.
 #[derive(Debug)]

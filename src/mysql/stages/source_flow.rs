@@ -25,20 +25,20 @@ use crate::core::stream::progress::Progress;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::flow::byte_channel::{ByteSender, channel};
 use crate::flow::error::FlowError;
-use crate::flow::source::heartbeat::LatestHeartbeat;
-use crate::flow::source::sender::{self, Outgoing, SenderArgs};
+use crate::flow::patterns::compile_patterns;
+use crate::flow::source::heartbeat::{LatestHeartbeat, SourceHeartbeat};
+use crate::flow::source::sender::{self, MinimalTables, Outgoing, SenderArgs};
 use crate::flow::source::sender_meter::SenderMeter;
 use crate::flow::source::series::{CopySeries, ReaderSeries, SenderWaitSeries};
-use crate::mysql::source::binlog::heartbeat::{self, SourceHeartbeat};
+use crate::mysql::source::binlog::heartbeat;
 use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope, Wanted};
 use crate::mysql::source::chunks::chunk_reader::check_server;
 use crate::mysql::source::replica_set::ReplicaSet;
-use crate::mysql::source::schema::tables;
 use crate::mysql::source::session;
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
 use crate::mysql::stages::merge_stage::{self, MergeArgs, MergeView};
 use crate::mysql::stages::merger::Merger;
-use crate::mysql::stages::minimal_cut::{MinimalCut, MinimalTables};
+use crate::mysql::stages::minimal_cut::MinimalCut;
 use crate::mysql::stages::prerequisites;
 use crate::mysql::stages::projector::Projector;
 use crate::mysql::stages::pump::Pump;
@@ -279,7 +279,7 @@ impl SourceStages {
     }
 
     async fn read(self, progress: Progress, view: watch::Sender<MergeView>) -> Result<Infallible, FlowError> {
-        tables::compile_patterns(&self.spec.selection).await?;
+        compile_patterns(&self.spec.selection).await?;
         let endpoint = &self.spec.source.endpoint;
         let mut session = session::connect(endpoint).await?;
         if progress.is_fresh() {

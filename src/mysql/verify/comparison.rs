@@ -30,6 +30,7 @@ use crate::core::verify::report::{ColumnDifference, NamedDifference, Repair, Tab
 use crate::core::verify::suspects::{DifferenceKind, RowDifference, Suspects};
 use crate::flow::error::FlowError;
 use crate::flow::sink::verify_feed::Applied;
+use crate::mysql::error::Error;
 use crate::mysql::source::chunks::key_literal;
 use crate::mysql::verify::digester_pool::{DigesterPool, LentDigester};
 
@@ -180,11 +181,11 @@ pub(crate) async fn run(args: VerifyArgs) -> Result<(), FlowError> {
             }),
             // The other tables can still be compared.
             Err(error) if error.disposition() == Disposition::Fatal => {
-                let failure = match &error {
-                    FlowError::Database(error) if error.server_code().is_some_and(|code| DEFINITION_GONE.contains(&code)) => {
+                let failure = match error.database_error().and_then(Error::server_code) {
+                    Some(code) if DEFINITION_GONE.contains(&code) => {
                         format!("it was altered or dropped meanwhile, compare it again ({error})")
                     }
-                    error => error.to_string(),
+                    _ => error.to_string(),
                 };
                 comparison.note(|result| result.failure = Some(failure));
             }

@@ -264,12 +264,15 @@ fn table_of(tables: &GroupTables, id: SchemaId) -> Result<&GroupTable, Error> {
 
 /// What is not the server's fault, such as a full disk, lets the stream begin again.
 fn as_target_error(error: FlowError) -> Error {
-    match error {
-        FlowError::Database(error) => error,
-        other => Error::Lost {
-            address: "the binlog of the target".into(),
-            reason: other.to_string(),
-        },
+    let reason = error.to_string();
+    if let FlowError::Database(failure) = error
+        && let Ok(error) = failure.cause.downcast()
+    {
+        return *error;
+    }
+    Error::Lost {
+        address: "the binlog of the target".into(),
+        reason,
     }
 }
 

@@ -9,21 +9,13 @@ use tokio::time::MissedTickBehavior;
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::stream::gtid_set::GtidSet;
+use crate::flow::source::heartbeat::SourceHeartbeat;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::session;
 
 /// Time between two questions.
 const EVERY: Duration = Duration::from_secs(1);
-
-/// One answer of the source.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SourceHeartbeat {
-    /// Everything it has executed.
-    pub executed: GtidSet,
-    /// Its clock, microseconds since the epoch.
-    pub source_now_us: u64,
-}
 
 /// Asks until nobody listens any more. A server that does not answer is an error, which the stream would notice later only.
 ///

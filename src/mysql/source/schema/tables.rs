@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::scope::selection::{self, Chosen, SYSTEM_SCHEMAS, Selection, choose, choose_one};
+use crate::core::scope::selection::{self, Chosen, SYSTEM_SCHEMAS, choose, choose_one};
 use crate::core::scope::table_map::map_of;
 use crate::core::table::schema::{TableName, TableSchema};
+use crate::flow::patterns::compile_patterns;
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::MARKS;
 use crate::mysql::quote;
@@ -18,25 +19,12 @@ use crate::mysql::session::Session;
 use crate::mysql::source::schema::cascades;
 use crate::mysql::source::schema::inspect;
 
-/// Compiles the patterns of a job away from the threads that everything else runs on; whatever asks them later finds it done.
-///
-/// # Errors
-/// `Unsuitable` names what is wrong with them.
-pub(crate) async fn compile_patterns(selection: &Selection) -> Result<(), Error> {
-    // The clone shares what is compiled.
-    let selection = selection.clone();
-    let compiled = tokio::task::spawn_blocking(move || selection.compile()).await;
-    compiled
-        .expect("compiling does not panic, and nobody cancels it")
-        .map_err(first)
-}
-
 /// The tables a job chooses, by name. Asks the server only for jobs that do not name them all.
 ///
 /// # Errors
 /// The query failed; what is wrong with the choice itself is the inner result.
 pub(crate) async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Chosen>, Faults>, Error> {
-    compile_patterns(&spec.selection).await?;
+    compile_patterns(&spec.selection).await.map_err(Error::unsuitable)?;
     let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
     let found = if is_exact { Vec::new() } else { candidates(session).await? };
     let protected = ProtectedSchemas::of_job(spec.sink.meta_schema());

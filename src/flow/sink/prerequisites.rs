@@ -1,0 +1,103 @@
+//! Refuses a job that its databases cannot carry, with every fault that can be seen at once and before anything is written.
+//!
+//! `flow::sink::task` calls this before it takes the target over. The sink examines the target, and the peer that would run the source
+//! task examines the source.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tracing::debug;
+
+use crate::core::check::finding::{Finding, Severity, faults};
+use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Faults;
+use crate::core::job::spec::JobSpec;
+use crate::core::job::status::ErrorReport;
+use crate::flow::error::FlowError;
+use crate::flow::sink::task::{SinkArgs, SourcePeer};
+use crate::flow::sink::{OwnershipStore, Sink};
+use crate::wire::json::Json;
+use crate::wire::message::{Request, Response};
+
+/// How long the source's peer may take to look at its side. Guess: some hundred tables, one query after the other.
+const EXAMINE_LIMIT: Duration = Duration::from_secs(30);
+
+/// Checks both sides of a job. If the target does not know the job yet, the source is checked first, so that a refused job leaves
+/// nothing on the target, not even peer's own schema.
+///
+/// # Errors
+/// `Refused` with all faults of the target, or what the source's peer reported.
+pub(crate) async fn of_new_job<S: Sink>(args: &SinkArgs, target: &S::Spec) -> Result<(), FlowError> {
+    refuse_circular(args).await?;
+    refuse(&S::examine(target, &args.spec).await?, Severity::Fail)?;
+    let fence = S::ownership(target).inspect(&args.job).await;
+    if fence.map_err(Into::into)?.is_some() {
+        return Ok(());
+    }
+    let Ok(peer) = (args.choose_source)(&[]) else {
+        return Ok(());
+    };
+    let reported = timeout(EXAMINE_LIMIT, ask(args, &peer)).await;
+    match reported {
+        Ok(Ok(Some(report))) if report.class == Disposition::Fatal || report.code.is_fixable_on_server() => {
+            Err(FlowError::Reported {
+                peer: peer.id,
+                report: Box::new(report),
+            })
+        }
+        // Whatever else is wrong shows when the source is subscribed to, and is tried again there.
+        other => {
+            debug!(job = %args.job, peer = %peer.name, ?other, "source was looked at");
+            Ok(())
+        }
+    }
+}
+
+/// Refuses a job whose rows another job would replicate back. This runs on its own thread, because it compiles the patterns of
+/// all such jobs.
+async fn refuse_circular(args: &SinkArgs) -> Result<(), FlowError> {
+    let (rivals, spec) = (args.rivals.clone(), args.spec.clone());
+    let judged = tokio::task::spawn_blocking(move || rivals.refusal(&spec)).await;
+    match judged.expect("comparing names does not panic, and nobody cancels it") {
+        Some(finding) => Err(FlowError::Refused(Faults(vec![finding.fault()]))),
+        None => Ok(()),
+    }
+}
+
+async fn ask(args: &SinkArgs, peer: &SourcePeer) -> Result<Option<ErrorReport>, FlowError> {
+    let spec = Json::new(args.spec.clone());
+    let question = Request::ExamineSource { spec };
+    Ok(match args.endpoint.ask(peer.addr, &question).await? {
+        Response::Examined { report } => report.into_inner(),
+        // The other peer's version does not know this request.
+        _ => None,
+    })
+}
+
+/// Turns a privilege error of the target into a list of all missing privileges. Since a statement did fail, the list includes
+/// those that are otherwise only a warning.
+pub(crate) async fn with_missing_rights<S: Sink>(error: FlowError, target: &S::Spec, spec: &JobSpec) -> FlowError {
+    let (error, has_run) = match error {
+        FlowError::FirstStart(error) => (*error, false),
+        other => (other, true),
+    };
+    if !matches!(&error, FlowError::Database(failure) if failure.code == ErrorCode::MissingPrivilege) {
+        return error.judged(has_run);
+    }
+    let examined = S::examine(target, spec).await;
+    match examined.and_then(|findings| refuse(&findings, Severity::Warn)) {
+        Err(FlowError::Refused(faults)) => FlowError::Refused(faults),
+        _ => error,
+    }
+    .judged(has_run)
+}
+
+/// Fails with all findings of severity `least` or worse.
+pub(crate) fn refuse(findings: &[Finding], least: Severity) -> Result<(), FlowError> {
+    let faults = faults(findings, least);
+    if faults.is_empty() {
+        return Ok(());
+    }
+    Err(FlowError::Refused(faults))
+}
