@@ -4,6 +4,7 @@
 //! everything down in the opposite order. Holds no decision.
 
 mod certificate;
+mod components;
 pub(crate) mod flags;
 pub(crate) mod joining;
 mod key_file;
@@ -20,15 +21,15 @@ use std::time::{Duration, SystemTime};
 use nix::sys::resource::{Resource, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use crate::actors::ports::{Clock, Ports};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::config::cluster::Config;
+use crate::core::supervision::PeerStage;
 use crate::gossip::keys::Leaving;
 use crate::mysql::credentials;
+use crate::node::components::LoopGroup;
 use crate::node::flags::NodeFlags;
 use crate::node::parts::{Listeners, Parts};
 use crate::store::run_file::RunFile;
@@ -71,7 +72,7 @@ const LISTENERS_TIME_MAX: Duration = Duration::from_secs(3);
 /// Runs a peer until it is asked to leave.
 ///
 /// # Errors
-/// Everything that keeps it from starting, and a core part that died while it ran.
+/// Everything that keeps it from starting, and a component that failed for good while it ran.
 pub(crate) fn run(options: NodeOptions) -> Result<(), CommandError> {
     start_log(options.flags.log)?;
     std::panic::set_hook(Box::new(log_panic));
@@ -146,9 +147,9 @@ async fn run_config(config: Config, options: &NodeOptions) -> Result<(), Command
         let joined = joining::await_member(parts.me.endpoint(), &config.seeds).await;
         joined.map_err(|error| CommandError::failed(error.fault()))?;
     }
-    let (stop, served) = (CancellationToken::new(), TaskTracker::new());
     let run_file = listeners.run_file(&parts);
-    listeners.serve(&parts, &config, metrics, &stop, &served).await?;
+    let served = listeners.serve(&parts, &config, metrics)?;
+    parts.supervisor.enter(PeerStage::Serving).await;
     write_run_file(&config, &run_file)?;
     match options.flags.log {
         LogFormat::Json => info!(peer = %config.name, address = %run_file.peer, "ready"),
@@ -161,6 +162,7 @@ async fn run_config(config: Config, options: &NodeOptions) -> Result<(), Command
     systemd::notify(systemd::READY);
     let outcome = wait_for_end(&parts).await;
     systemd::notify(systemd::STOPPING);
+    parts.supervisor.enter(PeerStage::HandingOver).await;
     let leaving = match &outcome {
         Ok(End::Restart) => Leaving::Restart,
         Ok(End::HandOver(limit, leaving)) => {
@@ -169,7 +171,7 @@ async fn run_config(config: Config, options: &NodeOptions) -> Result<(), Command
         }
         Err(_) => parts.leaving_unasked(),
     };
-    leave(parts, &config, stop, served, leaving).await;
+    leave(parts, &config, served, leaving).await;
     outcome.map(drop)
 }
 
@@ -187,7 +189,7 @@ enum End {
     Restart,
 }
 
-/// Waits for SIGTERM, SIGINT or `leave`, for its revocation, or for the root actor to die.
+/// Waits for SIGTERM, SIGINT or `leave`, for its revocation, or for a component to fail for good.
 async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
     let failed = |error: std::io::Error| CommandError::local("signals", &error.to_string(), "signal handlers", "report this");
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
@@ -201,8 +203,9 @@ async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
         },
         // Else it would go on alone with the jobs whose two databases it reaches.
         () = parts.me.endpoint().revocations().shut_out() => return Err(CommandError::failed(own_revocation())),
-        () = parts.root_ended() => {
-            return Err(CommandError::local("peer", "a core part ended, see the log", "a peer that runs", "start it again; its state is on disk"));
+        component = parts.supervisor.failure() => {
+            let found = format!("the component `{component}` failed; see the log");
+            return Err(CommandError::local("peer", &found, "a peer that runs", "start it again; its state is on disk"));
         }
     };
     info!("asked to leave");
@@ -219,14 +222,12 @@ async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
 }
 
 /// Takes the peer down: tasks first, so that fences are released; then listeners, gossip and the endpoint.
-async fn leave(mut parts: Parts, config: &Config, stop: CancellationToken, served: TaskTracker, leaving: Leaving) {
+async fn leave(parts: Parts, config: &Config, served: LoopGroup, leaving: Leaving) {
     parts.stop_tasks(leaving).await;
     if let Err(error) = parts.me.membership().leave(leaving).await {
         warn!(%error, "the other peers were not notified that this peer leaves");
     }
-    stop.cancel();
-    served.close();
-    if timeout(LISTENERS_TIME_MAX, served.wait()).await.is_err() {
+    if timeout(LISTENERS_TIME_MAX, served.stop()).await.is_err() {
         warn!("requests in hand were cut");
     }
     parts.me.membership().shutdown().await;

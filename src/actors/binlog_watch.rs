@@ -100,7 +100,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
             };
             let task = before
                 .remove(&job)
-                .filter(|(known, _)| *known == source)
+                .filter(|(known, task)| *known == source && !task.is_finished())
                 .unwrap_or_else(start);
             watched.insert(job, task);
         }

@@ -18,20 +18,23 @@ use crate::actors::ports::Ports;
 use crate::actors::requests::elections::Elections;
 use crate::actors::requests::job_report::JobReports;
 use crate::actors::requests::verification::Verifications;
+use crate::actors::supervisor::Supervisor;
 use crate::actors::tasks::message::TasksMsg;
 use crate::actors::timelines::Timelines;
 use crate::core::access::caller::Caller;
 use crate::core::access::token::TOKEN_PREFIX;
 use crate::core::alert::health::PeerHealth;
 use crate::core::ids::{JobInstanceId, NodeId};
+use crate::core::supervision::{ComponentState, Readiness};
 use crate::gossip::Leaving;
+use crate::gossip::membership::GOSSIP_COMPONENT;
 
 /// How long the tasks may take to report whether they run; it takes no time unless the machine is overloaded.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
 /// How often a leaving peer checks whether its tasks are gone.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What the root actor has started when it makes a [`PeerHandle`].
+/// What `peer` has started when it makes a [`PeerHandle`].
 pub(super) struct PeerHandleArgs {
     pub(super) me: PeerContext,
     pub(super) jobs: JobTable,
@@ -41,6 +44,7 @@ pub(super) struct PeerHandleArgs {
     pub(super) access: SharedAccess,
     pub(super) ports: Ports,
     pub(super) tasks: ActorRef<TasksMsg>,
+    pub(super) supervisor: Supervisor,
 }
 
 /// A running peer.
@@ -59,6 +63,7 @@ pub struct PeerHandle {
     access: SharedAccess,
     ports: Ports,
     tasks: ActorRef<TasksMsg>,
+    supervisor: Supervisor,
 }
 
 impl PeerHandle {
@@ -77,6 +82,7 @@ impl PeerHandle {
             access: args.access,
             ports: args.ports,
             tasks: args.tasks,
+            supervisor: args.supervisor,
         }
     }
 
@@ -162,6 +168,15 @@ impl PeerHandle {
     #[must_use]
     pub fn access(&self) -> &SharedAccess {
         &self.access
+    }
+
+    pub(crate) fn component_states(&self) -> Readiness {
+        let mut readiness = self.supervisor.readiness();
+        // Gossip restarts its library by itself, without the supervisor.
+        if self.me.membership().is_restarting() {
+            readiness.set(GOSSIP_COMPONENT, ComponentState::Restarting);
+        }
+        readiness
     }
 
     /// Returns the actor that runs the tasks.

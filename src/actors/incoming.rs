@@ -44,7 +44,7 @@ const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 const CONTROL_IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Hands streams on until `stop`.
-pub(crate) async fn run(mut incoming: IncomingStreams, own: PeerHandle, stop: CancellationToken) {
+pub(crate) async fn run(incoming: &mut IncomingStreams, own: PeerHandle, stop: CancellationToken) {
     let own = Arc::new(own);
     let served = TaskTracker::new();
     let places = Arc::new(Semaphore::new(STREAMS_MAX));

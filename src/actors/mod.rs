@@ -15,6 +15,7 @@ pub(crate) mod placement;
 pub(crate) mod placement_message;
 pub(crate) mod ports;
 pub(crate) mod requests;
+pub(crate) mod supervisor;
 pub(crate) mod targets;
 pub mod tasks;
 pub(crate) mod timelines;

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -106,6 +107,16 @@ impl fmt::Display for ConnectionOrigin {
 }
 
 impl ListenSocket {
+    /// Returns another handle to the same socket. The port stays bound, and clients wait in its backlog, while any handle exists.
+    pub(crate) fn try_clone(&self) -> io::Result<Self> {
+        let tcp = |listener: &TcpListener| TcpListener::from_std(listener.as_fd().try_clone_to_owned()?.into());
+        Ok(match self {
+            Self::Tcp(listener) => Self::Tcp(tcp(listener)?),
+            Self::Tls(listener, config) => Self::Tls(tcp(listener)?, Arc::clone(config)),
+            Self::Unix(listener) => Self::Unix(UnixListener::from_std(listener.as_fd().try_clone_to_owned()?.into())?),
+        })
+    }
+
     /// The next connection. Waits out errors such as too many open files.
     pub async fn accept(&mut self) -> (Wire, ConnectionOrigin) {
         loop {

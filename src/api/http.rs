@@ -20,7 +20,7 @@ use axum::routing::{MethodFilter, get, on, post};
 use axum::{Json, Router};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -187,31 +187,19 @@ async fn run(served: &Served, asking: Asking, place: RequestPlace, command: Resu
     }
 }
 
-/// Answer of `/v1/health` and `/v1/ready`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct HealthView {
-    /// The process works (health), or takes commands (ready).
-    ok: bool,
-    /// Why not.
-    reason: Option<String>,
-}
-
 async fn health() -> Response {
-    Json(HealthView { ok: true, reason: None }).into_response()
+    Json(json!({ "ok": true, "reason": null })).into_response()
 }
 
 async fn ready(State(served): State<Served>) -> Response {
-    let reason = served.runner.unready();
-    let status = if reason.is_none() {
-        StatusCode::OK
-    } else {
-        StatusCode::SERVICE_UNAVAILABLE
+    let readiness = served.runner.readiness();
+    let reason = readiness.reason();
+    let status = match reason {
+        None => StatusCode::OK,
+        Some(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
-    let view = HealthView {
-        ok: reason.is_none(),
-        reason,
-    };
-    (status, Json(view)).into_response()
+    let body = json!({ "ok": reason.is_none(), "reason": reason, "components": readiness.components() });
+    (status, Json(body)).into_response()
 }
 
 async fn metrics(State(served): State<Served>, Extension(asking): Extension<Asking>) -> Response {

@@ -42,6 +42,7 @@ use crate::core::access::role::Role;
 use crate::core::access::token::TokenRefusal;
 use crate::core::fault::Faults;
 use crate::core::redaction::redact_json;
+use crate::core::supervision::Readiness;
 
 /// Longest wait for an answer. A peer needs at most 5 s, so this cuts off only one that is stuck.
 pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
@@ -125,10 +126,7 @@ pub trait CommandRunner: Send + Sync + 'static {
     /// Writes an entry of the audit, and returns when it is durable. `is_stranger`: its caller was not let in.
     fn write_audit(&self, entry: AuditEntry, is_stranger: bool) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 
-    /// Why it takes no commands yet; `None` if it does.
-    fn unready(&self) -> Option<String> {
-        None
-    }
+    fn readiness(&self) -> Readiness;
 }
 
 impl CommandRunner for PeerHandle {
@@ -162,6 +160,10 @@ impl CommandRunner for PeerHandle {
             ..entry
         };
         Box::pin(self.access().audit.write(entry, is_stranger))
+    }
+
+    fn readiness(&self) -> Readiness {
+        self.component_states()
     }
 }
 

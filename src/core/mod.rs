@@ -32,6 +32,7 @@ pub(crate) mod snapshot;
 pub mod sql;
 pub mod stable_hash;
 pub mod stream;
+pub mod supervision;
 pub mod table;
 pub(crate) mod verify;
 pub(crate) mod wall_time;

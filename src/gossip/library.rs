@@ -16,9 +16,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::core::ids::NodeId;
 use crate::core::member::Member;
-use crate::gossip::membership::{MembershipConfig, OwnFacts};
+use crate::gossip::membership::{GOSSIP_COMPONENT, MembershipConfig, OwnFacts};
 use crate::gossip::socket::Carrier;
 use crate::gossip::view::{GossipEntry, PeerFacts, Tracker, library_generation};
+use crate::telemetry::metrics::COMPONENT_FAILURES;
 use crate::transport::endpoint::Endpoint;
 
 /// The threshold of the library's phi accrual failure detector, above which it calls a peer dead. `view` adds a minimum time.
@@ -45,6 +46,7 @@ pub(super) struct Published {
     pub(super) roster: watch::Sender<Arc<Vec<Member>>>,
     pub(super) facts: watch::Sender<Arc<Vec<PeerFacts>>>,
     pub(super) heartbeats: watch::Sender<Arc<BTreeMap<NodeId, u64>>>,
+    pub(super) is_restarting: watch::Sender<bool>,
 }
 
 /// The task's state.
@@ -103,6 +105,8 @@ impl Library {
                 RunEnd::Cancelled => return,
                 RunEnd::Failed(error) => tracing::error!(error, attempt = restarts, "gossip failed and is started again"),
             }
+            COMPONENT_FAILURES.of(GOSSIP_COMPONENT).increment(1);
+            self.published.is_restarting.send_replace(true);
             if began.elapsed() > RESTART_MAX {
                 pause = RESTART_MIN;
             }
@@ -128,6 +132,7 @@ impl Library {
             Ok(handle) => handle,
             Err(error) => return RunEnd::Failed(error.to_string()),
         };
+        self.published.is_restarting.send_replace(false);
         let mut ended = pin!(handle.termination_watcher());
         let mut polls = interval(self.config.interval / 2);
         let mut calls = interval(CALL_PERIOD);

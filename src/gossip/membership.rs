@@ -9,6 +9,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -28,6 +30,9 @@ use crate::transport::endpoint::{Endpoint, IncomingStream};
 
 /// Time between two rounds of gossip. Trades detection (6 rounds) for packets (3 exchanges per round).
 pub const GOSSIP_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The name of gossip in `/v1/ready` and in metrics.
+pub(crate) const GOSSIP_COMPONENT: &str = "gossip";
 
 /// How long the announcement of a leave is given to spread: two rounds reach six peers directly and the rest through them.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
@@ -64,8 +69,11 @@ struct Shared {
     facts: watch::Receiver<Arc<Vec<PeerFacts>>>,
     heartbeats: watch::Receiver<Arc<BTreeMap<NodeId, u64>>>,
     late: watch::Receiver<Late>,
+    is_restarting: watch::Receiver<bool>,
     carrier: Carrier,
     cancel: CancellationToken,
+    /// Cancelled when any of `tasks` ends.
+    ended: CancellationToken,
     tasks: TaskTracker,
 }
 
@@ -85,24 +93,29 @@ impl Membership {
             pairs.extend(config.profile.encode());
             pairs.extend([Fact::Capacity(config.capacity).encode()]);
         })?;
-        let cancel = CancellationToken::new();
-        let tasks = TaskTracker::new();
+        let (cancel, ended, tasks) = (CancellationToken::new(), CancellationToken::new(), TaskTracker::new());
+        let spawn = |task: BoxFuture<'static, ()>| {
+            let guard = ended.clone().drop_guard();
+            tasks.spawn(task.map(move |()| drop(guard)));
+        };
         let carrier = Carrier::new(endpoint.clone(), cancel.clone());
         let (roster_sender, roster) = watch::channel(Arc::default());
         let (facts_sender, facts) = watch::channel(Arc::default());
         let (heartbeats_sender, heartbeats) = watch::channel(Arc::default());
         let (late_sender, late) = watch::channel(Late::default());
+        let (restarting_sender, is_restarting) = watch::channel(false);
         let (resolved_sender, resolved) = watch::channel(Vec::new());
         let (addresses, names) = seeds::parse(&config.seeds);
-        tasks.spawn(lateness::watch_lateness(late_sender, cancel.clone()));
-        tasks.spawn(seeds::resolve(names, resolved_sender, cancel.clone()));
+        spawn(lateness::watch_lateness(late_sender, cancel.clone()).boxed());
+        spawn(seeds::resolve(names, resolved_sender, cancel.clone()).boxed());
         let published = Published {
             roster: roster_sender,
             facts: facts_sender,
             heartbeats: heartbeats_sender,
+            is_restarting: restarting_sender,
         };
         let library = Library::new(config, &endpoint, carrier.clone(), Arc::clone(&own), published);
-        tasks.spawn(library.supervise(addresses, resolved, cancel.clone()));
+        spawn(library.supervise(addresses, resolved, cancel.clone()).boxed());
         tasks.close();
         let shared = Shared {
             own,
@@ -110,13 +123,25 @@ impl Membership {
             facts,
             heartbeats,
             late,
+            is_restarting,
             carrier,
             cancel,
+            ended,
             tasks,
         };
         Ok(Self {
             shared: Arc::new(shared),
         })
+    }
+
+    /// Completes when one of the gossip tasks has ended, by a shutdown or a panic.
+    pub(crate) fn ended(&self) -> impl Future<Output = ()> + use<> {
+        self.shared.ended.clone().cancelled_owned()
+    }
+
+    /// Returns whether the library has failed and is waiting for its restart.
+    pub(crate) fn is_restarting(&self) -> bool {
+        *self.shared.is_restarting.borrow()
     }
 
     /// Hands over a stream of kind Gossip that another peer opened.

@@ -47,6 +47,10 @@ async fn begin(
     expects_others: bool,
     first_sync: &watch::Sender<FirstSync>,
 ) {
+    // After a restart of this loop, the first synchronisation may be over already.
+    if *first_sync.borrow() != FirstSync::Awaited {
+        return;
+    }
     if !expects_others {
         first_sync.send_replace(FirstSync::Done);
         return;

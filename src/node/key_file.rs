@@ -19,15 +19,15 @@ use crate::transport::key::{ClusterKey, KeyError};
 /// Time between two looks. A changed file must look the same twice: the first may show half a copy.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps the endpoint's certificates as the file has them until stopped; `key` is what it was bound with.
+/// Keeps the endpoint's certificates as the file has them until stopped; `key` is the one in force.
 pub(super) async fn watch(
     path: PathBuf,
-    mut key: ClusterKey,
+    key: &mut ClusterKey,
     me: PeerContext,
     certificate: Arc<HttpsCertificate>,
     stop: CancellationToken,
 ) {
-    publish(&key, &me);
+    publish(key, &me);
     let (mut before, mut judged, mut is_unreadable) = (Vec::new(), Vec::new(), false);
     while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
         let now = match tokio::fs::read(&path).await {
@@ -49,11 +49,11 @@ pub(super) async fn watch(
         if now == judged {
             continue;
         }
-        match take_up(&now, &path, &key, &me, &certificate) {
+        match take_up(&now, &path, key, &me, &certificate) {
             Ok(Some(next)) => {
                 info!(key = %next.fingerprint(), before = %key.fingerprint(), "took up the changed key file");
                 publish(&next, &me);
-                key = next;
+                *key = next;
             }
             Ok(None) => {}
             Err(error) => {

@@ -4,36 +4,28 @@
 
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
-use std::panic::AssertUnwindSafe;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use ractor::{Actor, ActorRef};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use crate::actors::access::audit_log::AuditLog;
 use crate::actors::access::exchange::SharedAccess;
 use crate::actors::access::revocations::Revocations;
 use crate::actors::access::tokens::Tokens;
-use crate::actors::expiry_watch;
 use crate::actors::handle::PeerHandle;
+use crate::actors::incoming;
 use crate::actors::job_table::broadcast;
 use crate::actors::job_table::table::{JobTable, JobTableArgs};
-use crate::actors::peer::{Peer, PeerArgs, PeerMsg};
+use crate::actors::peer::{JobActors, PeerArgs};
 use crate::actors::peer_context::{PeerContext, PeerContextArgs};
 use crate::actors::placement::reach::Reaching;
 use crate::actors::ports::Ports;
-use crate::actors::requests::continuous_verification;
-use crate::actors::{binlog_watch, cutover, incoming};
-use crate::alerting::monitor;
-use crate::alerting::notifier::AlertNotifier;
+use crate::actors::supervisor::Supervisor;
 use crate::api::connection::ListenSocket;
 use crate::api::local_callers::LocalCallers;
 use crate::api::{http, shell};
@@ -46,12 +38,13 @@ use crate::core::fault::Fault;
 use crate::core::ids::{Generation, NodeId};
 use crate::core::job::record::JobRecord;
 use crate::core::ownership::first_sync::FirstSync;
+use crate::core::supervision::PeerStage;
 use crate::gossip::attributes;
 use crate::gossip::keys::{Leaving, Profile};
-use crate::gossip::membership::{GOSSIP_INTERVAL, Membership, MembershipConfig};
-use crate::gossip::table_exchange;
+use crate::gossip::membership::{GOSSIP_COMPONENT, GOSSIP_INTERVAL, Membership, MembershipConfig};
+use crate::node::components::{self, LoopGroup, kept};
 use crate::node::flags::NodeFlags;
-use crate::node::{Mode, NodeOptions, certificate, key_file, known_peers, own_address, socket};
+use crate::node::{Mode, NodeOptions, certificate, known_peers, own_address, socket};
 use crate::store::access_store::AccessStore;
 use crate::store::database::Store;
 use crate::store::relay_log::RelayFolder;
@@ -63,14 +56,18 @@ use crate::transport::endpoint::{Endpoint, EndpointConfig, IncomingStreams};
 use crate::transport::https::HttpsCertificate;
 use crate::transport::key::{ClusterKey, KeyError};
 
-/// How long the root may take to stop; a little more than its own bound.
-const ROOT_TIME_MAX: Duration = Duration::from_secs(8);
+/// How long the background loops may take to stop.
+const LOOPS_TIME_MAX: Duration = Duration::from_secs(8);
 
 /// How long the last changes may take to the disk (1 s) and to the other peers (1.5 s).
 const BROADCAST_TIME_MAX: Duration = Duration::from_millis(2500);
 
 fn refuse(fault: Fault) -> CommandError {
     CommandError::failed(fault)
+}
+
+fn not_started(error: impl std::fmt::Display) -> CommandError {
+    CommandError::local("peer", &error.to_string(), "actors that start", "report this")
 }
 
 /// Flags over environment over file over defaults.
@@ -168,15 +165,8 @@ impl Listeners {
         }
     }
 
-    /// Starts both listeners, and one for the socket in data_dir; they close when `stop` is cancelled.
-    pub(super) async fn serve(
-        self,
-        parts: &Parts,
-        config: &Config,
-        metrics: Metrics,
-        stop: &CancellationToken,
-        served: &TaskTracker,
-    ) -> Result<(), CommandError> {
+    /// Starts both listeners, and one for the socket in data_dir.
+    pub(super) fn serve(self, parts: &Parts, config: &Config, metrics: Metrics) -> Result<LoopGroup, CommandError> {
         let runner: Arc<dyn CommandRunner> = Arc::new(parts.handle.clone());
         let access = &config.access;
         let callers = LocalCallers::new(access.group.clone().map(|group| (group, access.group_role)));
@@ -184,25 +174,40 @@ impl Listeners {
             true => callers,
             false => callers.only_on_the_socket(),
         };
-        let ended = |name: &'static str, result: std::io::Result<()>| {
-            if let Err(error) = result {
-                warn!(listener = name, %error, "listener closed");
-            }
-        };
-        let mut webs = vec![("http", parts.listen_socket(self.http)?)];
+        let mut webs = vec![("http-listener", parts.listen_socket(self.http)?)];
         match socket::listen(config) {
-            Ok(listener) => webs.push(("socket", ListenSocket::Unix(listener))),
+            Ok(listener) => webs.push(("socket-listener", ListenSocket::Unix(listener))),
             // The other ways still work.
             Err(fault) => warn!(error = %fault, "this peer has no socket"),
         }
+        let served = LoopGroup::new(&parts.supervisor);
         for (name, listen_socket) in webs {
-            let (callers, runner, metrics, stop) = (callers.clone(), runner.clone(), metrics.clone(), stop.clone());
-            served.spawn(async move { ended(name, http::serve(listen_socket, callers, runner, metrics, stop).await) });
+            let (callers, runner, metrics) = (callers.clone(), runner.clone(), metrics.clone());
+            supervise_listener(&served, name, listen_socket, move |listen_socket, stop| {
+                http::serve(listen_socket, callers.clone(), runner.clone(), metrics.clone(), stop)
+            });
         }
-        let (listen_socket, stop) = (parts.listen_socket(self.admin)?, stop.clone());
-        served.spawn(async move { ended("admin", shell::serve(listen_socket, callers, runner, stop).await) });
-        Ok(())
+        let serve_shell = move |listen_socket, stop| shell::serve(listen_socket, callers.clone(), runner.clone(), stop);
+        supervise_listener(&served, "shell-listener", parts.listen_socket(self.admin)?, serve_shell);
+        Ok(served)
     }
+}
+
+/// Each run serves a clone of the socket, so that the port stays bound across a restart.
+fn supervise_listener<F: Future<Output = std::io::Result<()>> + Send + 'static>(
+    served: &LoopGroup,
+    name: &'static str,
+    listen_socket: ListenSocket,
+    serve: impl Fn(ListenSocket, CancellationToken) -> F + Send + 'static,
+) {
+    served.run(name, &(), move |(), stop| {
+        let serving = listen_socket.try_clone().map(|clone| serve(clone, stop));
+        async move {
+            if let Err(error) = async { serving?.await }.await {
+                warn!(listener = name, %error, "listener closed");
+            }
+        }
+    });
 }
 
 /// The address at which it really listens.
@@ -238,11 +243,11 @@ fn make_data_dir(path: &Path) -> std::io::Result<()> {
 pub(super) struct Parts {
     pub(super) me: PeerContext,
     handle: PeerHandle,
-    root: ActorRef<PeerMsg>,
-    root_task: watch::Receiver<bool>,
-    broadcast: JoinHandle<()>,
-    stop: CancellationToken,
-    tasks: TaskTracker,
+    pub(super) supervisor: Supervisor,
+    actors: JobActors,
+    /// Ends by itself when the job table closes.
+    broadcast: LoopGroup,
+    loops: LoopGroup,
     /// The TLS certificate of listeners that are not on loopback.
     certificate: Arc<HttpsCertificate>,
 }
@@ -313,46 +318,11 @@ impl Parts {
         };
         let me = PeerContext::new(config, args);
         let parts = Self::start_actors(me, ports.clone(), Arc::new(store), incoming, certificate).await?;
-        let Parts {
-            me,
-            handle,
-            stop,
-            tasks,
-            certificate,
-            ..
-        } = &parts;
-        let watched = key_file::watch(config.key_file.clone(), key, me.clone(), certificate.clone(), stop.clone());
-        tasks.spawn(watched);
-        tasks.spawn(certificate::renew(certificate.clone(), handle.health().clone(), stop.clone()));
-        tasks.spawn(table_exchange::run(
-            me.membership().clone(),
-            me.endpoint().clone(),
-            Arc::new(handle.jobs().clone()),
-            expects_others,
-            first_sync,
-            stop.clone(),
-        ));
-        parts.start_alerts(config);
+        components::watch_jobs(&parts.loops, &parts.handle);
+        components::watch_keys(&parts.loops, &parts.handle, config, key, &parts.certificate);
+        components::exchange_job_tables(&parts.loops, &parts.handle, expects_others, first_sync);
+        components::send_alerts(&parts.loops, &parts.handle, config);
         Ok(parts)
-    }
-
-    fn start_alerts(&self, config: &Config) {
-        self.keep_running(monitor::run);
-        self.keep_running(expiry_watch::run);
-        for receiver in config.receivers.clone() {
-            self.keep_running(move |peer| AlertNotifier::run(peer, receiver.clone()));
-        }
-    }
-
-    /// Runs a part of the alerts until the peer stops, and starts it again after a panic: nothing would tell that the alerts have ended.
-    fn keep_running<F: Future<Output: Send> + Send + 'static>(&self, start: impl Fn(PeerHandle) -> F + Send + 'static) {
-        const PAUSE: Duration = Duration::from_secs(5);
-        let peer = self.handle.clone();
-        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
-            while AssertUnwindSafe(start(peer.clone())).catch_unwind().await.is_err() {
-                tokio::time::sleep(PAUSE).await;
-            }
-        }));
     }
 
     async fn start_actors(
@@ -362,71 +332,45 @@ impl Parts {
         incoming: IncomingStreams,
         certificate: Arc<HttpsCertificate>,
     ) -> Result<Self, CommandError> {
-        let loaded = store.load_jobs::<JobRecord>().map_err(|error| refuse(error.fault()))?;
-        for bad in &loaded.quarantined {
-            warn!(job = %bad.name, error = %bad.reason, "a job record is not readable; it is kept as it is and not run");
-        }
-        let died =
-            |error: &dyn std::fmt::Display| CommandError::local("peer", &error.to_string(), "actors that start", "report this");
-        let (jobs, changed) = JobTable::start(JobTableArgs {
-            node: me.node().clone(),
-            name: me.name().to_owned(),
-            store: store.clone(),
-            records: loaded.records,
-            clock: me.clock().clone(),
-        })
-        .map_err(|error| died(&error))?;
-        // Before placement looks at the roster for the first time.
-        let reaching = Reaching::begin(me.clone(), jobs.watch()).await;
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let tokens = Tokens::open(AccessStore::of(&store)).map_err(|error| refuse(error.fault()))?;
-        let (audit, writer) = AuditLog::open(AccessStore::of(&store)).map_err(|error| refuse(error.fault()))?;
-        let has_others = store.known_peers().is_ok_and(|known| !known.is_empty());
-        let revocations = Revocations::new(AccessStore::of(&store), me.endpoint().revocations().clone());
-        let access = SharedAccess::new(me.clone(), tokens, revocations, audit, has_others);
-        tasks.spawn(writer.run(stop.clone()));
-        tasks.spawn(access.clone().run(stop.clone()));
+        let supervisor = Supervisor::start().await.map_err(not_started)?;
+        supervisor.monitor("transport", me.endpoint().ended());
+        supervisor.monitor(GOSSIP_COMPONENT, me.membership().ended());
+        let (loops, broadcast) = (LoopGroup::new(&supervisor), LoopGroup::new(&supervisor));
+        let jobs = start_job_table(&me, &store, &supervisor, &broadcast)?;
+        // Before placement reads the roster for the first time.
+        let reaching = kept(Reaching::begin(me.clone(), jobs.watch()).await);
         let args = PeerArgs {
+            access: start_access(&me, &store, &loops)?,
             me: me.clone(),
             ports,
             store: store.clone(),
-            jobs: jobs.clone(),
-            access,
+            jobs,
+            supervisor: supervisor.clone(),
         };
-        let (root, joined) = Actor::spawn(None, Peer, args).await.map_err(|error| died(&error))?;
-        let handle = root
-            .call(PeerMsg::Handle, Some(ROOT_TIME_MAX))
-            .await
-            .map_err(|error| died(&error))?;
-        let ractor::rpc::CallResult::Success(handle) = handle else {
-            return Err(died(&"the root did not answer"));
-        };
-        tasks.spawn(incoming::run(incoming, handle.clone(), stop.clone()));
-        tasks.spawn(known_peers::remember(store, me.membership().facts(), stop.clone()));
-        tasks.spawn(handle.timelines().clone().run(me.clone(), jobs.clone(), stop.clone()));
-        tasks.spawn(reaching.run(stop.clone()));
-        tasks.spawn(continuous_verification::run(handle.clone(), stop.clone()));
-        tasks.spawn(cutover::run(handle.clone(), stop.clone()));
-        tasks.spawn(binlog_watch::run(handle.clone(), stop.clone()));
-        let broadcast = tasks.spawn(broadcast::run(me.clone(), jobs.watch(), changed, stop.clone()));
-        let root_task = watch_root(joined, &tasks);
+        let (actors, handle) = JobActors::start(args).await.map_err(not_started)?;
+        loops.run(
+            "peer-requests",
+            &(kept(incoming), handle.clone()),
+            |(streams, peer), stop| async move {
+                incoming::run(&mut *streams.lock().await, peer, stop).await;
+            },
+        );
+        loops.run("known-peers", &(store, me.membership().facts()), |(store, facts), stop| {
+            known_peers::remember(store, facts, stop)
+        });
+        loops.run("reachability", &reaching, |reaching, stop| async move {
+            reaching.lock().await.run(stop).await
+        });
         info!(node = %me.node(), boot = me.generation().0, "peer started");
         Ok(Self {
             me,
             handle,
-            root,
-            root_task,
+            supervisor,
+            actors,
             broadcast,
-            stop,
-            tasks,
+            loops,
             certificate,
         })
-    }
-
-    /// Returns when the root actor has ended.
-    pub(super) async fn root_ended(&self) {
-        // An error means that the watcher itself is gone, which also means that the root is.
-        let _ = self.root_task.clone().wait_for(|has_ended| *has_ended).await;
     }
 
     /// Returns when somebody asked this peer to leave, and how.
@@ -454,36 +398,63 @@ impl Parts {
     }
 
     /// Stops tasks in good order, then everything that serves other peers. For a restart the claims stay.
-    pub(super) async fn stop_tasks(&mut self, leaving: Leaving) {
-        let stop = |reply| PeerMsg::Stop { leaving, reply };
-        if self.root.call(stop, Some(ROOT_TIME_MAX)).await.is_err() {
-            warn!("the root actor had ended already");
-        }
+    pub(super) async fn stop_tasks(&self, leaving: Leaving) {
+        self.supervisor.enter(PeerStage::Stopping).await;
+        self.actors.stop(leaving).await;
         // Released claims must arrive before this peer publishes that it leaves, or others wait for an owner that is not there. Broadcasting
         // ends with the job table, after the last push.
         let broadcast = async {
             self.handle.jobs().close().await;
-            let _ = (&mut self.broadcast).await;
+            self.broadcast.finished().await;
         };
         if tokio::time::timeout(BROADCAST_TIME_MAX, broadcast).await.is_err() {
             warn!("the last changes were not pushed to every peer");
         }
-        self.stop.cancel();
-        self.tasks.close();
-        if tokio::time::timeout(ROOT_TIME_MAX, self.tasks.wait()).await.is_err() {
+        let stopped = async { tokio::join!(self.broadcast.stop(), self.loops.stop()) };
+        if tokio::time::timeout(LOOPS_TIME_MAX, stopped).await.is_err() {
             warn!("streams in hand were cut");
         }
     }
 }
 
-fn watch_root(joined: JoinHandle<()>, tasks: &TaskTracker) -> watch::Receiver<bool> {
-    let (sender, has_ended) = watch::channel(false);
-    tasks.spawn(async move {
-        // A panic of the root ends the peer like any other end of it.
-        let _ = joined.await;
-        sender.send_replace(true);
+fn start_job_table(
+    me: &PeerContext,
+    store: &Arc<Store>,
+    supervisor: &Supervisor,
+    pushing: &LoopGroup,
+) -> Result<JobTable, CommandError> {
+    let loaded = store.load_jobs::<JobRecord>().map_err(|error| refuse(error.fault()))?;
+    for bad in &loaded.quarantined {
+        warn!(job = %bad.name, error = %bad.reason, "a job record is not readable; it is kept as it is and not run");
+    }
+    let (jobs, changed) = JobTable::start(JobTableArgs {
+        node: me.node().clone(),
+        name: me.name().to_owned(),
+        store: store.clone(),
+        records: loaded.records,
+        clock: me.clock().clone(),
+    })
+    .map_err(not_started)?;
+    let table = jobs.clone();
+    supervisor.monitor("job-table", async move { table.ended().await });
+    let input = (me.clone(), jobs.watch(), kept(changed));
+    pushing.run("job-table-broadcast", &input, |(me, table, changed), stop| async move {
+        broadcast::run(me, table, &mut *changed.lock().await, stop).await;
     });
-    has_ended
+    Ok(jobs)
+}
+
+fn start_access(me: &PeerContext, store: &Arc<Store>, loops: &LoopGroup) -> Result<SharedAccess, CommandError> {
+    let tokens = Tokens::open(AccessStore::of(store)).map_err(|error| refuse(error.fault()))?;
+    let (audit, writer) = AuditLog::open(AccessStore::of(store)).map_err(|error| refuse(error.fault()))?;
+    let has_others = store.known_peers().is_ok_and(|known| !known.is_empty());
+    let revocations = Revocations::new(AccessStore::of(store), me.endpoint().revocations().clone());
+    let access = SharedAccess::new(me.clone(), tokens, revocations, audit, has_others);
+    loops.run("audit-writer", &kept(writer), |writer, stop| async move {
+        writer.lock().await.run(stop).await
+    });
+    loops.run("access-exchange", &access, SharedAccess::run);
+    Ok(access)
 }
 
 fn start_gossip(

@@ -1,7 +1,7 @@
 //! The metrics catalogue: every series this process exports, and the text of `/metrics`.
 //!
 //! Fed by the stages through the constants here, read by `api::http`. Names are `peer_<stage>_<noun>_<unit>[_total]`;
-//! labels are `task` (the job), `state` and `reason` only. Take a handle once per task, not once per row.
+//! labels are `task` (the job), `state`, `reason` and `component` only. Take a handle once per task, not once per row.
 
 use std::sync::OnceLock;
 
@@ -266,6 +266,12 @@ pub const TASK_RESTARTS: CounterSeries = CounterSeries {
     help: "Restarts of a task on this peer, by class of its newest error. Leaves out moves to another peer.",
 };
 
+pub const COMPONENT_FAILURES: CounterSeries = CounterSeries {
+    name: "peer_component_failures_total",
+    label: "component",
+    help: "Times a background component of this peer panicked or ended unexpectedly. Absent until the first failure.",
+};
+
 /// Peers by standing.
 pub const MEMBERSHIP_PEERS: GaugeSeries = GaugeSeries {
     name: "peer_membership_peers_count",
@@ -302,6 +308,7 @@ pub const COUNTERS: &[CounterSeries] = &[
     VERIFY_CHANGED_ROWS,
     APPLIER_CONFLICTS,
     TASK_RESTARTS,
+    COMPONENT_FAILURES,
 ];
 
 /// All gauges.

@@ -83,6 +83,8 @@ impl Acceptor {
     /// Runs until stopped.
     pub async fn run(self) {
         let stop = self.context.stop.clone();
+        // Reports a panic to `Endpoint::ended`.
+        let _ended = stop.clone().drop_guard();
         while let Some(Some(incoming)) = stop.run_until_cancelled(self.endpoint.accept()).await {
             if self.endpoint.open_connections() >= CONNECTIONS_MAX {
                 self.context

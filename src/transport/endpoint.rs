@@ -210,6 +210,11 @@ impl Endpoint {
         ))
     }
 
+    /// Completes when the endpoint no longer accepts connections, after a shutdown or a panic.
+    pub(crate) fn ended(&self) -> impl Future<Output = ()> + use<> {
+        self.shared.stop.clone().cancelled_owned()
+    }
+
     /// The address it is bound to.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {

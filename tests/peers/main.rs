@@ -29,6 +29,7 @@ mod secrecy;
 mod snapshot;
 mod starting_points;
 mod status_words;
+mod supervision;
 #[path = "../support/mod.rs"]
 mod support;
 mod target_orders;

@@ -150,7 +150,7 @@ impl AuditLog {
 
 impl AuditWriter {
     /// Writes what comes until `stop`, then what is left.
-    pub async fn run(mut self, stop: CancellationToken) {
+    pub async fn run(&mut self, stop: CancellationToken) {
         let mut batch = Vec::new();
         loop {
             tokio::select! {

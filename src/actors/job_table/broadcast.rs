@@ -39,7 +39,7 @@ pub struct ChangedJob {
 pub(crate) async fn run(
     me: PeerContext,
     table: watch::Receiver<Arc<TableView>>,
-    mut changed: mpsc::Receiver<ChangedJob>,
+    changed: &mut mpsc::Receiver<ChangedJob>,
     stop: CancellationToken,
 ) {
     let mut waiting = Vec::new();

@@ -286,26 +286,22 @@ impl Drop for PlacementState {
 }
 
 /// Wakes the actor on every change it looks at.
-async fn watch_changes(
-    me: PeerContext,
-    mut table: watch::Receiver<Arc<TableView>>,
-    actor: ActorRef<PlacementMsg>,
-    stop: CancellationToken,
-) {
+pub(crate) async fn watch_changes(me: PeerContext, mut table: watch::Receiver<Arc<TableView>>, actor: ActorRef<PlacementMsg>) {
     let (mut roster, mut late) = (me.roster(), me.membership().late());
     let mut first_sync = me.watch_first_sync();
     loop {
         let is_changed = tokio::select! {
-            () = stop.cancelled() => false,
             changed = table.changed() => changed.is_ok(),
             changed = roster.changed() => changed.is_ok(),
             changed = late.changed() => changed.is_ok(),
             // Its sender is dropped once the state cannot change any more.
             Ok(()) = first_sync.changed() => true,
         };
-        if !is_changed || actor.cast(PlacementMsg::Review).is_err() {
+        if !is_changed {
             return;
         }
+        // The supervisor reports an actor that has ended.
+        let _ = actor.cast(PlacementMsg::Review);
     }
 }
 
@@ -327,13 +323,6 @@ impl Actor for Placement {
     type Arguments = PlacementArgs;
 
     async fn pre_start(&self, myself: ActorRef<PlacementMsg>, args: PlacementArgs) -> Result<PlacementState, ActorProcessingErr> {
-        let stop = CancellationToken::new();
-        tokio::spawn(watch_changes(
-            args.me.clone(),
-            args.jobs.watch(),
-            myself.clone(),
-            stop.clone(),
-        ));
         myself.send_interval(TICK, || PlacementMsg::Tick);
         Ok(PlacementState {
             args,
@@ -342,7 +331,7 @@ impl Actor for Placement {
             late_times: 0,
             seen: Default::default(),
             first_sync: FirstSync::default(),
-            stop,
+            stop: CancellationToken::new(),
         })
     }
 

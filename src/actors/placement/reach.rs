@@ -80,7 +80,9 @@ impl Reaching {
     }
 
     /// Works until `stop`.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
+    pub(crate) async fn run(&mut self, stop: CancellationToken) {
+        // A restart has cancelled the tries of the previous run.
+        self.reach.abandon_tries();
         let mut polls = interval(POLL_INTERVAL);
         polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // At most `reach::TRIES_MAX`; dropped, and so ended, with this task.

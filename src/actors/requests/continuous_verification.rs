@@ -61,7 +61,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
             .into_iter()
             .filter_map(|job| wanted_version(&peer, &job).map(|version| (job, version)))
             .collect();
-        running.retain(|job, (version, _)| wanted.get(job) == Some(version) || forget(&peer, job));
+        running.retain(|job, (version, task)| (wanted.get(job) == Some(version) && !task.is_finished()) || forget(&peer, job));
         for (job, version) in wanted {
             if !running.contains_key(&job)
                 && let Some(comparison) = Continuous::of(&peer, &job)

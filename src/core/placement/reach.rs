@@ -136,6 +136,11 @@ pub(crate) struct ReachTable {
 }
 
 impl ReachTable {
+    /// Forgets the tries in progress, whose results will never arrive.
+    pub(crate) fn abandon_tries(&mut self) {
+        self.entries.values_mut().for_each(|entry| entry.is_busy = false);
+    }
+
     /// Takes the databases that matter now and forgets all others; new ones are due at once.
     pub(crate) fn want(&mut self, wanted: impl IntoIterator<Item = (String, ServerLogin)>) {
         let mut accounts: BTreeMap<String, Vec<ServerLogin>> = BTreeMap::new();

@@ -184,7 +184,7 @@ async fn what_cannot_be_answered_has_a_status_and_a_reason() {
         assert!(!body["error"]["fix"].as_str().unwrap().is_empty(), "{method} {path}");
     }
     let (status, body) = listeners.json("GET", "/v1/ready", "").await;
-    assert_eq!((status, &body["reason"]), (503, &"still joining".into()));
+    assert_eq!((status, &body["reason"]), (503, &"the peer is starting".into()));
     listeners.close().await;
 }
 

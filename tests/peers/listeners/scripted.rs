@@ -42,6 +42,7 @@ use peer::core::error_code::ErrorCode;
 use peer::core::fault::{Fault, Faults};
 use peer::core::ids::{Epoch, JobName};
 use peer::core::job::status::{ErrorReport, SinkStatus, TableProgress};
+use peer::core::supervision::Readiness;
 
 /// Knows one job, `orders`, which copies until it was asked about `polls` times and then is in `end`.
 pub struct Scripted {
@@ -284,8 +285,8 @@ impl CommandRunner for Scripted {
         Box::pin(std::future::ready(()))
     }
 
-    fn unready(&self) -> Option<String> {
-        Some("still joining".to_owned())
+    fn readiness(&self) -> Readiness {
+        Readiness::default()
     }
 }
 

@@ -1,0 +1,72 @@
+//! The root of the supervision tree. Every long-lived loop and actor of a peer is one of its components.
+//!
+//! A component that panics or returns is logged, counted and restarted, as `core::supervision` decides. If it cannot be restarted, `node`
+//! shuts the peer down with an error. The tasks of jobs are children of `tasks`, and their failures never reach this level.
+
+#[cfg(debug_assertions)]
+mod fault_injection;
+mod root;
+
+use futures_util::FutureExt;
+use ractor::{Actor, ActorCell, ActorRef, SpawnErr};
+use tokio::sync::watch;
+
+use crate::actors::supervisor::root::{Root, RootMsg, Supervised};
+use crate::core::supervision::{ComponentState, PeerStage, Readiness};
+
+/// A handle to the root actor.
+#[derive(Clone)]
+pub(crate) struct Supervisor {
+    root: ActorRef<RootMsg>,
+    readiness: watch::Receiver<Readiness>,
+}
+
+impl Supervisor {
+    pub(crate) async fn start() -> Result<Self, SpawnErr> {
+        let (sender, readiness) = watch::channel(Readiness::default());
+        let (root, _) = Actor::spawn(None, Root, sender).await?;
+        Ok(Self { root, readiness })
+    }
+
+    /// Runs the loop that `start` returns, and calls `start` again for each restart.
+    pub(crate) fn run<F>(&self, name: &str, mut start: impl FnMut() -> F + Send + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.add(name, Supervised::Loop(Box::new(move || start().boxed())));
+    }
+
+    /// Ends the peer when `ended` completes. This is for a thread or task that its owner started, and that cannot be restarted.
+    pub(crate) fn monitor(&self, name: &str, ended: impl Future<Output = ()> + Send + 'static) {
+        self.add(name, Supervised::Once(ended.boxed()));
+    }
+
+    /// Makes a running actor a child of the root. The peer ends if the actor does.
+    pub(crate) fn adopt(&self, name: &str, actor: ActorCell) {
+        self.add(name, Supervised::Actor(actor));
+    }
+
+    fn add(&self, name: &str, supervised: Supervised) {
+        // If the root is gone, `failure` reports that.
+        let _ = self.root.cast(RootMsg::Add(name.to_owned(), supervised));
+    }
+
+    /// Returns when the stage is in effect and all components that were added so far have started.
+    pub(crate) async fn enter(&self, stage: PeerStage) {
+        let _ = self.root.cast(RootMsg::Enter(stage));
+        let is_entered = |now: &Readiness| now.stage() == stage && now.find(ComponentState::Starting).is_none();
+        let _ = self.readiness.clone().wait_for(is_entered).await;
+    }
+
+    pub(crate) fn readiness(&self) -> Readiness {
+        self.readiness.borrow().clone()
+    }
+
+    /// Waits until a component has failed for good, and returns its name.
+    pub(crate) async fn failure(&self) -> String {
+        let mut readiness = self.readiness.clone();
+        let failed = readiness.wait_for(|now| now.find(ComponentState::Failed).is_some()).await;
+        let name = failed.as_ref().ok().and_then(|now| now.find(ComponentState::Failed));
+        name.unwrap_or("supervisor").to_owned()
+    }
+}

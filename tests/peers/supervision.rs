@@ -1,0 +1,164 @@
+//! Every component of a real peer is made to fail (`actors::supervisor::fault_injection`). The list of components comes from the peer.
+
+use crate::support;
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use support::peers::{TestCluster, TestPeer};
+use support::wait::until;
+
+const DEADLINE: Duration = Duration::from_secs(20);
+
+/// The components whose first failure ends the peer. Every other component must be restarted.
+const NOT_RESTARTABLE: [&str; 5] = ["gossip", "job-table", "placement", "tasks", "transport"];
+
+/// The folder through which faults are injected into one peer.
+struct FaultFolder(TempDir);
+
+impl FaultFolder {
+    /// Adds the peer `faulty`, which has an alert receiver so that every kind of component runs.
+    fn add_peer(cluster: &mut TestCluster) -> Self {
+        let faults = Self(TempDir::new().unwrap());
+        let config = faults.0.path().join("cluster.toml");
+        fs::write(&config, "[receiver.ops]\ncommand = ['true']\n").unwrap();
+        fs::set_permissions(&config, fs::Permissions::from_mode(0o600)).unwrap();
+        let variables = [
+            ("PEER_TEST_FAULTS", faults.0.path().to_str().unwrap()),
+            ("PEER_CONFIG", config.to_str().unwrap()),
+        ];
+        cluster.add_knowing("faulty", "dc1", &variables);
+        faults
+    }
+
+    fn set(&self, file: &str) {
+        fs::write(self.0.path().join(file), "").unwrap();
+    }
+
+    /// Makes a component panic whenever it runs, and expects an orderly shutdown with an error that names it.
+    fn assert_ends_peer(&self, component: &str, peer: &mut TestPeer) {
+        self.set(&format!("{component}.panic"));
+        assert_eq!(peer.await_end().code(), Some(1));
+        assert!(
+            peer.log().contains(&format!("the component `{component}` failed")),
+            "{}",
+            peer.log()
+        );
+        assert!(!peer.run_file().exists());
+    }
+
+    fn clear(&self, file: &str) {
+        fs::remove_file(self.0.path().join(file)).unwrap();
+    }
+}
+
+fn get_from(mut stream: impl Read + Write, path: &str) -> (u16, String) {
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
+    let response = std::io::read_to_string(stream).unwrap();
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+/// Asks over TCP, or over the Unix socket if the TCP listener is the component under test.
+fn get(peer: &TestPeer, failing: &str, path: &str) -> (u16, String) {
+    if failing == "http-listener" {
+        let stream = UnixStream::connect(peer.run_file().with_file_name("peer.sock")).unwrap();
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        return get_from(stream, path);
+    }
+    let stream = TcpStream::connect(peer.run_field("http")).unwrap();
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    get_from(stream, path)
+}
+
+fn ready(peer: &TestPeer, failing: &str) -> (u16, Value) {
+    let (status, body) = get(peer, failing, "/v1/ready");
+    (status, serde_json::from_str(&body).unwrap())
+}
+
+fn await_ready_status(peer: &TestPeer, failing: &str, wanted: u16) -> Value {
+    until(&format!("/v1/ready answers {wanted} for {failing}"), DEADLINE, || {
+        let (status, body) = ready(peer, failing);
+        (status == wanted).then_some(body)
+    })
+}
+
+fn components(peer: &TestPeer) -> Vec<String> {
+    let (status, body) = ready(peer, "");
+    assert_eq!(status, 200, "{body}");
+    body["components"].as_object().unwrap().keys().cloned().collect()
+}
+
+/// A change on `from` reaches the job table and the audit of `to`.
+fn assert_replicates(from: &TestPeer, to: &TestPeer) {
+    let profile = format!("profile:from-{}", from.name);
+    from.json(&["alerts", "set", &profile, "lag=2h"]).unwrap();
+    for command in ["alerts", "audit"] {
+        until(&format!("`peer {command}` on {} shows {profile}", to.name), DEADLINE, || {
+            to.json(&[command]).unwrap().to_string().contains(&profile).then_some(())
+        });
+    }
+}
+
+#[test]
+fn each_component_that_fails_is_reported_and_restarted() {
+    let mut cluster = TestCluster::new("supervision");
+    let faults = FaultFolder::add_peer(&mut cluster);
+    let peer = cluster.peer("faulty");
+    let mut names = components(peer);
+    names.retain(|name| !NOT_RESTARTABLE.contains(&name.as_str()));
+    assert!(names.contains(&"alert-receiver-1".to_owned()), "{names:?}");
+    for name in &names {
+        for (failures, fault) in [(1, format!("{name}.panic")), (2, format!("{name}.return"))] {
+            faults.set("hold");
+            faults.set(&fault);
+            let body = await_ready_status(peer, name, 503);
+            assert_eq!(body["reason"], format!("{name} failed and is restarting"));
+            assert_eq!(body["components"][name], "restarting");
+            faults.clear(&fault);
+            faults.clear("hold");
+            assert_eq!(await_ready_status(peer, name, 200)["components"][name], "running");
+            let counted = format!("peer_component_failures_total{{component=\"{name}\"}} {failures}");
+            let (_, metrics) = get(peer, name, "/metrics");
+            assert!(metrics.lines().any(|line| line == counted), "no {counted} in {metrics}");
+        }
+    }
+
+    let shell = TcpStream::connect(peer.run_field("admin")).unwrap();
+    shell.set_read_timeout(Some(DEADLINE)).unwrap();
+    assert!(BufReader::new(shell).lines().next().unwrap().is_ok());
+    cluster.add("other", "dc1", &[]);
+    cluster.await_members(2);
+    assert_replicates(cluster.peer("faulty"), cluster.peer("other"));
+    assert_replicates(cluster.peer("other"), cluster.peer("faulty"));
+    let peer = cluster.peer_mut("faulty");
+    assert!(peer.terminate().success());
+    assert_eq!(
+        peer.log().matches("a component failed").count(),
+        2 * names.len(),
+        "a shutdown is no failure"
+    );
+}
+
+#[test]
+fn a_component_that_keeps_failing_ends_the_peer() {
+    let mut cluster = TestCluster::new("supervision-streak");
+    FaultFolder::add_peer(&mut cluster).assert_ends_peer("cutover", cluster.peer_mut("faulty"));
+    assert_eq!(cluster.peer("faulty").log().matches("will be restarted").count(), 5);
+}
+
+#[test]
+fn a_component_that_cannot_be_restarted_ends_the_peer() {
+    for name in NOT_RESTARTABLE {
+        let mut cluster = TestCluster::new("supervision-fatal");
+        FaultFolder::add_peer(&mut cluster).assert_ends_peer(name, cluster.peer_mut("faulty"));
+        assert!(!cluster.peer("faulty").log().contains("will be restarted"));
+    }
+}
