@@ -24,7 +24,8 @@ const SOON: Duration = Duration::from_secs(10);
 /// A job table in memory, merged by the law of the real one.
 #[derive(Default)]
 struct MemoryTable {
-    records: Mutex<BTreeMap<JobName, JobRecord>>,
+    /// Each record with its hash. The real table caches them too: an exchange gives up on a peer that computes for ten seconds.
+    records: Mutex<BTreeMap<JobName, (JobRecord, String)>>,
     refused: Mutex<Vec<BadRecord>>,
 }
 
@@ -38,8 +39,9 @@ impl MemoryTable {
 
     fn join(&self, record: JobRecord) {
         let mut records = self.records.lock().unwrap();
-        let mine = records.entry(record.name.clone()).or_insert_with(|| record.clone());
-        *mine = merge(mine, &record);
+        let merged = merge(records.get(&record.name).map_or(&record, |(mine, _)| mine), &record);
+        let hash = hash(&merged);
+        records.insert(record.name, (merged, hash));
     }
 
     fn len(&self) -> usize {
@@ -55,13 +57,13 @@ impl SharedJobTable for MemoryTable {
 
     fn hashes(&self) -> Vec<(JobName, String)> {
         let records = self.records.lock().unwrap();
-        records.iter().map(|(name, record)| (name.clone(), hash(record))).collect()
+        records.iter().map(|(name, (_, hash))| (name.clone(), hash.clone())).collect()
     }
 
     fn records(&self, names: &[JobName]) -> Vec<Vec<u8>> {
         let records = self.records.lock().unwrap();
         let known = names.iter().filter_map(|name| records.get(name));
-        known.map(|record| serde_json::to_vec(record).unwrap()).collect()
+        known.map(|(record, _)| serde_json::to_vec(record).unwrap()).collect()
     }
 
     fn merge(&self, all: Vec<Vec<u8>>) -> BoxFuture<'_, Vec<BadRecord>> {

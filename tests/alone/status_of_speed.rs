@@ -13,7 +13,8 @@ const WAITING: u64 = 150;
 
 #[test]
 fn behind_a_backlog_the_commits_are_told_to_be_large_and_a_table_without_a_key_is_named_with_the_reason() {
-    let mut bed = JobBed::new("speedstatus", &["t", "log"]);
+    // On a shared source, the transactions of other tests would count too.
+    let mut bed = JobBed::with_own_source("speedstatus", &["t", "log"]);
     bed.on_source(&["ALTER TABLE {}.log DROP PRIMARY KEY"]);
     bed.cluster.add("one", "dc1", &[]);
     bed.submit();
@@ -38,7 +39,6 @@ fn behind_a_backlog_the_commits_are_told_to_be_large_and_a_table_without_a_key_i
         commits["transactions"]["largest"].as_u64().unwrap(),
     );
     assert!(mean > 1.0 && largest > 1 && largest <= 2 * WAITING, "{commits:#}");
-    // Transactions of other tests have no rows for this job.
     assert!(commits["rows"]["largest"].as_u64().unwrap() > 1, "{commits:#}");
     let told = status["row_by_row"].as_array().unwrap();
     assert_eq!(told.len(), 1, "{told:#?}");
