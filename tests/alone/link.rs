@@ -286,16 +286,17 @@ async fn a_stalled_consumer_bounds_the_bytes_in_flight() {
             to_sender.send(outgoing, weight).await.expect("the sender runs");
         }
     });
+    let is_half_full = link.sent.wait_for(|sent| sent.bytes_wire >= WINDOW / 2);
+    timeout(Duration::from_secs(60), is_half_full)
+        .await
+        .expect("the window is used")
+        .expect("the sender runs");
+    // A sender that ignored the window would exceed it during this time.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let sent = *link.sent.borrow();
     assert!(
         sent.bytes_wire <= WINDOW,
         "{} bytes left with a window of {WINDOW}",
-        sent.bytes_wire
-    );
-    assert!(
-        sent.bytes_wire >= WINDOW / 2,
-        "only {} bytes left with a window of {WINDOW}",
         sent.bytes_wire
     );
     assert!(link.to_sender.depth().bytes <= 1 << 20, "{:?}", link.to_sender.depth());

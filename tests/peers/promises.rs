@@ -262,17 +262,12 @@ fn p9_lag_is_zero_when_idle_grows_when_the_target_or_the_source_is_stuck_and_is_
 
     let stuck = bed.lock_on_target("t");
     bed.on_source(&["INSERT INTO {}.t VALUES (1, 'stuck')"]);
-    let mut lags = Vec::new();
-    for _ in 0..4 {
-        std::thread::sleep(Duration::from_millis(1200));
-        let status = bed.status();
+    let is_lagging = |status: &Value| status["lag_ms"].as_u64() >= Some(500);
+    let first = bed.await_status("the lag is reported", is_lagging)["lag_ms"].as_u64();
+    bed.await_status("the lag grows", |status| {
         assert_eq!(status["caught_up"], false, "nothing is on the target: {status:#}");
-        lags.push(status["lag_ms"].as_u64().unwrap_or_else(|| panic!("no lag: {status:#}")));
-    }
-    assert!(
-        lags.is_sorted() && lags[0] >= 500 && lags[3] >= 3500,
-        "lag while stuck: {lags:?}"
-    );
+        status["lag_ms"].as_u64() >= first.map(|first| first + 3000)
+    });
     drop(stuck);
     bed.await_status("lag is zero again", is_level);
     bed.await_equal(EQUAL_LIMIT);

@@ -105,7 +105,7 @@ async fn a_frozen_owner_that_was_fenced_from_another_peer_writes_nothing_when_it
     cluster.any().json(&["submit", file.to_str().unwrap()]).unwrap();
     tokio::task::block_in_place(|| await_state(cluster.any(), "streaming"));
     let traffic = Traffic::start(&schema).await;
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    traffic.await_new_row().await;
     let owner = status(cluster.any())["sink"]["peer"].as_str().unwrap().to_owned();
     let frozen = cluster.peer(&owner);
     let other = cluster
