@@ -8,7 +8,7 @@
 //! To add cases: a file `cases/<topic>.rs` with `pub fn cases() -> Vec<Case>` and its line in `cases/mod.rs`. What a case
 //! can set and do stands in `case.rs`. Statements name tables without a schema; `{schema}` is the schema of the case.
 //!
-//!   scripts/test --test data fidelity -- --nocapture              the table: case | copy | stream | kill
+//!   scripts/test --test data fidelity --no-capture              the table: case | copy | stream | kill
 //!   FIDELITY=json,bits scripts/test --test data fidelity          only the cases whose names contain one of these
 //!   scripts/test --test data fidelity::every_case_arrives_in_the_stream     only this way
 
