@@ -23,6 +23,7 @@ use crate::core::job::spec::{SourceSpec, Task};
 use crate::core::placement::ranking::rank;
 use crate::core::stable_hash::hash64;
 use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::lag::BEHIND_MS;
 use crate::core::stream::retention::BinlogReport;
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
@@ -33,8 +34,6 @@ use crate::mysql::stages::relay;
 
 /// Time between two looks at the jobs, and between two heartbeats of a recorded dump.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A job that is less far behind counts as up to date.
-const LAG_MS_MIN: u64 = 5_000;
 /// Time between two questions to the source of a job that is behind.
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
 /// Pause after a lost connection.
@@ -170,7 +169,7 @@ impl WatchedJob {
                 .or(standing_ms)
                 .or(served_at.map(|at| at.elapsed().as_secs() * 1000));
             let is_recorded = self.source.relay_bytes.is_some() && self.report.borrow().relay_fault.is_none();
-            if lag_ms.is_some_and(|ms| ms < LAG_MS_MIN) || is_recorded {
+            if lag_ms.is_some_and(|ms| ms < BEHIND_MS) || is_recorded {
                 measure_at = Instant::now();
                 self.report.send_modify(|report| report.set_time_left(None));
             } else if let Some(lag_ms) = lag_ms

@@ -1,15 +1,19 @@
 //! All peers and what they publish, at one moment, as this peer sees them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::core::ids::{JobId, JobName, NodeId};
+use crate::core::health::summary::JobSummary;
+use crate::core::ids::{JobName, NodeId};
+use crate::core::job::record::JobRecord;
 use crate::core::job::spec::Task;
 use crate::core::job::task_report::TaskBrief;
 use crate::core::member::Roster;
 use crate::gossip::Leaving;
 use crate::gossip::membership::Membership;
 use crate::gossip::view::PeerFacts;
+
+/// Peers asked about a job that nobody owns. Trades a complete list of errors against requests in a large cluster; a guess.
+const ASKED_MAX: usize = 32;
 
 /// The roster and the facts that go with it.
 #[derive(Clone, Debug)]
@@ -50,24 +54,22 @@ impl ClusterView {
         self.facts.iter().filter(|peer| peer.is_live()).count()
     }
 
-    /// What the sinks of all jobs publish, in one pass. Of two sinks of one job, that with the larger epoch counts.
+    /// What is known of a job without asking its owner.
     #[must_use]
-    pub fn newest_briefs(&self) -> BTreeMap<JobId, TaskBrief> {
-        let tasks = self.facts.iter().filter(|peer| peer.is_live()).flat_map(|peer| &peer.tasks);
-        let mut newest = BTreeMap::<JobId, TaskBrief>::new();
-        for task in tasks.filter(|task| task.kind == Task::Sink) {
-            let Some(brief) = &task.brief else {
-                continue;
-            };
-            let job = JobId {
-                name: task.job.clone(),
-                incarnation: brief.incarnation,
-            };
-            if newest.get(&job).is_none_or(|known| known.epoch < brief.epoch) {
-                newest.insert(job, brief.clone());
+    pub fn summary<'a>(&'a self, record: &'a JobRecord) -> JobSummary<'a> {
+        JobSummary::new(record, &self.roster, self.sinks(&record.name).map(|(_, brief)| brief))
+    }
+
+    /// The peers to ask about a job: its owner, or without an owner every live peer, since each may have tried to run it.
+    #[must_use]
+    pub fn reporters(&self, job: &JobSummary<'_>) -> Vec<NodeId> {
+        match job.claim {
+            Some(claim) => vec![claim.owner.clone()],
+            None => {
+                let live = self.facts.iter().filter(|peer| peer.is_live());
+                live.map(|peer| peer.id.clone()).take(ASKED_MAX).collect()
             }
         }
-        newest
     }
 
     /// Live peers that run a sink of this job, and what they publish of it.

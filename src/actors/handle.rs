@@ -24,6 +24,7 @@ use crate::actors::timelines::Timelines;
 use crate::core::access::caller::Caller;
 use crate::core::access::token::TOKEN_PREFIX;
 use crate::core::alert::health::PeerHealth;
+use crate::core::health::judgement::HealthContext;
 use crate::core::ids::{JobInstanceId, NodeId};
 use crate::core::supervision::{ComponentState, Readiness};
 use crate::gossip::Leaving;
@@ -138,6 +139,13 @@ impl PeerHandle {
     #[must_use]
     pub fn timelines(&self) -> &Timelines {
         &self.timelines
+    }
+
+    /// Returns what jobs are judged against at this moment. It reads the whole job table, so get it once for all jobs.
+    #[must_use]
+    pub fn health_context(&self) -> HealthContext {
+        let table = self.jobs.view();
+        HealthContext::new(table.alert_policy(), table.incidents(), self.me.clock().now(), self.wall_ms())
     }
 
     /// Returns the comparisons of jobs whose sinks run here.

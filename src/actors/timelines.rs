@@ -12,10 +12,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
+use crate::core::health::judgement::{HealthContext, JobHealth, judge, sample};
+use crate::core::health::summary::JobSummary;
 use crate::core::ids::JobId;
-use crate::core::job::record::{HoldKind, JobRecord};
-use crate::core::job::task_report::TaskBrief;
-use crate::core::job::timeline::{JobSample, STEP, Timeline};
+use crate::core::job::record::JobRecord;
+use crate::core::job::timeline::{STEP, Timeline};
 
 /// One timeline for each living job. Clones share them.
 #[derive(Clone, Default)]
@@ -28,23 +29,39 @@ impl Timelines {
         self.lock().get(&id_of(record)).cloned().unwrap_or_default()
     }
 
+    /// Judges a job with its timeline.
+    #[must_use]
+    pub fn judge(&self, job: &JobSummary<'_>, context: &HealthContext) -> JobHealth {
+        let timelines = self.lock();
+        judge(
+            job,
+            timelines.get(&id_of(job.record)).unwrap_or(&Timeline::default()),
+            context,
+        )
+    }
+
     /// Samples all jobs at the beginning of each step, until `stop`.
     pub async fn run(self, me: PeerContext, jobs: JobTable, stop: CancellationToken) {
         let rest_of_step = || STEP - Duration::from_millis((me.clock().now().as_millis() % STEP.as_millis()) as u64);
         while stop.run_until_cancelled(sleep(rest_of_step())).await.is_some() {
-            self.record(&me, &jobs);
+            self.record(&me, &jobs).await;
         }
     }
 
-    fn record(&self, me: &PeerContext, jobs: &JobTable) {
-        let briefs = me.view().newest_briefs();
-        let (now, wall_ms) = (me.clock().now(), me.wall_ms());
+    async fn record(&self, me: &PeerContext, jobs: &JobTable) {
+        let (table, view, now, mut samples) = (jobs.view(), me.view(), me.clock().now(), Vec::new());
+        for record in table.records() {
+            if record.is_alive() {
+                samples.push((id_of(record), sample(&view.summary(record), me.wall_ms())));
+                // A thousand jobs must not keep this thread from moving rows.
+                tokio::task::coop::consume_budget().await;
+            }
+        }
         let mut timelines = self.lock();
         let mut before = std::mem::take(&mut *timelines);
-        for record in jobs.view().records().filter(|record| record.is_alive()) {
-            let job = id_of(record);
+        for (job, sample) in samples {
             let mut timeline = before.remove(&job).unwrap_or_default();
-            timeline.record(now, sample(record, briefs.get(&job), wall_ms));
+            timeline.record(now, sample);
             timelines.insert(job, timeline);
         }
     }
@@ -58,18 +75,5 @@ fn id_of(record: &JobRecord) -> JobId {
     JobId {
         name: record.name.clone(),
         incarnation: record.incarnation,
-    }
-}
-
-/// Returns one sample. The lag of a job that is not running keeps growing from the value at which its sink ended.
-fn sample(record: &JobRecord, brief: Option<&TaskBrief>, wall_ms: u64) -> JobSample {
-    if record.holds.values().any(|hold| hold.kind == HoldKind::Done) {
-        return JobSample::default();
-    }
-    let standing = || Some(record.claim.as_ref()?.last.as_ref()?.lag_ms(wall_ms));
-    JobSample {
-        lag_ms: brief.and_then(|brief| brief.lag_ms).or_else(standing),
-        rows_per_s: brief.map(|brief| brief.rows_per_s),
-        is_stalled: record.holds.is_empty() && brief.is_none_or(|brief| brief.error.is_some()),
     }
 }

@@ -1,4 +1,4 @@
-//! What a peer tells without being asked. It stands beside the commands because it judges jobs by what `peer jobs` shows.
+//! Opens incidents and notifies receivers. Jobs are judged by `core::health`; `readings` maps that judgement to the alert rules.
 //!
 //! ```text
 //! readings ──▶ monitor (one peer) ──▶ incidents in the job table ──▶ notifier (one for each receiver) ──▶ channel
@@ -11,5 +11,5 @@ mod channel;
 mod connection;
 pub(crate) mod monitor;
 pub(crate) mod notifier;
-mod readings;
+pub(crate) mod readings;
 mod smtp;

@@ -1,9 +1,8 @@
 //! Measures what the alert rules are about, from the job table, gossip, the tokens and the health of peers. It asks no database.
 
 use crate::actors::binlog_watch;
+use crate::actors::cluster_view::ClusterView;
 use crate::actors::handle::PeerHandle;
-use crate::commands::job_summary::{JobPhase, JobSummary};
-use crate::commands::moment::wall_ms;
 use crate::core::access::token::TokenRecord;
 use crate::core::alert::evaluator::AlertReading::{Level, Present, TimeLeft, Unknown};
 use crate::core::alert::evaluator::{AlertReading, AlertReadings};
@@ -12,17 +11,15 @@ use crate::core::alert::incident::{Incident, IncidentDismissal};
 use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
-use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::cutover::state::Cutover;
-use crate::core::error_code::ErrorCode;
+use crate::core::health::judgement::{ComparisonState, JobHealth, JobSituation};
+use crate::core::health::summary::JobSummary;
 use crate::core::ids::NodeId;
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
-use crate::core::job::task_report::TaskBrief;
 use crate::core::member::{Member, name_of};
+use crate::core::wall_time::parse_rfc3339;
 
-/// A job that writes nothing and is less far behind is idle, not stalled. It is above the 3 s in which a heartbeat is due.
-const IDLE_LAG_MS_MAX: u64 = 5_000;
 /// The rules that say why a job makes no progress.
 const STANDSTILLS: [AlertRule; 6] = [
     AlertRule::Stalled,
@@ -39,9 +36,10 @@ pub(super) fn measure(peer: &PeerHandle, health: &ClusterHealth, policy: &AlertP
     let mut add = |subject: &AlertSubject, rule, reading: Option<AlertReading>| {
         readings.extend(reading.map(|reading| ((subject.clone(), rule), reading)));
     };
+    let context = peer.health_context();
     for record in peer.jobs().view().records().filter(|record| record.is_alive()) {
-        let (subject, seen) = (AlertSubject::Job(record.name.clone()), JobSummary::new(record, &view));
-        for (rule, reading) in of_job(&seen, health, now_ms) {
+        let (subject, job) = (AlertSubject::Job(record.name.clone()), view.summary(record));
+        for (rule, reading) in of_job(&job, &peer.timelines().judge(&job, &context), &view, health, now_ms) {
             add(&subject, rule, reading);
         }
     }
@@ -90,54 +88,50 @@ fn unlisted_peer(record: &JobRecord, roster: &[Member]) -> Option<AlertSubject> 
     (!is_listed && !is_forgotten).then_some(incident.subject)
 }
 
-fn of_job(seen: &JobSummary<'_>, health: &ClusterHealth, now_ms: u64) -> Vec<(AlertRule, Option<AlertReading>)> {
-    let phase = seen.phase();
-    if phase == JobPhase::Done || Cutover::has_retired(seen.record) {
+/// The readings of one job. `None` means that all is well.
+type JobReadings = Vec<(AlertRule, Option<AlertReading>)>;
+
+fn of_job(job: &JobSummary<'_>, judged: &JobHealth, view: &ClusterView, health: &ClusterHealth, now_ms: u64) -> JobReadings {
+    if judged.situation == JobSituation::Done || Cutover::has_retired(job.record) {
         return Vec::new();
     }
-    let mut readings = vec![(AlertRule::Binlog, binlog(seen, health))];
-    if phase == JobPhase::Stopped {
-        return readings;
+    let mut readings = of_health(job, judged);
+    readings.push((AlertRule::Binlog, binlog(job, view, health)));
+    if judged.situation != JobSituation::Stopped {
+        readings.push((AlertRule::Expiry, logins(job, health, now_ms)));
     }
-    readings.extend([
-        (AlertRule::Lag, Some(lag_ms(seen, phase, now_ms).map_or(Unknown, Level))),
-        (AlertRule::Verify, verification(seen)),
-        (AlertRule::Expiry, logins(seen, health, now_ms)),
-    ]);
-    let code = seen
-        .record
-        .holds
-        .values()
-        .rev()
-        .find_map(|hold| Some(hold.cause.as_ref()?.error.code));
-    if let Some(cause) = standstill(phase, seen.running(), code) {
+    readings
+}
+
+/// Maps the judgement of a job to the alert rules.
+pub(crate) fn of_health(job: &JobSummary<'_>, judged: &JobHealth) -> JobReadings {
+    let standstill = match judged.situation {
+        JobSituation::Stopped | JobSituation::Done => return Vec::new(),
+        JobSituation::Failed => Some(AlertRule::Failed),
+        JobSituation::Conflict => Some(AlertRule::Conflict),
+        JobSituation::SchemaChange | JobSituation::Held => Some(AlertRule::Held),
+        JobSituation::Paused => Some(AlertRule::Paused),
+        JobSituation::Unplaced => Some(AlertRule::Unplaced),
+        _ => judged.stall.map(|_| AlertRule::Stalled),
+    };
+    let comparison = judged.comparison.map(|state| match state {
+        ComparisonState::Differs | ComparisonState::Incomplete => Present(None),
+        ComparisonState::Pending => Unknown,
+    });
+    let mut readings = vec![
+        (AlertRule::Lag, Some(judged.judged_lag_ms.map_or(Unknown, Level))),
+        (AlertRule::Verify, comparison),
+    ];
+    if let Some(cause) = standstill {
+        let code = job.ending_error().map(|error| error.code);
         // A job that now stands still for another reason has not recovered.
         readings.extend(STANDSTILLS.map(|rule| (rule, Some(if rule == cause { Present(code) } else { Unknown }))));
     }
     readings
 }
 
-fn lag_ms(seen: &JobSummary<'_>, phase: JobPhase, now_ms: u64) -> Option<u64> {
-    // The last progress in the claim of an owner that was killed may be days old.
-    let is_released = seen.record.claim.as_ref().is_some_and(|claim| claim.is_released);
-    match phase {
-        JobPhase::Starting if is_released => seen.lag_ms(now_ms),
-        JobPhase::Starting | JobPhase::Streaming => seen.running()?.lag_ms,
-        _ => None,
-    }
-}
-
-fn verification(seen: &JobSummary<'_>) -> Option<AlertReading> {
-    match seen.running().and_then(|brief| brief.verify.as_ref()) {
-        _ if VerifyVerdict::differs(seen.record) => Some(Present(None)),
-        Some(verify) if verify.has_trouble() => Some(Present(None)),
-        Some(verify) => verify.compared_at.is_none().then_some(Unknown),
-        None => seen.spec().is_none_or(|spec| spec.verify.is_some()).then_some(Unknown),
-    }
-}
-
-fn binlog(seen: &JobSummary<'_>, health: &ClusterHealth) -> Option<AlertReading> {
-    let watcher = binlog_watch::watcher(seen.record, seen.view);
+fn binlog(seen: &JobSummary<'_>, view: &ClusterView, health: &ClusterHealth) -> Option<AlertReading> {
+    let watcher = binlog_watch::watcher(seen.record, view);
     let measured = watcher.and_then(|id| health_of(&id, seen, health)?.binlog_left_ms.get(&seen.record.name));
     measured.map_or(Some(Unknown), |left_ms| left_ms.map(TimeLeft))
 }
@@ -153,31 +147,13 @@ fn logins(seen: &JobSummary<'_>, health: &ClusterHealth, now_ms: u64) -> Option<
 }
 
 fn health_of<'a>(peer: &NodeId, seen: &JobSummary<'_>, health: &'a ClusterHealth) -> Option<&'a PeerHealth> {
-    health.peers().get(&name_of(&seen.view.roster, peer))
-}
-
-/// Returns the one rule that says why a job makes no progress; `None` if it does, or need not. `code` is that of the error that holds it.
-fn standstill(phase: JobPhase, brief: Option<&TaskBrief>, code: Option<ErrorCode>) -> Option<AlertRule> {
-    match (phase, code) {
-        (JobPhase::Stopped | JobPhase::Done, _) => None,
-        (JobPhase::Failed, _) => Some(AlertRule::Failed),
-        (JobPhase::Paused, Some(ErrorCode::RowConflict)) => Some(AlertRule::Conflict),
-        (JobPhase::Paused, None) => Some(AlertRule::Paused),
-        (JobPhase::Paused | JobPhase::Held, _) => Some(AlertRule::Held),
-        (JobPhase::Unplaced, _) => Some(AlertRule::Unplaced),
-        (JobPhase::Starting, _) => Some(AlertRule::Stalled),
-        (JobPhase::Copying | JobPhase::Streaming, _) => {
-            let brief = brief?;
-            let has_work = phase == JobPhase::Copying || brief.lag_ms.is_none_or(|ms| ms > IDLE_LAG_MS_MAX);
-            (brief.error.is_some() || (has_work && brief.rows_per_s == 0)).then_some(AlertRule::Stalled)
-        }
-    }
+    health.peers().get(&name_of(seen.roster, peer))
 }
 
 /// A token that was made for less than twice the threshold is meant to expire, and has no reading.
 fn of_token(token: &TokenRecord, threshold_ms: u64, now_ms: u64) -> Option<AlertReading> {
     let end_ms = token.expires_at?.saturating_mul(1000);
-    let lifetime_ms = end_ms.saturating_sub(wall_ms(&token.at)?);
+    let lifetime_ms = end_ms.saturating_sub(parse_rfc3339(&token.at)?);
     (lifetime_ms / 2 >= threshold_ms).then_some(TimeLeft(end_ms.saturating_sub(now_ms)))
 }
 
@@ -186,27 +162,10 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::actors::cluster_view::ClusterView;
-    use crate::core::ids::{Incarnation, JobName};
-    use crate::core::job::record::{Claim, Dot, SpecEntry};
+    use crate::core::health::judgement_tests::Scene;
+    use crate::core::ids::Incarnation;
     use crate::core::member::MemberState;
     use crate::gossip::view::PeerFacts;
-
-    #[test]
-    fn a_job_is_stalled_only_if_it_has_work_and_writes_nothing() {
-        let rule = |phase, lag_ms, rows_per_s| {
-            let brief = TaskBrief {
-                lag_ms: Some(lag_ms),
-                rows_per_s,
-                ..TaskBrief::default()
-            };
-            standstill(phase, Some(&brief), None)
-        };
-        assert_eq!(rule(JobPhase::Streaming, 0, 0), None);
-        assert_eq!(rule(JobPhase::Streaming, 60_000, 1), None);
-        assert_eq!(rule(JobPhase::Streaming, 60_000, 0), Some(AlertRule::Stalled));
-        assert_eq!(rule(JobPhase::Copying, 0, 0), Some(AlertRule::Stalled));
-    }
 
     #[test]
     fn only_a_token_that_was_made_to_last_is_watched() {
@@ -214,13 +173,6 @@ mod tests {
         let token = serde_json::from_str(json).unwrap();
         assert_eq!(of_token(&token, 10_000, 75_000), Some(TimeLeft(5_000)));
         assert_eq!(of_token(&token, 10_001, 75_000), None);
-    }
-
-    #[test]
-    fn a_pause_is_judged_by_its_cause() {
-        let rules =
-            [None, Some(ErrorCode::RowConflict), Some(ErrorCode::DdlPaused)].map(|code| standstill(JobPhase::Paused, None, code));
-        assert_eq!(rules, [AlertRule::Paused, AlertRule::Conflict, AlertRule::Held].map(Some));
     }
 
     fn lone_peer() -> ClusterView {
@@ -244,29 +196,12 @@ mod tests {
         }
     }
 
-    /// Returns a reading of a streaming job. `facts` has the kind of its hold, and fields of its brief and of its peer's health.
+    /// `facts` are those of a [`Scene`], and fields of its peer's health.
     fn reading(rule: AlertRule, facts: &Value) -> Option<AlertReading> {
-        let hold = serde_json::from_value(json!({"kind": facts["hold"], "reason": "", "at": "", "author": ""}));
-        let record = JobRecord {
-            name: JobName("j".into()),
-            incarnation: Incarnation(1),
-            spec: [(Dot::default(), SpecEntry::default())].into(),
-            holds: hold.into_iter().map(|hold| (Dot::default(), hold)).collect(),
-            claim: Some(Claim {
-                source: Some(NodeId::default()),
-                ..Claim::default()
-            }),
-            ..JobRecord::default()
-        };
-        let mut brief = json!({"incarnation": 1, "epoch": 1, "phase": "streaming", "lag_ms": 7, "rows_per_s": 1});
-        brief.as_object_mut().unwrap().extend(facts.as_object().unwrap().clone());
-        let (view, mut health) = (lone_peer(), ClusterHealth::default());
+        let (scene, mut health) = (Scene::of(facts), ClusterHealth::default());
         health.add("a", serde_json::from_value(facts.clone()).unwrap(), (0, 0));
-        let seen = JobSummary {
-            brief: serde_json::from_value(brief).unwrap(),
-            ..JobSummary::new(&record, &view)
-        };
-        of_job(&seen, &health, 100).into_iter().find(|found| found.0 == rule)?.1
+        let readings = of_job(&scene.job(), &scene.judge(&scene.job()), &lone_peer(), &health, 100);
+        readings.into_iter().find(|found| found.0 == rule)?.1
     }
 
     #[test]
@@ -274,24 +209,28 @@ mod tests {
         use AlertRule::{Binlog, Expiry, Failed, Lag, Stalled, Verify};
         let compared = |rows, tables| json!({"verify": {"differences": rows, "failed_tables": tables, "compared_at": "t"}});
         for (rule, facts, expected) in [
-            (Lag, json!({}), Some(Level(7))),
-            (Lag, json!({"phase": "starting"}), Some(Level(7))),
+            (Lag, json!({"lag_ms": 7}), Some(Level(7))),
+            (Lag, json!({"lag_ms": 7, "phase": "starting"}), Some(Level(7))),
             (Lag, json!({"phase": "copying"}), Some(Unknown)),
             (Stalled, json!({}), None),
-            (Stalled, json!({"hold": "failed"}), Some(Unknown)),
-            (Stalled, json!({"hold": "stop"}), None),
-            (Failed, json!({"hold": "failed"}), Some(Present(None))),
+            (Stalled, json!({"holds": ["failed"]}), Some(Unknown)),
+            (Stalled, json!({"holds": ["stop"]}), None),
+            (Failed, json!({"holds": ["failed"]}), Some(Present(None))),
             (Binlog, json!({}), Some(Unknown)),
-            (Binlog, json!({"binlog_left_ms": {"j": null}}), None),
-            (Binlog, json!({"binlog_left_ms": {"j": 9}, "hold": "stop"}), Some(TimeLeft(9))),
-            (Binlog, json!({"binlog_left_ms": {"j": 9}, "hold": "done"}), None),
-            (Verify, json!({}), Some(Unknown)),
+            (Binlog, json!({"binlog_left_ms": {"orders": null}}), None),
+            (
+                Binlog,
+                json!({"binlog_left_ms": {"orders": 9}, "holds": ["stop"]}),
+                Some(TimeLeft(9)),
+            ),
+            (Binlog, json!({"binlog_left_ms": {"orders": 9}, "holds": ["done"]}), None),
+            (Verify, json!({}), None),
             (Verify, json!({"verify": {"differences": 0}}), Some(Unknown)),
             (Verify, compared(0, 0), None),
             (Verify, compared(1, 0), Some(Present(None))),
             (Verify, compared(0, 1), Some(Present(None))),
             (Expiry, json!({}), Some(Unknown)),
-            (Expiry, json!({"login_end_ms": {"j": 130}}), Some(TimeLeft(30))),
+            (Expiry, json!({"login_end_ms": {"orders": 130}}), Some(TimeLeft(30))),
         ] {
             assert_eq!(reading(rule, &facts), expected, "{rule:?} of {facts}");
         }

@@ -36,15 +36,16 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::{HttpRequest, Route};
 use crate::commands::inspect::jobs::Jobs;
 use crate::commands::inspect::members::{MemberStanding, Members};
-use crate::commands::job_summary::JobPhase;
 use crate::commands::{Asking, Command, CommandAnswer, CommandRunner, answer, caller_of_token};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::health::judgement::Attention;
+use crate::core::health::summary::JobPhase;
 use crate::core::ids::JobName;
 use crate::core::snapshot::SNAPSHOT_BYTES_MAX;
-use crate::telemetry::metrics::{GaugeGuard, JOB_TABLE_JOBS, MEMBERSHIP_PEERS, Metrics};
+use crate::telemetry::metrics::{GaugeGuard, HEALTH_JOBS, JOB_TABLE_JOBS, MEMBERSHIP_PEERS, Metrics};
 
 /// Open connections; one more takes the place of the one that keeps this side waiting longest. Guess: some scrapers, some people, some
 /// scripts.
@@ -269,6 +270,7 @@ async fn open_shell(
 struct ClusterGauges {
     peers: Vec<(MemberStanding, GaugeGuard)>,
     jobs: Vec<(JobPhase, GaugeGuard)>,
+    health: [(Attention, GaugeGuard); 3],
 }
 
 impl ClusterGauges {
@@ -278,6 +280,7 @@ impl ClusterGauges {
         Self {
             peers: peers.map(|state| (state, MEMBERSHIP_PEERS.of(state.as_str()))).collect(),
             jobs: jobs.map(|state| (state, JOB_TABLE_JOBS.of(state.as_str()))).collect(),
+            health: Attention::NAMED.map(|(attention, name)| (attention, HEALTH_JOBS.of(name))),
         }
     }
 
@@ -291,6 +294,9 @@ impl ClusterGauges {
         if let Ok(CommandAnswer::Jobs(view)) = runner.run(&Caller::this_peer(), Command::Jobs(Jobs)).await {
             for (state, gauge) in &self.jobs {
                 gauge.set(view.jobs.iter().filter(|job| job.state == *state).count() as f64);
+            }
+            for (attention, gauge) in &self.health {
+                gauge.set(view.jobs.iter().filter(|job| job.health.attention == *attention).count() as f64);
             }
         }
     }

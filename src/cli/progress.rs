@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use crate::commands::inspect::status::{CopyView, StatusView};
-use crate::commands::job_summary::JobPhase;
 use crate::commands::text;
+use crate::core::health::summary::JobPhase;
 use crate::core::job::status::TableProgress;
 use crate::telemetry::terminal;
 
@@ -203,7 +203,7 @@ fn copied(copy: &CopyView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::job_summary::Desired;
+    use crate::core::health::summary::Desired;
 
     fn copying() -> StatusView {
         let table = |name: &str, rows| TableProgress {

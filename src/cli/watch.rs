@@ -15,11 +15,11 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::HttpRequest;
 use crate::commands::inspect::status::{Status, StatusView};
 use crate::commands::job::submit::SubmitView;
-use crate::commands::job_summary::JobPhase;
 use crate::commands::placement::placement_text;
 use crate::commands::text::{WIDTH_DEFAULT, count, duration_ms};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
+use crate::core::health::summary::JobPhase;
 use crate::core::ids::JobName;
 use crate::telemetry::terminal;
 
@@ -226,8 +226,8 @@ fn arrived(view: &StatusView) -> String {
 mod tests {
     use super::*;
     use crate::commands::job::submit::SubmitResult;
-    use crate::commands::job_summary::Desired;
     use crate::core::disposition::Disposition;
+    use crate::core::health::summary::Desired;
     use crate::core::job::status::ErrorReport;
 
     fn submitted() -> SubmitView {

@@ -167,7 +167,7 @@ fn speed(view: &StatusView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::job_summary::{Desired, JobPhase};
+    use crate::core::health::summary::{Desired, JobPhase};
 
     fn view(rows: u64) -> StatusView {
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);

@@ -15,7 +15,6 @@ mod http_request_tests;
 pub mod inspect;
 pub mod job;
 pub mod job_change;
-pub mod job_summary;
 pub(crate) mod known_databases;
 pub(crate) mod moment;
 pub mod placement;

@@ -14,6 +14,7 @@ pub mod fault;
 pub mod filter;
 pub mod format;
 pub(crate) mod glob;
+pub mod health;
 pub mod ids;
 pub mod job;
 pub mod json;

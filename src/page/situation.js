@@ -24,9 +24,10 @@ export function state(job) {
   const time = duration(job.lag_ms);
   const percent = copiedPercent(job.detail?.copy);
   if (job.situation === 'late' && job.lag_trend) return say(job.lag_trend > 0 ? 'state.growing' : 'state.falling', { time });
-  if (job.situation === 'differs' && !job.verify.differences) return say('state.uncompared');
+  if (job.situation === 'differs' && job.comparison === 'incomplete') return say('state.uncompared');
   if (job.situation === 'copying' && percent !== null) return say('state.copied', { percent });
-  if (job.situation === 'streaming' && job.lag_ms !== null) return say(job.lag_ms ? 'state.behind' : 'state.current', { time });
+  if (job.situation === 'streaming' && job.caught_up) return say('state.current');
+  if (job.situation === 'streaming' && job.lag_ms) return say('state.behind', { time });
   return say(`state.${job.situation}`, { time });
 }
 
@@ -49,9 +50,13 @@ export function explain(job, page) {
     case 'stopped':
       return { why: explainHold(job, page.changes) };
     case 'differs':
-      if (!job.verify.differences)
+      if (job.comparison === 'incomplete')
         return { why: say('why.uncompared', job.verify), advice: say('do.uncompared', job) };
-      return { why: say('why.differs', { n: count(job.verify.differences) }), advice: say('do.differs', job) };
+      return {
+        // The rows that `peer verify` found are not counted here.
+        why: job.verify?.differences ? say('why.differs', { n: count(job.verify.differences) }) : undefined,
+        advice: say('do.differs', job),
+      };
     default:
       return { why: job.detail?.reason ?? job.error, advice: say(`do.${job.situation}`, job) };
   }

@@ -279,6 +279,12 @@ pub const MEMBERSHIP_PEERS: GaugeSeries = GaugeSeries {
     help: "Peers this peer knows, itself included, by standing (alive, suspect, dead, left, draining). Counted when /metrics is asked for.",
 };
 
+pub const HEALTH_JOBS: GaugeSeries = GaugeSeries {
+    name: "peer_health_jobs_count",
+    label: "health",
+    help: "Jobs of the cluster by whether they need an operator (act, watch, ok), as in `peer jobs`. Counted when /metrics is asked for.",
+};
+
 /// Jobs by state.
 pub const JOB_TABLE_JOBS: GaugeSeries = GaugeSeries {
     name: "peer_table_jobs_count",
@@ -321,6 +327,7 @@ pub const GAUGES: &[GaugeSeries] = &[
     VERIFY_FAILED_TABLES,
     MEMBERSHIP_PEERS,
     JOB_TABLE_JOBS,
+    HEALTH_JOBS,
 ];
 
 /// Another recorder is installed in this process; metrics go there, `/metrics` would stay empty.

@@ -64,6 +64,7 @@ fn every_stage_of_a_small_job_has_moved_its_series() {
         ("peer_applier_lag_seconds", &sink, 0.0),
         ("peer_membership_peers_count", "state=\"alive\"", 1.0),
         ("peer_table_jobs_count", "state=\"streaming\"", 1.0),
+        ("peer_health_jobs_count", "health=\"ok\"", 1.0),
     ];
     let peer = bed.cluster.any();
     for (name, label, at_least) in least {
@@ -88,8 +89,8 @@ fn every_stage_of_a_small_job_has_moved_its_series() {
         .map(|(_, labels)| labels)
         .collect();
     assert!(
-        labels.len() <= 2 + 9 + 5 + 4,
-        "labels are jobs' tasks, states and reasons only: {labels:?}"
+        labels.len() <= 2 + 9 + 5 + 4 + 3,
+        "labels are jobs' tasks, states, reasons and health only: {labels:?}"
     );
 
     bed.act("pause");

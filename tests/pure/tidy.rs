@@ -24,7 +24,7 @@ const LAYERS: &[(&str, &str)] = &[
         "actors",
         "core wire config telemetry mysql transport store gossip flow kafka actors",
     ),
-    ("alerting", "core config telemetry actors alerting commands"),
+    ("alerting", "core config telemetry actors alerting"),
     ("commands", "core config telemetry actors alerting commands"),
     ("api", "core config telemetry actors commands api"),
     (

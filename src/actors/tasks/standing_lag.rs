@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 
 use crate::core::ids::{JobName, NodeId};
-use crate::core::job::merge::{Effective, effective};
-use crate::core::job::record::{HoldKind, JobRecord};
+use crate::core::job::record::JobRecord;
 use crate::flow::sink::series::task_label;
 use crate::telemetry::metrics::{APPLIER_LAG, GaugeGuard};
 
@@ -41,12 +40,8 @@ impl StandingLags {
 
 /// `None` if another peer had the job last, if it is done or purged, or if its lag was never known.
 fn standing_lag_ms(record: &JobRecord, me: &NodeId, now_ms: u64) -> Option<u64> {
-    let claim = record.claim.as_ref().filter(|claim| claim.owner == *me)?;
-    match effective(record) {
-        Effective::Absent => None,
-        Effective::Held(held) if held.kind == HoldKind::Done => None,
-        Effective::Held(_) | Effective::Run(_) => claim.last.as_ref().map(|last| last.lag_ms(now_ms)),
-    }
+    record.claim.as_ref().filter(|claim| claim.owner == *me)?;
+    Some(record.last_progress()?.lag_ms(now_ms))
 }
 
 #[cfg(test)]

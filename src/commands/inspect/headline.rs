@@ -1,63 +1,74 @@
 //! The sentence with which `status` begins: what the job does, since when, why, and what to do.
 //!
-//! Made by the peer that answers, from everything else that the answer has. Written for somebody who was woken by an alert and knows the names in
+//! It renders the judgement of `core::health` with the details of the answer. Written for somebody who was woken by an alert and knows the names in
 //! the job's text, not ours.
 
-use crate::commands::inspect::status::{FailureView, HoldView, StatusView};
-use crate::commands::job_summary::JobPhase;
+use crate::commands::inspect::status::{FailureView, StatusView};
 use crate::commands::moment::{clock_time, since, span};
 use crate::commands::text::{count, duration_ms};
-use crate::core::cutover::state::CutoverPhase;
-use crate::core::error_code::ErrorCode;
+use crate::core::health::judgement::{ComparisonState, JobSituation};
+use crate::core::health::summary::JobPhase;
 use crate::core::job::record::HoldKind;
 use crate::core::job::status::{Activity, LockWait};
-use crate::core::verify::continuous::ContinuousReport;
-
-/// Lag below which a job that follows its source is as good as up to date.
-const LAG_WORTH_A_REASON_MS: u64 = 5_000;
+use crate::core::stream::lag::BEHIND_MS;
+use crate::core::wall_time::rfc3339;
 
 /// Returns the sentence, and a second one with what to do if there is something. `now` is the wall clock of the peer that answers.
 #[must_use]
 pub(crate) fn headline(view: &StatusView, now: &str) -> String {
-    let (state, advice) = match view.state {
-        JobPhase::Unplaced => (
-            format!("is waiting for a peer that may run it: {}", reason(view)),
-            format!("`peer status {}` lists what keeps each peer from it.", view.name),
-        ),
-        JobPhase::Starting => starting(view, now),
-        JobPhase::Copying => copying(view),
-        JobPhase::Streaming => streaming(view),
-        JobPhase::Stopped if view.switch >= Some(CutoverPhase::Committed) && reason(view).starts_with("switched") => (
-            format!("was {}", reason(view)),
-            format!("Do not resume it; `peer switch {} --show` names the way back.", view.name),
-        ),
-        JobPhase::Paused | JobPhase::Stopped => held(view, now),
-        JobPhase::Held => (
-            format!("does not run: {}", reason(view)),
-            format!(
-                "`peer history {}` shows the versions; submit the one that is meant with --update.",
-                view.name
-            ),
-        ),
-        JobPhase::Failed => failed(view, now),
-        JobPhase::Done => ("is done: all of its tables are copied".to_owned(), String::new()),
-    };
     let name = &view.name;
-    let state = with_sides(view, state);
-    let differs = view.verification.as_ref().map_or(0, ContinuousReport::differences) > 0;
+    let (state, advice) = situation(view, now);
     let sentences = [
-        Some(format!("{name} {state}.")),
+        Some(format!("{name} {}.", with_sides(view, state))),
         Some(advice).filter(|advice| !advice.is_empty()),
-        differs.then(|| format!("Source and target differ: see `peer verify {name}`.")),
+        match view.health.comparison {
+            Some(ComparisonState::Differs) => Some(format!("Source and target differ: see `peer verify {name}`.")),
+            Some(ComparisonState::Incomplete) => Some(format!("Some tables could not be compared: see `peer verify {name}`.")),
+            Some(ComparisonState::Pending) | None => None,
+        },
         view.switch
             .filter(|phase| phase.is_running())
             .map(|_| format!("It is being switched: see `peer switch {name} --show`.")),
-        view.binlog
-            .as_ref()
-            .and_then(|binlog| binlog.warning_ms(view.lag_ms.unwrap_or(u64::MAX)))
-            .map(purge_warning),
+        view.health.purge_in_ms.map(purge_warning),
     ];
     Vec::from_iter(sentences.into_iter().flatten()).join(" ")
+}
+
+/// Returns what the job does, and the advice.
+fn situation(view: &StatusView, now: &str) -> (String, String) {
+    let name = &view.name;
+    match (view.health.situation, &view.switched_to) {
+        (JobSituation::Unplaced, _) => (
+            format!("is waiting for a peer that may run it: {}", reason(view)),
+            format!("`peer status {name}` lists what keeps each peer from it."),
+        ),
+        (JobSituation::Conflict, _) => (paused_itself(view, now), format!("Run `peer conflicts {name}`.")),
+        (JobSituation::SchemaChange, _) => (
+            paused_itself(view, now),
+            format!("`peer resume {name}` lets the target do the same."),
+        ),
+        (JobSituation::Stopped, Some(primary)) => (
+            format!("was switched to {primary}"),
+            format!("Do not resume it; `peer switch {name} --show` names the way back."),
+        ),
+        (JobSituation::Stopped, None) => (
+            held_by_operator(view, &HoldKind::Stop, now),
+            format!("It stays out of use until `peer resume {name}`, which goes on where it stopped."),
+        ),
+        (JobSituation::Paused, _) => (
+            held_by_operator(view, &HoldKind::Pause, now),
+            format!("`peer resume {name}` goes on where it stopped."),
+        ),
+        (JobSituation::Held, _) => (
+            format!("does not run: {}", reason(view)),
+            format!("`peer history {name}` shows the versions; submit the one that is meant with --update."),
+        ),
+        (JobSituation::Failed, _) => failed(view, now),
+        (JobSituation::Done, _) => ("is done: all of its tables are copied".to_owned(), String::new()),
+        _ if view.state == JobPhase::Streaming => streaming(view),
+        _ if view.state == JobPhase::Copying => copying(view),
+        _ => starting(view, now),
+    }
 }
 
 fn purge_warning(time_left_ms: u64) -> String {
@@ -131,17 +142,22 @@ fn copying(view: &StatusView) -> (String, String) {
 }
 
 fn streaming(view: &StatusView) -> (String, String) {
-    if view.caught_up {
+    if view.health.caught_up {
         return ("is streaming and up to date".to_owned(), String::new());
     }
-    let late = match view.lag_ms.unwrap_or(0) {
-        0..LAG_WORTH_A_REASON_MS => "less than 5 s behind".to_owned(),
-        lag_ms => format!("{} behind", span(lag_ms)),
+    let verb = if view.health.situation == JobSituation::Stuck {
+        "is stuck"
+    } else {
+        "is streaming"
     };
-    match (trouble(view), obstacle(view)) {
-        (Some((why, advice)), _) => (format!("is stuck, {late}: {why}"), advice),
-        (None, Some((why, advice))) => (format!("is streaming, {late}: {why}"), advice),
-        (None, None) => (format!("is streaming, {late}"), String::new()),
+    let state = match view.lag_ms {
+        None => format!("{verb}, with an unknown lag"),
+        Some(0..BEHIND_MS) => format!("{verb}, less than {} behind", span(BEHIND_MS)),
+        Some(lag_ms) => format!("{verb}, {} behind", span(lag_ms)),
+    };
+    match trouble(view).or_else(|| obstacle(view)) {
+        Some((why, advice)) => (format!("{state}: {why}"), advice),
+        None => (state, String::new()),
     }
 }
 
@@ -192,41 +208,35 @@ fn busy(work: &Activity, wait: Option<&LockWait>) -> (String, String) {
     )
 }
 
-fn held(view: &StatusView, now: &str) -> (String, String) {
-    let (word, kind) = match view.state {
-        JobPhase::Stopped => ("stopped", HoldKind::Stop),
-        _ => ("paused", HoldKind::Pause),
-    };
-    let name = &view.name;
-    let of_kind = |hold: &&HoldView| hold.kind == kind.as_str();
-    let hold = view.holds.iter().rev().find(of_kind);
-    let since = hold
-        .and_then(|hold| hold.at.as_deref())
-        .map(|at| format!(" since {}", since(at, now)));
-    let state = format!("has been {word}{}", since.unwrap_or_default());
-    let is_manual = view.holds.iter().any(|hold| hold.is_manual);
-    if let Some(failure) = view.failure.as_ref().filter(|_| !is_manual) {
-        let why = first_clause(&failure.error.text);
-        return match failure.error.code {
-            ErrorCode::RowConflict => (format!("{state}: {why}"), format!("Run `peer conflicts {name}`.")),
-            ErrorCode::DdlPaused => (
-                format!("{state}: {why}"),
-                format!("`peer resume {name}` lets the target do the same."),
-            ),
-            _ => (format!("{state}: {why}"), sentence(&failure.error.fix)),
-        };
-    }
+fn held_since(view: &StatusView, now: &str) -> String {
+    let since = view.health.since_ms.map(|ms| format!(" since {}", since(&rfc3339(ms), now)));
+    format!("has been {}{}", view.state.as_str(), since.unwrap_or_default())
+}
+
+fn paused_itself(view: &StatusView, now: &str) -> String {
+    let why = view
+        .failure
+        .as_ref()
+        .map_or(reason(view), |failure| first_clause(&failure.error.text));
+    format!("{}: {why}", held_since(view, now))
+}
+
+fn held_by_operator(view: &StatusView, kind: &HoldKind, now: &str) -> String {
+    let hold = view
+        .holds
+        .iter()
+        .filter(|hold| hold.kind == kind.as_str())
+        .min_by_key(|hold| &hold.at);
     let by = hold.and_then(|hold| hold.by.as_deref()).map(|by| match by.rsplit_once('@') {
         Some((who, peer)) => format!(" by {who} on {peer}"),
         None => format!(" by an operator on {by}"),
     });
     let why = hold.and_then(|hold| hold.reason.as_deref()).map(|why| format!(" ({why})"));
-    (
-        format!("{state}{}{}", by.unwrap_or_default(), why.unwrap_or_default()),
-        match view.state {
-            JobPhase::Stopped => format!("It stays out of use until `peer resume {name}`, which goes on where it stopped."),
-            _ => format!("`peer resume {name}` goes on where it stopped."),
-        },
+    format!(
+        "{}{}{}",
+        held_since(view, now),
+        by.unwrap_or_default(),
+        why.unwrap_or_default()
     )
 }
 
@@ -264,10 +274,13 @@ fn sentence(fix: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::inspect::status::RetryView;
-    use crate::commands::job_summary::Desired;
+    use crate::commands::inspect::status::HoldView;
     use crate::core::disposition::Disposition;
+    use crate::core::error_code::ErrorCode;
+    use crate::core::health::summary::Desired;
     use crate::core::job::status::{ErrorReport, LockHolder, Repeated};
+    use crate::core::job::task_report::RetryReport;
+    use crate::core::wall_time::parse_rfc3339;
 
     const NOW: &str = "2026-12-23T14:07:30.000Z";
 
@@ -291,7 +304,13 @@ mod tests {
     }
 
     fn paused(error: Option<ErrorReport>, kind: &str) -> StatusView {
-        let state = if kind == "stop" { JobPhase::Stopped } else { JobPhase::Paused };
+        let (state, situation) = match (kind, &error) {
+            ("stop", _) => (JobPhase::Stopped, JobSituation::Stopped),
+            (_, None) => (JobPhase::Paused, JobSituation::Paused),
+            (_, Some(_)) => (JobPhase::Paused, JobSituation::Conflict),
+        };
+        let mut view = view(state);
+        (view.health.situation, view.health.since_ms) = (situation, parse_rfc3339("2026-12-23T14:02:00.000Z"));
         let hold = HoldView {
             kind: kind.into(),
             by: Some("bj-1".into()),
@@ -309,7 +328,7 @@ mod tests {
         StatusView {
             holds: vec![hold],
             failure,
-            ..view(state)
+            ..view
         }
     }
 
@@ -341,7 +360,7 @@ mod tests {
             times: 7,
             since: "2026-12-23T13:00:00Z".into(),
         });
-        let retry = RetryView {
+        let retry = RetryReport {
             peer: "bj-1".into(),
             error,
             attempts: 1,
@@ -365,6 +384,7 @@ mod tests {
     #[test]
     fn a_late_job_says_what_the_target_is_busy_with_or_who_is_in_its_way() {
         let mut late = view(JobPhase::Streaming);
+        assert_eq!(headline(&late, NOW), "orders is streaming, with an unknown lag.");
         late.lag_ms = Some(39_000);
         late.sink.now = Some(Activity {
             what: "ALTER TABLE shop.orders".into(),
@@ -390,6 +410,7 @@ mod tests {
             "orders is streaming, 39 s behind: the target waits for a lock of session 123 of app@10.0.0.7, which has been idle \
              in a transaction for 5 min. Let that session end its transaction, or run `KILL 123` on the target."
         );
+        late.health.situation = JobSituation::Stuck;
         late.reason = Some("the target failed: the table is full".into());
         late.errors = vec![error(
             ErrorCode::StatementRefused,
@@ -400,7 +421,7 @@ mod tests {
             headline(&late, NOW),
             "orders is stuck, 39 s behind: the target failed: the table is full. Make room on the disk."
         );
-        late.caught_up = true;
+        late.health.caught_up = true;
         assert_eq!(headline(&late, NOW), "orders is streaming and up to date.");
     }
 }

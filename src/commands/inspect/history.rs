@@ -14,7 +14,6 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::no_such_job;
-use crate::commands::job_summary::JobSummary;
 use crate::commands::text::{or_unknown, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
@@ -46,7 +45,7 @@ impl PeerCommand for History {
         let table = peer.jobs().view();
         let record = table.get(&self.job).cloned().ok_or_else(|| no_such_job(peer, &self.job))?;
         let view = peer.view();
-        let asked = JobSummary::new(&record, &view).report_from();
+        let asked = view.reporters(&view.summary(&record));
         let reports = join_all(asked.iter().map(|owner| peer.reports().ask(&record.name, owner))).await;
         let report = TaskReport::merged(reports.into_iter().flatten());
         Ok(JobHistoryView {

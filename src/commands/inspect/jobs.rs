@@ -10,10 +10,11 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::inspect::headline::first_clause;
-use crate::commands::job_summary::{Desired, JobPhase, JobSummary};
 use crate::commands::text::{UNKNOWN, duration_ms, or_unknown, rate, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
+use crate::core::health::judgement::{ComparisonState, JobHealth};
+use crate::core::health::summary::{Desired, JobPhase, JobSummary};
 use crate::core::job::merge::Effective;
 use crate::core::job::task_report::VerifyBrief;
 use crate::core::member::with_names;
@@ -36,11 +37,10 @@ impl PeerCommand for Jobs {
         let living = table
             .records()
             .filter(|record| record.is_alive() && peer.caller().covers(&record.name));
-        let now_ms = peer.wall_ms();
+        let context = peer.health_context();
+        let line = |job: JobSummary<'_>| JobLine::of(&job, peer.timelines().judge(&job, &context), context.wall_ms());
         Ok(JobsView {
-            jobs: living
-                .map(|record| JobLine::of(&JobSummary::new(record, &view), now_ms))
-                .collect(),
+            jobs: living.map(|record| line(view.summary(record))).collect(),
         })
     }
 }
@@ -78,6 +78,8 @@ pub struct JobLine {
     /// What the comparison of both sides found that runs all the time; absent without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<VerifyBrief>,
+    #[serde(flatten)]
+    pub health: JobHealth,
 }
 
 /// Who runs a task.
@@ -88,7 +90,7 @@ pub struct OwnerView {
 }
 
 impl JobLine {
-    pub(crate) fn of(seen: &JobSummary<'_>, now_ms: u64) -> Self {
+    pub(crate) fn of(seen: &JobSummary<'_>, health: JobHealth, now_ms: u64) -> Self {
         let brief = seen.running();
         let held = match &seen.effective {
             Effective::Held(held) if !held.reason.is_empty() => Some(cause(seen).unwrap_or_else(|| held.reason.clone())),
@@ -96,7 +98,7 @@ impl JobLine {
         };
         Self {
             name: seen.record.name.0.clone(),
-            state: seen.phase(),
+            state: seen.phase,
             desired: seen.desired(),
             incarnation: seen.record.incarnation.0,
             version: seen.record.version(),
@@ -108,18 +110,17 @@ impl JobLine {
             rows_per_s: brief.map(|brief| brief.rows_per_s as f64),
             error: held
                 .or_else(|| brief.and_then(|brief| brief.error.clone()))
-                .map(|error| with_names(&seen.view.roster, &error)),
+                .map(|error| with_names(seen.roster, &error)),
             verify: brief.and_then(|brief| brief.verify.clone()),
+            health,
         }
     }
 }
 
 /// Why the job paused itself or failed.
 fn cause(seen: &JobSummary<'_>) -> Option<String> {
-    let causes = seen.record.holds.values().rev().filter_map(|hold| hold.cause.as_ref());
-    causes
-        .map(|cause| format!("{} {}", cause.error.code, first_clause(&cause.error.text)))
-        .next()
+    let error = seen.ending_error()?;
+    Some(format!("{} {}", error.code, first_clause(&error.text)))
 }
 
 impl AnswerText for JobsView {
@@ -139,13 +140,16 @@ impl AnswerText for JobsView {
             } else if job.state == JobPhase::Starting && job.sink.peer.is_none() {
                 let _ = writeln!(text, "{0}: no peer runs it yet; `peer status {0}` says why", job.name);
             }
-            if let Some(rows) = job.verify.as_ref().map(|verify| verify.differences).filter(|rows| *rows > 0) {
-                let _ = writeln!(
-                    text,
-                    "{}: {rows} rows differ between source and target, see `peer verify {0}`",
-                    job.name
-                );
-            }
+            let finding = match (
+                job.health.comparison,
+                job.verify.as_ref().map_or(0, |verify| verify.differences),
+            ) {
+                (Some(ComparisonState::Differs), 0) => "rows differ between source and target".to_owned(),
+                (Some(ComparisonState::Differs), rows) => format!("{rows} rows differ between source and target"),
+                (Some(ComparisonState::Incomplete), _) => "some tables could not be compared".to_owned(),
+                (Some(ComparisonState::Pending) | None, _) => continue,
+            };
+            let _ = writeln!(text, "{0}: {finding}, see `peer verify {0}`", job.name);
         }
         text
     }

@@ -14,3 +14,6 @@ pub(crate) mod status_text;
 pub mod verify;
 pub mod version;
 pub(crate) mod wait;
+
+#[cfg(test)]
+mod agreement_tests;

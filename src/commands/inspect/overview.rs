@@ -4,7 +4,6 @@
 //! jobs cost no more requests than twenty.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -22,24 +21,19 @@ use crate::commands::inspect::jobs::JobLine;
 use crate::commands::inspect::members::{MemberStanding, Members, MembersView};
 use crate::commands::inspect::series::{LagsView, SeriesView};
 use crate::commands::inspect::status::{CopyView, FailureView, SinkView, Status, StatusView};
-use crate::commands::job_summary::{Desired, JobPhase, JobSummary};
-use crate::commands::moment::wall_ms;
 use crate::commands::text::wrapped;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::audit::AuditEntry;
 use crate::core::access::job_pattern::JobPattern;
 use crate::core::access::role::Role;
 use crate::core::alert::incident::Incident;
-use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
-use crate::core::alert::subject::AlertSubject;
 use crate::core::cutover::state::Cutover;
-use crate::core::error_code::ErrorCode;
+use crate::core::health::judgement::{Attention, HealthContext, JobSituation};
+use crate::core::health::summary::JobSummary;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::stages::JobStages;
 use crate::core::job::status::ErrorReport;
-use crate::core::job::task_report::VerifyBrief;
-use crate::core::job::timeline::Timeline;
 use crate::core::member::{find, with_names};
 use crate::core::stream::retention::BinlogReport;
 
@@ -131,23 +125,23 @@ pub struct OverviewView {
 impl OverviewView {
     async fn of(peer: &PeerHandle) -> Result<Self, CommandError> {
         let (table, view) = (peer.jobs().view(), peer.view());
-        let policy = table.alert_policy();
-        let (muted, alerts) = muted_and_firing(table.incidents(), &policy, peer);
-        let alerted = BTreeSet::from_iter(alerts.iter().map(|alert| alert.subject.to_string()));
+        let context = peer.health_context();
+        let (muted, alerts) = muted_and_firing(table.incidents(), &table.alert_policy(), peer);
         let mut jobs = Vec::new();
         for record in table.records() {
             if record.is_alive() && peer.caller().covers(&record.name) {
-                let mut job = JobOverview::of(&JobSummary::new(record, &view), &policy, peer);
-                job.watch_if(alerted.contains(&record.name.0));
-                jobs.push(job);
+                jobs.push(JobOverview::of(&view.summary(record), &context, peer));
                 // A thousand jobs must not keep this thread from moving rows.
                 tokio::task::coop::consume_budget().await;
             }
         }
-        jobs.sort_by_key(|job| (job.health, job.situation, Reverse(job.since_ms)));
+        jobs.sort_by_key(|job| {
+            let health = &job.line.health;
+            (health.attention, health.situation, Reverse(health.since_ms))
+        });
         let notable = jobs
             .iter_mut()
-            .filter(|job| job.health != JobHealth::Ok || job.situation <= JobSituation::Paused);
+            .filter(|job| job.needs_operator() || job.line.health.situation <= JobSituation::Paused);
         join_all(notable.take(DETAILED_MAX).map(|job| job.ask_for_detail(peer))).await;
         Ok(Self {
             now_ms: peer.wall_ms(),
@@ -177,16 +171,6 @@ fn muted_and_firing(
         .partition(|incident| policy.is_muted(&incident.subject, incident.rule, peer.wall_ms()))
 }
 
-/// The threshold of the `lag` rule decides where an operator has set one.
-fn is_late(job: &JobLine, timeline: &Timeline, policy: &AlertPolicy) -> bool {
-    let subject = AlertSubject::Job(JobName(job.name.clone()));
-    job.lag_ms
-        .is_some_and(|lag_ms| match policy.is_set(&subject, AlertRule::Lag) {
-            true => policy.threshold_ms(&subject, AlertRule::Lag).is_some_and(|ms| lag_ms > ms),
-            false => timeline.is_late(lag_ms),
-        })
-}
-
 /// Unlike `audit` this asks no other peer: their entries arrive within a second or two.
 async fn last_changes(peer: &PeerHandle) -> Result<Vec<AuditEntry>, CommandError> {
     let caller = peer.caller().clone();
@@ -205,16 +189,12 @@ struct CallerView {
     jobs: Option<JobPattern>,
 }
 
-/// A line of `jobs`, and what it means to an operator.
+/// A line of `jobs`, and what the page needs besides.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct JobOverview {
     #[serde(flatten)]
     line: JobLine,
-    situation: JobSituation,
-    health: JobHealth,
-    /// When the situation began, in milliseconds since 1970; `None` if that is not known or the job just streams.
-    since_ms: Option<u64>,
-    /// See [`Timeline::lag_trend`].
+    /// Milliseconds by which the lag has recently grown per second.
     lag_trend: Option<i64>,
     /// The datacenters in which the source task and the sink task run or ran last; `None` if they never ran.
     sites: Option<(String, String)>,
@@ -231,31 +211,20 @@ struct JobOverview {
 }
 
 impl JobOverview {
-    fn of(seen: &JobSummary<'_>, policy: &AlertPolicy, peer: &PeerHandle) -> Self {
-        let (record, now, now_ms) = (seen.record, peer.me().clock().now(), peer.wall_ms());
-        let (line, timeline) = (JobLine::of(seen, now_ms), peer.timelines().of(record));
+    fn of(seen: &JobSummary<'_>, context: &HealthContext, peer: &PeerHandle) -> Self {
+        let record = seen.record;
         let cause = FailureView::of(record).map(|failure| ErrorReport {
-            text: with_names(&seen.view.roster, &failure.error.text),
+            text: with_names(seen.roster, &failure.error.text),
             ..failure.error
         });
-        let situation = JobSituation::of(&line, cause.as_ref().map(|cause| cause.code), &timeline, policy, now);
-        let ago = |time: Duration| now_ms.saturating_sub(time.as_millis() as u64);
-        let since_ms = match situation {
-            JobSituation::Late => timeline.behind_for(now).map(ago),
-            JobSituation::Stuck | JobSituation::Unplaced => timeline.stuck_for(now).map(ago),
-            _ => record.holds.values().filter_map(|hold| wall_ms(&hold.at)).min(),
-        };
-        let site = |id: &NodeId| find(&seen.view.roster, id).map(|member| member.datacenter.clone());
+        let site = |id: &NodeId| find(seen.roster, id).map(|member| member.datacenter.clone());
         let manual = record
             .holds
             .values()
             .rfind(|hold| hold.kind.is_manual() && hold.cause.is_none());
         Self {
-            line,
-            situation,
-            health: situation.health(),
-            since_ms,
-            lag_trend: timeline.lag_trend(),
+            line: JobLine::of(seen, peer.timelines().judge(seen, context), context.wall_ms()),
+            lag_trend: peer.timelines().of(record).lag_trend(),
             sites: record
                 .claim
                 .as_ref()
@@ -272,16 +241,16 @@ impl JobOverview {
         let job = JobName(self.line.name.clone());
         // The command fails only if the job was purged a moment ago.
         if let Ok(Ok(status)) = timeout(DETAIL_TIME_MAX, Status { job }.run(peer)).await {
-            let detail = JobDetail::from(status);
-            self.watch_if(detail.binlog.is_some());
-            self.detail = Some(detail);
+            // Status also knows of the binlog. If the situation has changed meanwhile, the rest of the line would not match it.
+            if status.health.situation == self.line.health.situation {
+                self.line.health = status.health.clone();
+            }
+            self.detail = Some(JobDetail::from(status));
         }
     }
 
-    fn watch_if(&mut self, has_trouble: bool) {
-        if has_trouble {
-            self.health = self.health.min(JobHealth::Watch);
-        }
+    fn needs_operator(&self) -> bool {
+        self.line.health.attention != Attention::Ok
     }
 }
 
@@ -312,85 +281,14 @@ impl From<StatusView> for JobDetail {
                 ..status.copy
             },
             stages: status.stages,
-            binlog: status
-                .binlog
-                .filter(|binlog| binlog.warning_ms(status.lag_ms.unwrap_or(u64::MAX)).is_some()),
+            binlog: status.binlog.filter(|_| status.health.purge_in_ms.is_some()),
         }
     }
-}
-
-/// What a job's state means to an operator, the most urgent first (docs/page.md#when-a-job-needs-you). It is derived anew for each
-/// answer, so any of them may follow any other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum JobSituation {
-    Failed,
-    Conflict,
-    SchemaChange,
-    Held,
-    Unplaced,
-    Stuck,
-    Late,
-    Differs,
-    Copying,
-    Starting,
-    Paused,
-    Stopped,
-    Streaming,
-    Done,
-}
-
-impl JobSituation {
-    /// `cause` is the code of the error at which the job ended.
-    fn of(job: &JobLine, cause: Option<ErrorCode>, timeline: &Timeline, policy: &AlertPolicy, now: Duration) -> Self {
-        // The timeline may be a step behind.
-        let has_recovered = job.state != JobPhase::Starting && job.error.is_none();
-        match job.state {
-            JobPhase::Failed => Self::Failed,
-            JobPhase::Paused if cause == Some(ErrorCode::RowConflict) => Self::Conflict,
-            JobPhase::Paused if job.desired == Desired::Run => Self::SchemaChange,
-            JobPhase::Paused => Self::Paused,
-            JobPhase::Stopped => Self::Stopped,
-            JobPhase::Held => Self::Held,
-            JobPhase::Done => Self::Done,
-            JobPhase::Unplaced => Self::Unplaced,
-            _ if !has_recovered && timeline.stuck_for(now).is_some() => Self::Stuck,
-            // Changes queue behind the rows of a copy, so its lag means little while it gets on.
-            JobPhase::Copying if !timeline.is_idle() => Self::Copying,
-            _ if is_late(job, timeline, policy) => Self::Late,
-            _ if job.verify.as_ref().is_some_and(VerifyBrief::has_trouble) => Self::Differs,
-            JobPhase::Starting => Self::Starting,
-            JobPhase::Copying => Self::Copying,
-            JobPhase::Streaming => Self::Streaming,
-        }
-    }
-
-    fn health(self) -> JobHealth {
-        match self {
-            Self::Failed | Self::Conflict | Self::SchemaChange | Self::Held | Self::Unplaced | Self::Stuck => JobHealth::Act,
-            Self::Late | Self::Differs => JobHealth::Watch,
-            Self::Copying | Self::Starting | Self::Paused | Self::Stopped | Self::Streaming | Self::Done => JobHealth::Ok,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum JobHealth {
-    /// The job stands still, and nobody asked for that.
-    Act,
-    /// Its target is not what it should be, its binlog is at risk, or an alert about it is open.
-    Watch,
-    /// The job does what it was asked to.
-    Ok,
 }
 
 impl AnswerText for OverviewView {
     fn text(&self, width: u16) -> String {
-        let (all, unhealthy) = (
-            self.jobs.len(),
-            self.jobs.iter().filter(|job| job.health != JobHealth::Ok).count(),
-        );
+        let (all, unhealthy) = (self.jobs.len(), self.jobs.iter().filter(|job| job.needs_operator()).count());
         let mut text = format!("Jobs that need you: {unhealthy} of {all}.\n");
         for member in self
             .peers
@@ -409,7 +307,7 @@ impl AnswerText for OverviewView {
         let others = self
             .jobs
             .iter()
-            .filter(|job| job.health != JobHealth::Ok && job.detail.is_none())
+            .filter(|job| job.needs_operator() && job.detail.is_none())
             .count();
         if others > 0 {
             let _ = writeln!(text, "\n`peer jobs` lists the other {others}.");
@@ -422,63 +320,5 @@ impl AnswerText for OverviewView {
             );
         }
         text
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-    use crate::core::alert::settings::AlertSettingChange::Threshold;
-    use crate::core::alert::settings::tests::policy;
-    use crate::core::job::timeline::JobSample;
-
-    /// The situation of a job that differs from a healthy one in `fields`, and that was stalled at the last sample.
-    fn situation(fields: &Value, cause: Option<ErrorCode>, stalled_s: u64) -> JobSituation {
-        let mut line = json!({"name": "orders", "state": "streaming", "desired": "run", "incarnation": 1, "version": 1, "source": {}, "sink": {}});
-        line.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
-        let mut timeline = Timeline::default();
-        timeline.record(
-            Duration::ZERO,
-            JobSample {
-                is_stalled: true,
-                ..JobSample::default()
-            },
-        );
-        JobSituation::of(
-            &serde_json::from_value(line).unwrap(),
-            cause,
-            &timeline,
-            &policy(&[("batch", Threshold(AlertRule::Lag, Some(100_000)))]),
-            Duration::from_secs(stalled_s),
-        )
-    }
-
-    #[test]
-    fn a_job_needs_an_operator_unless_it_does_what_it_was_asked_to() {
-        use JobSituation::{Conflict, Copying, Differs, Late, Paused, SchemaChange, Starting, Streaming, Stuck};
-        for (fields, cause, stalled_s, expected) in [
-            (json!({"state": "paused"}), Some(ErrorCode::RowConflict), 0, Conflict),
-            (json!({"state": "paused"}), None, 0, SchemaChange),
-            (
-                json!({"state": "paused", "desired": "pause", "lag_ms": 90_000}),
-                None,
-                0,
-                Paused,
-            ),
-            (json!({"state": "starting"}), None, 10, Starting),
-            (json!({"state": "starting"}), None, 60, Stuck),
-            (json!({"error": "the source is gone"}), None, 60, Stuck),
-            (json!({}), None, 60, Streaming),
-            (json!({"state": "copying", "lag_ms": 90_000}), None, 0, Copying),
-            (json!({"lag_ms": 90_000}), None, 0, Late),
-            (json!({"name": "batch", "lag_ms": 90_000}), None, 0, Streaming),
-            (json!({"name": "batch", "lag_ms": 100_001}), None, 0, Late),
-            (json!({"verify": {"differences": 0, "failed_tables": 1}}), None, 0, Differs),
-            (json!({"verify": {"differences": 1}}), None, 0, Differs),
-        ] {
-            assert_eq!(situation(&fields, cause, stalled_s), expected, "{fields}");
-        }
     }
 }

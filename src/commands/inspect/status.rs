@@ -18,13 +18,13 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::headline::headline;
 use crate::commands::inspect::history::ConcurrentView;
 use crate::commands::job_change::living_job;
-use crate::commands::job_summary::{Desired, JobPhase, JobSummary};
-use crate::commands::moment::wall_ms;
 use crate::commands::placement::{ExplanationView, PlacementSummaryView, PlacementView, placement_rows, placement_summary};
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
 use crate::core::cutover::state::{Cutover, CutoverPhase};
+use crate::core::health::judgement::JobHealth;
+use crate::core::health::summary::{Desired, JobPhase, JobSummary};
 use crate::core::ids::JobName;
 use crate::core::job::merge::Effective;
 use crate::core::job::record::{HistoryEntry, Hold, HoldKind, JobRecord, LastProgress};
@@ -41,6 +41,7 @@ use crate::core::placement::ranking::Ranking;
 use crate::core::placement::reach::address;
 use crate::core::stream::retention::BinlogReport;
 use crate::core::verify::continuous::ContinuousReport;
+use crate::core::wall_time::{parse_rfc3339, rfc3339};
 
 /// A job that runs for so long after an error has solved it. One that fails again and again does so more often.
 const SOLVED_AFTER_MS: u64 = 60_000;
@@ -65,8 +66,8 @@ impl PeerCommand for Status {
     async fn run(self, peer: &PeerHandle) -> Result<StatusView, CommandError> {
         let record = living_job(peer, &self.job)?;
         let view = peer.view();
-        let seen = JobSummary::new(&record, &view);
-        let asked = seen.report_from();
+        let seen = view.summary(&record);
+        let asked = view.reporters(&seen);
         let reports = join_all(asked.iter().map(|owner| peer.reports().ask(&record.name, owner)));
         let of_source = async {
             match binlog_watch::watcher(&record, &view).filter(|source| !asked.contains(source)) {
@@ -79,18 +80,14 @@ impl PeerCommand for Status {
         // Of its own sinks, which may have run long ago, that peer is not asked.
         let of_source = of_source.unwrap_or_default();
         (report.source, report.binlog) = (report.source.or(of_source.source), of_source.binlog.or(report.binlog));
-        let clock = peer.me().clock();
-        Ok(StatusView::of(
-            &seen,
-            report,
-            placement,
-            (clock.wall_ms(), &clock.wall_text()),
-        ))
+        let (seen, context) = (seen.with_report(&report), peer.health_context());
+        let health = peer.timelines().judge(&seen, &context);
+        Ok(StatusView::of(&seen, health, report, placement, context.wall_ms()))
     }
 }
 
 /// Answer of `status`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StatusView {
     /// What it does, since when, why, and what to do, in a sentence or two.
     #[serde(default)]
@@ -115,8 +112,8 @@ pub struct StatusView {
     pub position: PositionView,
     /// How far behind the target is.
     pub lag_ms: Option<u64>,
-    /// All that the source had at the last heartbeat is committed on the target.
-    pub caught_up: bool,
+    #[serde(flatten)]
+    pub health: JobHealth,
     /// Rows written per second, lately; absent if nothing runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rows_per_s: Option<f64>,
@@ -144,13 +141,16 @@ pub struct StatusView {
     /// How far its last switch is; absent if it had none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch: Option<CutoverPhase>,
+    /// `host:port` of the new primary; absent until a switch has committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switched_to: Option<String>,
     /// The copy.
     pub copy: CopyView,
     /// Counters.
     pub totals: TotalsView,
     /// Tries of the sink after failures, the next one first; absent while nothing waits to be tried again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub retries: Vec<RetryView>,
+    pub retries: Vec<RetryReport>,
     /// Why it is `failed`, and which version that was; absent otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<FailureView>,
@@ -177,8 +177,14 @@ pub struct StatusView {
 }
 
 impl StatusView {
-    /// Puts the answer together. `placement` is the report of this peer's placement, `now` the wall clock as milliseconds and as text.
-    fn of(seen: &JobSummary<'_>, report: TaskReport, placement: PlacementReport, now: (u64, &str)) -> Self {
+    /// Puts the answer together. `placement` is the report of this peer's placement.
+    pub(super) fn of(
+        seen: &JobSummary<'_>,
+        health: JobHealth,
+        report: TaskReport,
+        placement: PlacementReport,
+        now_ms: u64,
+    ) -> Self {
         let PlacementReport {
             awaits,
             reason,
@@ -186,13 +192,16 @@ impl StatusView {
             ..
         } = placement;
         let awaits = awaits.filter(|_| matches!(seen.effective, Effective::Run(_)));
-        let report = for_people(report, &seen.view.roster);
+        let report = for_people(report, seen.roster);
         let record = seen.record;
         let mut view = Self::unmeasured(&record.name.0, record.incarnation.0, record.version(), seen.desired());
-        view.state = seen.phase();
+        (view.state, view.lag_ms, view.health) = (seen.phase, seen.lag_ms(now_ms), health);
         view.binlog = report.binlog;
-        view.switch = Cutover::of(record).map(|cutover| cutover.phase);
-        if let Some(spec) = seen.spec() {
+        if let Some(Cutover { phase, target, .. }) = Cutover::of(record) {
+            view.switch = Some(phase);
+            view.switched_to = (phase >= CutoverPhase::Committed).then(|| format!("{}:{}", target.0, target.1));
+        }
+        if let Some(spec) = &seen.spec {
             let read = report.source.as_ref().and_then(|source| source.server.clone());
             let all: Vec<String> = spec.source.servers().iter().map(address).collect();
             view.source.endpoint = Some(read.unwrap_or_else(|| all.join(" or ")));
@@ -205,13 +214,13 @@ impl StatusView {
         view.sink.peer = seen.sink_peer();
         view.source.peer = seen.source_peer();
         view.source.now = report.source.as_ref().map(SourceStatus::text);
-        if let Some(last) = seen.last() {
-            view.absorb_last(last, now.0);
+        if let Some(last) = record.last_progress() {
+            view.absorb_last(last);
         }
         if let Some(sink) = &report.sink {
             view.absorb(sink);
             view.stages = report.source.as_ref().and_then(|source| JobStages::of(source, sink));
-            view.source.peer = sink.source.as_ref().map(|source| name_of(&seen.view.roster, source));
+            view.source.peer = sink.source.as_ref().map(|source| name_of(seen.roster, source));
         }
         view.sink.state = view.sink.peer.as_ref().map(|_| view.state.as_str().to_owned());
         view.source.state = view.source.peer.as_ref().map(|_| view.state.as_str().to_owned());
@@ -226,25 +235,25 @@ impl StatusView {
             None => reason_of(seen, reason, report.sink.as_ref(), view.state),
         };
         if matches!(seen.effective, Effective::Run(_)) {
-            view.retries = report.retries.into_iter().map(RetryView::from).collect();
+            view.retries = report.retries;
         }
         for retry in &mut view.retries {
             retry.error.fix = named(&retry.error.fix, &record.name);
         }
         view.failure = FailureView::of(record);
         if let Some(failure) = &mut view.failure {
-            failure.error.text = with_names(&seen.view.roster, &failure.error.text);
+            failure.error.text = with_names(seen.roster, &failure.error.text);
         }
-        view.reason = view.reason.map(|reason| with_names(&seen.view.roster, &reason));
+        view.reason = view.reason.map(|reason| with_names(seen.roster, &reason));
         let errors = report.errors.into_iter().rev().map(|error| ErrorReport {
             fix: named(&error.fix, &record.name),
             ..error
         });
         let runs = matches!(view.state, JobPhase::Copying | JobPhase::Streaming | JobPhase::Done);
         let is_well = runs && view.reason.is_none() && view.retries.is_empty();
-        let is_old = |error: &ErrorReport| wall_ms(&error.at).is_none_or(|at_ms| at_ms + SOLVED_AFTER_MS < now.0);
+        let is_old = |error: &ErrorReport| parse_rfc3339(&error.at).is_none_or(|at_ms| at_ms + SOLVED_AFTER_MS < now_ms);
         let has_recovered = report.sink.as_ref().is_some_and(|sink| sink.has_recovered);
-        let gets_on = view.caught_up || has_recovered || (view.state == JobPhase::Copying && view.sink.now.is_none());
+        let gets_on = view.health.caught_up || has_recovered || (view.state == JobPhase::Copying && view.sink.now.is_none());
         // A job that stands has the error that ended it, and none if an operator holds it: what came before was solved when it ran.
         let stands = matches!(view.state, JobPhase::Paused | JobPhase::Stopped | JobPhase::Failed);
         let ended_by = view.failure.as_ref().map(|failure| (&failure.error.code, &failure.error.at));
@@ -258,13 +267,13 @@ impl StatusView {
             let claim = seen.claim;
             let (owner, source) = (claim.map(|claim| &claim.owner), claim.and_then(|claim| claim.source.as_ref()));
             view.placement = placement_rows(&placed);
-            view.placement_summary = placement_summary(&placed, &seen.view.roster, owner, source);
+            view.placement_summary = placement_summary(&placed, seen.roster, owner, source);
         }
         view.explanations = explanations.into_iter().map(ExplanationView::from).collect();
         view.holds = holds(seen);
         view.history = history(seen);
         view.concurrent = ConcurrentView::all_of(record);
-        view.headline = headline(&view, now.1);
+        view.headline = headline(&view, &rfc3339(now_ms));
         view
     }
 
@@ -272,52 +281,23 @@ impl StatusView {
     #[must_use]
     pub fn unmeasured(name: &str, incarnation: u64, version: u64, desired: Desired) -> Self {
         Self {
-            headline: String::new(),
             name: name.to_owned(),
-            state: JobPhase::Unplaced,
             desired,
             incarnation,
             version,
-            reason: None,
-            source: SourceView::default(),
-            sink: SinkView::default(),
-            position: PositionView::default(),
-            lag_ms: None,
-            caught_up: false,
-            rows_per_s: None,
-            stages: None,
-            prepared: None,
-            transaction: None,
-            commits: None,
-            row_by_row: Vec::new(),
-            verification: None,
-            binlog: None,
-            switch: None,
-            copy: CopyView::default(),
-            totals: TotalsView::default(),
-            retries: Vec::new(),
-            failure: None,
-            errors: Vec::new(),
-            solved_errors: Vec::new(),
-            placement: Vec::new(),
-            placement_summary: Vec::new(),
-            explanations: Vec::new(),
-            holds: Vec::new(),
-            history: Vec::new(),
-            concurrent: Vec::new(),
+            ..Self::default()
         }
     }
 
     /// Takes over how far the job was when its sink ended last.
-    fn absorb_last(&mut self, last: &LastProgress, now_ms: u64) {
+    fn absorb_last(&mut self, last: &LastProgress) {
         let text = |s: &String| (!s.is_empty()).then(|| s.clone());
         self.position.applied = text(&last.applied);
         self.position.binlog_file = text(&last.binlog_file);
         self.position.binlog_pos = text(&last.binlog_file).map(|_| last.binlog_pos);
-        self.lag_ms = Some(last.lag_ms(now_ms));
     }
 
-    /// Takes over what the sink flow measured: epoch, positions, lag, copy, totals. Owners and state stay as they are.
+    /// Takes over what the sink flow measured: epoch, positions, copy, totals. Owners, state and lag stay as they are.
     pub fn absorb(&mut self, sink: &SinkStatus) {
         let text = |s: &String| (!s.is_empty()).then(|| s.clone());
         self.sink.epoch = (sink.epoch.0 > 0).then_some(sink.epoch.0);
@@ -333,8 +313,6 @@ impl StatusView {
                 binlog_pos: text(&sink.binlog_file).map(|_| sink.binlog_pos),
             };
         }
-        self.lag_ms = sink.lag_ms.or(self.lag_ms);
-        self.caught_up = sink.caught_up;
         self.rows_per_s = Some(sink.rows_per_s);
         self.prepared.clone_from(&sink.prepared);
         self.transaction.clone_from(&sink.transaction);
@@ -534,43 +512,6 @@ pub struct HistoryView {
     pub peer: Option<String>,
     /// What happened.
     pub event: String,
-}
-
-/// One peer's tries of the sink after failures.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RetryView {
-    /// Name of the peer that tries.
-    pub peer: String,
-    /// The last error. `retry` tries here again, `replace` only after other peers had their turn.
-    #[serde(flatten)]
-    pub error: ErrorReport,
-    /// Failures that count on this peer; 0 after it gave the sink up for others.
-    pub attempts: u32,
-    /// The most of them, `restart.attempts`.
-    pub attempts_max: u32,
-    /// Moves that count: of all peers when they are limited, else those of this peer.
-    pub moves: u32,
-    /// The most of them, `reschedule.attempts`; `None` if there is no limit.
-    pub moves_max: Option<u32>,
-    /// When it is tried next, RFC 3339 UTC; `None` if it is tried at this moment.
-    pub next_at: Option<String>,
-    /// Time until then; 0: now, as soon as it is this peer's turn.
-    pub next_in_ms: u64,
-}
-
-impl From<RetryReport> for RetryView {
-    fn from(report: RetryReport) -> Self {
-        Self {
-            peer: report.peer,
-            error: report.error,
-            attempts: report.attempts,
-            attempts_max: report.attempts_max,
-            moves: report.moves,
-            moves_max: report.moves_max,
-            next_at: report.next_at,
-            next_in_ms: report.next_in_ms,
-        }
-    }
 }
 
 /// Why a job failed, or which row paused it.

@@ -4,16 +4,16 @@ use std::fmt::Write;
 
 use crate::commands::AnswerText;
 use crate::commands::inspect::history::ConcurrentView;
-use crate::commands::inspect::status::{CopyView, PositionView, RetryView, StatusView, TotalsView};
-use crate::commands::job_summary::{Desired, JobPhase};
+use crate::commands::inspect::status::{CopyView, PositionView, StatusView, TotalsView};
 use crate::commands::moment::span;
 use crate::commands::placement::placement_text;
 use crate::commands::text::{
     LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, duration_ms, or_unknown, put, put_wrapped, table, wrapped,
 };
 use crate::core::apply::commit_sizes::Sizes;
-use crate::core::cutover::state::CutoverPhase;
+use crate::core::health::summary::{Desired, JobPhase};
 use crate::core::job::status::{ErrorReport, PreparedStatus, TableProgress};
+use crate::core::job::task_report::RetryReport;
 use crate::core::stream::retention::BinlogReport;
 use crate::core::verify::continuous::ContinuousReport;
 
@@ -209,7 +209,7 @@ fn times(error: &ErrorReport) -> String {
 }
 
 /// When and how often a peer tries.
-fn next_try(view: &RetryView) -> String {
+fn next_try(view: &RetryReport) -> String {
     let when = match &view.next_at {
         None => "now".to_owned(),
         Some(at) => format!("in {} at {at}", duration_ms(view.next_in_ms)),
@@ -253,8 +253,8 @@ fn owner(endpoint: Option<&str>, peer: Option<&str>) -> String {
 fn lag(view: &StatusView) -> String {
     let lag = view.lag_ms.map_or_else(|| "unknown".to_owned(), duration_ms);
     match view.state {
-        JobPhase::Stopped if view.switch >= Some(CutoverPhase::Committed) => "none: the job was switched".to_owned(),
-        _ if view.caught_up => format!("{lag}, caught up"),
+        JobPhase::Stopped if view.switched_to.is_some() => "none: the job was switched".to_owned(),
+        _ if view.health.caught_up => format!("{lag}, caught up"),
         JobPhase::Paused | JobPhase::Stopped | JobPhase::Failed | JobPhase::Held if view.lag_ms.is_some() => {
             format!("{lag}, growing while the job stands")
         }
@@ -553,7 +553,7 @@ mod tests {
         };
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);
         view.state = JobPhase::Starting;
-        view.retries = vec![RetryView {
+        view.retries = vec![RetryReport {
             peer: "bj-1".into(),
             error: error.clone(),
             attempts: 1,

@@ -15,12 +15,12 @@ use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::inspect::conflicts::value_text;
 use crate::commands::job_change::living_job;
-use crate::commands::job_summary::{JobPhase, JobSummary};
 use crate::commands::text::{count, put_wrapped, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
+use crate::core::health::summary::{JobPhase, JobSummary};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
 use crate::core::placement::reach::address;
@@ -148,18 +148,19 @@ fn require_way_back(peer: &PeerHandle, record: &JobRecord) -> Result<(), Command
     /// Below this lag a change arrives while its row is still looked at.
     const LAG_MS_MAX: u64 = 1_000;
     let (table, view) = (peer.jobs().view(), peer.view());
-    let Some(spec) = JobSummary::new(record, &view).spec().filter(|spec| spec.has_loop_guard()) else {
+    let Some(spec) = view.summary(record).spec.filter(|spec| spec.has_loop_guard()) else {
         return Ok(());
     };
     let target = address(spec.sink.endpoint());
     let is_late = |other: &JobSummary<'_>| {
         let reads_target = other
-            .spec()
+            .spec
+            .as_ref()
             .is_some_and(|other| other.has_loop_guard() && address(&other.source.endpoint) == target);
         let lag_ms = other.lag_ms(peer.wall_ms());
-        reads_target && (other.phase() != JobPhase::Streaming || lag_ms.is_none_or(|ms| ms > LAG_MS_MAX))
+        reads_target && (other.phase != JobPhase::Streaming || lag_ms.is_none_or(|ms| ms > LAG_MS_MAX))
     };
-    let Some(late) = table.records().map(|other| JobSummary::new(other, &view)).find(is_late) else {
+    let Some(late) = table.records().map(|other| view.summary(other)).find(is_late) else {
         return Ok(());
     };
     Err(CommandError::invalid(Fault::new(

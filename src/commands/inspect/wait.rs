@@ -15,11 +15,11 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::inspect::status::{Status, StatusView};
-use crate::commands::job_summary::JobPhase;
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
+use crate::core::health::summary::JobPhase;
 use crate::core::ids::JobName;
 use crate::core::stream::gtid_set::GtidSet;
 

@@ -14,9 +14,9 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::{ChangeView, change_job, living_job, refuse_after_switch};
-use crate::commands::job_summary::Desired;
 use crate::commands::target::{TargetView, endpoint, not_done, readable_spec};
 use crate::core::access::role::Role;
+use crate::core::health::summary::Desired;
 use crate::core::ids::JobName;
 use crate::core::job::record::HoldKind;
 

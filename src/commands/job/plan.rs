@@ -19,7 +19,6 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::resync::shared_copied_again;
-use crate::commands::job_summary::JobSummary;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
 use crate::commands::text::{count, put, put_wrapped};
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
@@ -30,6 +29,7 @@ use crate::core::check::report::{CheckLine, Checks};
 use crate::core::check::table_plan::{ColumnPlan, TablePlan, TablesPlan};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
+use crate::core::health::summary::JobSummary;
 use crate::core::job::merge::{Effective, with_orders};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
@@ -218,7 +218,7 @@ pub struct TableDigestView {
 
 /// What a submit of `spec` would do to `old`; `root` is the digest of this peer's job table.
 fn plan_view(spec: &JobSpec, old: Option<&JobRecord>, view: &ClusterView, root: &str, as_seen_by: &str) -> PlanView {
-    let seen = old.map(|record| JobSummary::new(record, view));
+    let seen = old.map(|record| view.summary(record));
     let standing = seen.as_ref().map_or(UpdateBase::Fresh, standing);
     let json = serde_json::to_value(spec).expect("a spec has only text keys");
     let found = old.map_or_else(Vec::new, |old| update_of(old, &json, standing));
@@ -334,14 +334,14 @@ pub(super) fn warnings_or_refusal(checks: Checks) -> Result<Vec<CheckLine>, Comm
 /// What has to be looked at before `old` gets the text `new`.
 #[must_use]
 pub fn update_recheck(old: &JobRecord, new: &Value, view: &ClusterView) -> Recheck {
-    let standing = standing(&JobSummary::new(old, view));
+    let standing = standing(&view.summary(old));
     recheck(&update_of(old, new, standing), standing)
 }
 
 /// What keeps `old` from getting the text `new`, as far as this peer sees; empty: nothing.
 #[must_use]
 pub fn update_faults(old: &JobRecord, new: &Value, view: &ClusterView) -> Vec<Fault> {
-    let standing = standing(&JobSummary::new(old, view));
+    let standing = standing(&view.summary(old));
     refusals(&old.name.0, &update_of(old, new, standing))
 }
 
@@ -352,7 +352,7 @@ fn update_of(old: &JobRecord, new: &Value, standing: UpdateBase) -> Vec<Differen
 
 /// The job as it is, if its target may hold something of it.
 pub(super) fn spec_with_progress(old: &JobRecord, view: &ClusterView) -> Option<JobSpec> {
-    let has_progress = standing(&JobSummary::new(old, view)) != UpdateBase::Fresh;
+    let has_progress = standing(&view.summary(old)) != UpdateBase::Fresh;
     let (_, entry) = old.newest_spec().filter(|_| has_progress)?;
     // One that this version cannot read is compared by nobody here.
     serde_json::from_value(entry.spec.clone()).ok()

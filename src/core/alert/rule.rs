@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::alert::subject::AlertSubject;
 use crate::core::error_code::ErrorCode;
 use crate::core::size::show_time;
+use crate::core::stream::retention;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -55,7 +56,7 @@ const RULES: [(AlertRule, &str, u64); 13] = [
     (AlertRule::Paused, "paused", HOUR_MS),
     (AlertRule::Unplaced, "unplaced", MINUTE_MS),
     (AlertRule::Verify, "verify", 0),
-    (AlertRule::Binlog, "binlog", 3 * HOUR_MS),
+    (AlertRule::Binlog, "binlog", retention::WARNING_MS.0),
     (AlertRule::PeerGone, "peer_gone", MINUTE_MS),
     (AlertRule::Expiry, "expiry", 14 * 24 * HOUR_MS),
     (AlertRule::ClockSkew, "clock_skew", 5_000),

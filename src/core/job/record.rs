@@ -344,6 +344,13 @@ impl JobRecord {
         self.claim.as_ref().map_or(&self.instance, |claim| &claim.instance)
     }
 
+    /// How far the job was when a sink last ended; `None` if that is unknown, or if the job is done or purged and so cannot fall behind.
+    #[must_use]
+    pub fn last_progress(&self) -> Option<&LastProgress> {
+        let can_lag = self.is_alive() && self.holds.values().all(|hold| hold.kind != HoldKind::Done);
+        self.claim.as_ref().filter(|_| can_lag)?.last.as_deref()
+    }
+
     /// Returns a digest that changes whenever a hold is put or lifted, or the name goes to another job.
     #[must_use]
     pub fn holds_digest(&self) -> String {

@@ -7,9 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::core::job::status::{SinkPhase, SinkStatus, SourceStatus};
 use crate::core::link::wait_clock::WaitTime;
 use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::lag::BEHIND_MS;
 
-/// A job that streams with less lag keeps up and has no bottleneck. Five heartbeats; a guess.
-const BEHIND_MS: u64 = 5_000;
 /// A stage that is waited for during this share of the time holds the others back.
 const MOSTLY_PERCENT: u8 = 50;
 

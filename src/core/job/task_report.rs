@@ -72,7 +72,8 @@ pub struct RetryReport {
     pub next_at: Option<String>,
     /// Time until then; 0: now, as soon as it is this peer's turn.
     pub next_in_ms: u64,
-    /// Why the last try failed.
+    /// Why the last try failed. `retry` tries here again, `replace` only after other peers had their turn.
+    #[serde(flatten)]
     pub error: ErrorReport,
 }
 
@@ -95,6 +96,9 @@ pub struct TaskBrief {
     pub phase: SinkPhase,
     /// docs/algorithms/lag.md, in steps that keep gossip quiet.
     pub lag_ms: Option<u64>,
+    /// See [`SinkStatus::caught_up`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_caught_up: bool,
     /// Rows per second, whole.
     pub rows_per_s: u64,
     /// Why it does not get on, or the newest error while it starts; cut.
@@ -119,14 +123,6 @@ pub struct VerifyBrief {
     pub failed_tables: u64,
 }
 
-impl VerifyBrief {
-    /// Whether rows differ, or a table could not be compared.
-    #[must_use]
-    pub fn has_trouble(&self) -> bool {
-        self.differences > 0 || self.failed_tables > 0
-    }
-}
-
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the form that serde asks for")]
 fn is_zero(number: &u64) -> bool {
     *number == 0
@@ -146,6 +142,7 @@ impl TaskBrief {
             epoch: status.epoch,
             phase: status.phase,
             lag_ms: status.lag_ms,
+            is_caught_up: status.caught_up,
             rows_per_s: status.rows_per_s.max(0.0) as u64,
             error: status.reason.as_deref().or(newest).map(cut),
             scope: status.scope.clone(),

@@ -1,6 +1,6 @@
 //! The last hour of one job: its lag and speed every five seconds, and since when it is late or stalled.
 //!
-//! Fed by `actors::timelines` with what gossip says, read by `peer overview`. Times are monotonic.
+//! Fed by `actors::timelines` with what gossip says, read by `core::health` and `peer overview`. Times are monotonic.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
@@ -14,12 +14,6 @@ pub(crate) const STEPS_PER_MINUTE: usize = 60 / STEP.as_secs() as usize;
 const STEPS_MAX: usize = 60 * STEPS_PER_MINUTE;
 /// The lag's trend is taken over so many steps. Trades a steady value against a late one; a guess.
 const TREND_STEPS: usize = 6;
-/// A lag from here on is late whatever its trend. A guess.
-const LATE_MS: u64 = 60_000;
-/// A lag from here on is late while it grows. A guess.
-const GROWING_LATE_MS: u64 = 10_000;
-/// A job that moves no rows for so long is stuck. Longer than a takeover or a start takes; a guess.
-const STUCK_AFTER: Duration = Duration::from_secs(30);
 
 /// What is known of a job at one moment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,7 +22,9 @@ pub struct JobSample {
     pub lag_ms: Option<u64>,
     /// `None` if no sink runs.
     pub rows_per_s: Option<u64>,
-    /// The job should run, and has no sink or one that reports an error.
+    /// The lag is large enough to count towards the time for which the job has been late.
+    pub is_behind: bool,
+    /// The job should run and makes no progress.
     pub is_stalled: bool,
 }
 
@@ -57,7 +53,7 @@ impl Timeline {
             rows_per_s: sample.rows_per_s.map(pack),
         });
         self.next_step = step + 1;
-        self.behind_since = (sample.lag_ms >= Some(GROWING_LATE_MS)).then(|| self.behind_since.unwrap_or(now));
+        self.behind_since = sample.is_behind.then(|| self.behind_since.unwrap_or(now));
         self.stalled_since = sample.is_stalled.then(|| self.stalled_since.unwrap_or(now));
     }
 
@@ -83,29 +79,16 @@ impl Timeline {
         Some((newest - oldest) / (steps * STEP.as_secs().cast_signed()))
     }
 
-    /// Whether this lag is worth an operator's look.
-    #[must_use]
-    pub fn is_late(&self, lag_ms: u64) -> bool {
-        lag_ms >= LATE_MS || (lag_ms >= GROWING_LATE_MS && self.lag_trend() > Some(0))
-    }
-
-    /// Whether no row was written for a whole minute.
-    #[must_use]
-    pub fn is_idle(&self) -> bool {
-        let is_empty = |point: &&Point| point.rows_per_s.map_or(0, unpack) == 0;
-        self.points.iter().rev().take_while(is_empty).count() >= STEPS_PER_MINUTE
-    }
-
     /// Returns for how long the job has been clearly behind; `None` if it is not.
     #[must_use]
     pub fn behind_for(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.behind_since?))
     }
 
-    /// Returns for how long the job has been stalled; `None` if it is not, or no longer than a takeover may take.
+    /// Returns for how long the job has been stalled; `None` if it is not.
     #[must_use]
-    pub fn stuck_for(&self, now: Duration) -> Option<Duration> {
-        Some(now.saturating_sub(self.stalled_since?)).filter(|stalled| *stalled >= STUCK_AFTER)
+    pub fn stalled_for(&self, now: Duration) -> Option<Duration> {
+        Some(now.saturating_sub(self.stalled_since?))
     }
 
     fn push(&mut self, point: Point) {
@@ -175,45 +158,19 @@ mod tests {
     }
 
     #[test]
-    fn a_small_lag_is_late_only_while_it_grows() {
+    fn the_trend_is_the_growth_of_the_lag_per_second() {
         let (growing, falling) = (timeline([5_000, 10_000, 15_000]), timeline([90_000, 15_000]));
         assert_eq!((growing.lag_trend(), falling.lag_trend()), (Some(1000), Some(-15_000)));
-        assert!(growing.is_late(15_000) && !growing.is_late(9_000));
-        assert!(falling.is_late(60_000) && !falling.is_late(15_000));
-        assert_eq!(growing.behind_for(STEP * 3), Some(STEP * 2));
     }
 
     #[test]
-    fn a_job_is_stuck_after_a_long_stall_and_until_it_runs() {
+    fn a_stall_lasts_from_its_first_sample_until_the_job_runs() {
         let mut timeline = Timeline::default();
-        for step in 0..2 {
-            timeline.record(
-                STEP * step,
-                JobSample {
-                    is_stalled: true,
-                    ..lag(0)
-                },
-            );
-        }
-        assert_eq!(timeline.stuck_for(STEP), None);
-        assert_eq!(timeline.stuck_for(STUCK_AFTER), Some(STUCK_AFTER));
-        timeline.record(STUCK_AFTER, lag(0));
-        assert_eq!(timeline.stuck_for(STUCK_AFTER), None);
-    }
-
-    #[test]
-    fn a_job_is_idle_after_a_minute_without_rows() {
-        assert!(!timeline([0; 11]).is_idle());
-        let mut timeline = timeline([0; 12]);
-        assert!(timeline.is_idle());
-        timeline.record(
-            STEP * 12,
-            JobSample {
-                rows_per_s: Some(1),
-                ..lag(0)
-            },
-        );
-        assert!(!timeline.is_idle());
+        let lasted = [(0, true), (1, true), (2, false)].map(|(step, is_stalled)| {
+            timeline.record(STEP * step, JobSample { is_stalled, ..lag(0) });
+            timeline.stalled_for(STEP * step)
+        });
+        assert_eq!(lasted, [Some(Duration::ZERO), Some(STEP), None]);
     }
 
     #[test]

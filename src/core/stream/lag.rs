@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use crate::core::stream::gtid_set::GtidSet;
 
+/// A job with less lag keeps up: it is not stalled, has no bottleneck, and its binlog is safe. Five heartbeats; a guess.
+pub(crate) const BEHIND_MS: u64 = 5_000;
 /// Silence after which the lag grows even when everything known is applied. Three heartbeats.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::stream::gtid_set::GtidSet;
 
 /// The time left is warned of when it is below ten times the lag, within these bounds. A server that keeps one day then causes no warning at every pause.
-const WARNING_MS: (u64, u64) = (3 * 3_600_000, 24 * 3_600_000);
+pub(crate) const WARNING_MS: (u64, u64) = (3 * 3_600_000, 24 * 3_600_000);
 
 /// What a server says of its binlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

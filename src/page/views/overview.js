@@ -37,7 +37,8 @@ export function overviewView(page) {
 
 function summary({ jobs, members, alerts }) {
   const n = jobs.filter(needsOperator).length;
-  const lags = jobs.filter((job) => job.situation === 'streaming' && job.lag_ms !== null).map((job) => job.lag_ms);
+  const measured = jobs.filter((job) => job.situation === 'streaming' && (job.caught_up || job.lag_ms));
+  const lags = measured.map((job) => job.lag_ms);
   const worst = Math.max(...lags);
   const dead = members.filter((member) => member.state === 'dead').map((member) => member.name);
   const lead = paragraph(

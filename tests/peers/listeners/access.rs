@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use peer::commands::job_summary::JobPhase;
+use peer::core::health::summary::JobPhase;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 

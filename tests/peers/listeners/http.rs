@@ -40,7 +40,7 @@ async fn members_and_jobs_have_the_shape_of_the_contract() {
     assert_keys(&jobs, "jobs");
     assert_keys(
         &jobs["jobs"][0],
-        "name state desired incarnation version source sink lag_ms rows_per_s error",
+        "name state desired incarnation version source sink lag_ms rows_per_s error situation health since_ms caught_up",
     );
     assert_eq!(jobs["jobs"][0]["source"], serde_json::json!({"peer": "sh-1"}));
     listeners.close().await;
@@ -54,7 +54,7 @@ async fn status_has_the_shape_of_the_contract() {
     assert_keys(
         &job,
         "headline name state desired incarnation version reason source sink position lag_ms caught_up rows_per_s copy totals errors placement holds \
-         history",
+         history situation health since_ms",
     );
     assert_keys(&job["source"], "peer endpoint state");
     assert_keys(&job["sink"], "peer endpoint state epoch");

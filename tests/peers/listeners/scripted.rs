@@ -23,7 +23,6 @@ use peer::commands::job::grants::{GrantsView, JobOrText};
 use peer::commands::job::plan::{DifferenceView, PlanResult, PlanView, TableDigestView};
 use peer::commands::job::submit::{Submit, SubmitResult, SubmitView};
 use peer::commands::job_change::ChangeView;
-use peer::commands::job_summary::{Desired, JobPhase};
 use peer::commands::placement::{PlacementSummaryView, PlacementTotalsView, PlacementView};
 use peer::commands::target::TargetView;
 use peer::commands::{Answering, Command, CommandAnswer, CommandRunner};
@@ -40,6 +39,8 @@ use peer::core::check::report::{CheckLine, Checks, Side};
 use peer::core::disposition::Disposition;
 use peer::core::error_code::ErrorCode;
 use peer::core::fault::{Fault, Faults};
+use peer::core::health::judgement::JobHealth;
+use peer::core::health::summary::{Desired, JobPhase};
 use peer::core::ids::{Epoch, JobName};
 use peer::core::job::status::{ErrorReport, SinkStatus, TableProgress};
 use peer::core::supervision::Readiness;
@@ -145,7 +146,7 @@ fn owner(peer: &str) -> OwnerView {
 
 fn orders() -> StatusView {
     let mut view = StatusView::unmeasured("orders", 1, 2, Desired::Run);
-    view.state = JobPhase::Copying;
+    (view.state, view.lag_ms) = (JobPhase::Copying, Some(1_250));
     view.source.peer = Some("sh-1".to_owned());
     view.source.endpoint = Some("172.100.9.1:3306".to_owned());
     view.sink.peer = Some("bj-1".to_owned());
@@ -155,7 +156,6 @@ fn orders() -> StatusView {
         applied: "3e11fa47-71ca-11e1-9e33-c80aa9429562:1-140".to_owned(),
         binlog_file: "binlog.000003".to_owned(),
         binlog_pos: 157,
-        lag_ms: Some(1_250),
         rows_per_s: 12_345.0,
         copy_rows_per_s: Some(12_345.0),
         tables: vec![
@@ -410,6 +410,7 @@ fn jobs() -> JobsView {
         rows_per_s: Some(12_345.0),
         error: None,
         verify: None,
+        health: JobHealth::default(),
     };
     JobsView { jobs: vec![line] }
 }

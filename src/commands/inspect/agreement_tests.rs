@@ -1,0 +1,61 @@
+//! Status, jobs and alerts say the same about the same job. The overview and `/metrics` are made of the lines of `jobs`.
+
+use serde_json::json;
+
+use crate::actors::placement_message::PlacementReport;
+use crate::alerting::readings;
+use crate::commands::inspect::jobs::JobLine;
+use crate::commands::inspect::status::StatusView;
+use crate::core::alert::evaluator::AlertReading;
+use crate::core::alert::rule::AlertRule::{Conflict, Failed, Held, Lag, Paused, Stalled, Unplaced};
+use crate::core::health::judgement_tests::{NOW_MS, Scene};
+
+#[test]
+fn status_jobs_and_alerts_agree() {
+    for (facts, situation, words, rules) in [
+        (json!({}), "streaming", "is streaming and up to date", vec![]),
+        (
+            json!({"lag_ms": 600_000, "rows_per_s": 9}),
+            "late",
+            "10 min behind",
+            vec![Lag],
+        ),
+        (json!({"error": "gone"}), "stuck", "is stuck", vec![Stalled]),
+        (json!({"no_sink": true}), "starting", "is starting", vec![Stalled]),
+        (
+            json!({"no_sink": true, "owner": "dead"}),
+            "unplaced",
+            "waiting for a peer",
+            vec![Unplaced],
+        ),
+        (json!({"holds": ["pause"]}), "paused", "by an operator", vec![Paused]),
+        (
+            json!({"holds": ["conflict", "pause"]}),
+            "conflict",
+            "peer conflicts",
+            vec![Conflict],
+        ),
+        (json!({"holds": ["pause", "ddl"]}), "schema_change", "do the same", vec![Held]),
+        (json!({"holds": ["failed"]}), "failed", "has failed", vec![Failed]),
+        (json!({"holds": ["conflict", "stop"]}), "stopped", "out of use", vec![]),
+    ] {
+        let scene = Scene::of(&facts);
+        let (job, report) = (scene.job(), scene.report());
+        let line = JobLine::of(&job, scene.judge(&job), NOW_MS);
+        let asked = scene.job().with_report(&report);
+        let status = StatusView::of(&asked, scene.judge(&asked), report, PlacementReport::default(), NOW_MS);
+        assert_eq!(
+            (&status.health, status.state, status.lag_ms),
+            (&line.health, line.state, line.lag_ms)
+        );
+        assert_eq!(json!(line)["situation"], situation, "{facts}");
+        assert!(status.headline.contains(words), "{facts}: {}", status.headline);
+
+        let readings = readings::of_health(&job, &line.health).into_iter();
+        let troubled = readings.filter(|(rule, reading)| match reading {
+            Some(AlertReading::Level(ms)) => *ms > rule.default_ms(),
+            reading => matches!(reading, Some(AlertReading::Present(_))),
+        });
+        assert_eq!(Vec::from_iter(troubled.map(|(rule, _)| rule)), rules, "{facts}");
+    }
+}

@@ -1,0 +1,273 @@
+//! Judges a job: its situation, the cause, since when, and whether an operator is needed.
+//!
+//! To add a reason why a running job makes no progress, add a [`StallCause`] and detect it in `stall`. The job is then no longer up to
+//! date, its timeline counts the stall, and the `stalled` alert covers it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::alert::incident::Incident;
+use crate::core::alert::rule::AlertRule;
+use crate::core::alert::settings::AlertPolicy;
+use crate::core::alert::subject::AlertSubject;
+use crate::core::alert::verdict::VerifyVerdict;
+use crate::core::error_code::ErrorCode;
+use crate::core::health::summary::{JobPhase, JobSummary};
+use crate::core::job::merge::Effective;
+use crate::core::job::timeline::{JobSample, Timeline};
+use crate::core::stream::lag::BEHIND_MS;
+use crate::core::wall_time::parse_rfc3339;
+
+/// A job with this lag is late, unless an operator has set a `lag` threshold. A guess.
+const LATE_MS: u64 = 60_000;
+/// The same while the lag grows. A guess.
+const GROWING_LATE_MS: u64 = 10_000;
+/// A stall that lasts this long is not a takeover or a restart. A guess.
+const LASTING_STALL: Duration = Duration::from_secs(30);
+
+/// The thresholds, alerts and clocks against which all jobs are judged.
+pub struct HealthContext {
+    policy: AlertPolicy,
+    alerted: BTreeSet<AlertSubject>,
+    now: Duration,
+    wall_ms: u64,
+}
+
+impl HealthContext {
+    /// `now` is the monotonic clock of the timelines.
+    pub fn new(policy: AlertPolicy, incidents: impl IntoIterator<Item = Incident>, now: Duration, wall_ms: u64) -> Self {
+        let is_firing = |incident: &Incident| incident.is_open() && !policy.is_muted(&incident.subject, incident.rule, wall_ms);
+        let firing = incidents.into_iter().filter(is_firing);
+        Self {
+            alerted: firing.map(|incident| incident.subject).collect(),
+            policy,
+            now,
+            wall_ms,
+        }
+    }
+
+    #[must_use]
+    pub fn wall_ms(&self) -> u64 {
+        self.wall_ms
+    }
+
+    fn wall_ms_ago(&self, time: Duration) -> u64 {
+        self.wall_ms.saturating_sub(time.as_millis() as u64)
+    }
+}
+
+/// The judgement of one job. Its fields are part of the JSON of `status`, `jobs` and `overview`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobHealth {
+    pub situation: JobSituation,
+    #[serde(rename = "health")]
+    pub attention: Attention,
+    /// When the situation began, in milliseconds since 1970; `None` if that is unknown or nothing is wrong.
+    pub since_ms: Option<u64>,
+    /// The job streams, and its sink reports that all that the source had at a recent heartbeat is committed on the target.
+    pub caught_up: bool,
+    /// `None` if the job makes progress, has nothing to do, or is held.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stall: Option<StallCause>,
+    /// `None` if no comparison has found a difference and none is outstanding.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<ComparisonState>,
+    /// The time until the source may purge binlog that the job needs; `None` unless it is short.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purge_in_ms: Option<u64>,
+    /// The lag that is compared with thresholds; `None` if it is not measured or does not indicate a problem.
+    #[serde(skip)]
+    pub judged_lag_ms: Option<u64>,
+}
+
+/// What a job's state means to an operator, the most urgent first (docs/page.md#when-a-job-needs-you).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobSituation {
+    Failed,
+    Conflict,
+    SchemaChange,
+    Held,
+    Unplaced,
+    Stuck,
+    Late,
+    Differs,
+    Copying,
+    #[default]
+    Starting,
+    Paused,
+    Stopped,
+    Streaming,
+    Done,
+}
+
+/// Whether a job needs an operator, the most urgent first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Attention {
+    /// The job does not replicate, and nobody asked for that.
+    Act,
+    /// The target is behind or differs, the binlog is at risk, or an alert is firing.
+    Watch,
+    #[default]
+    Ok,
+}
+
+impl Attention {
+    /// Each value with its name in JSON.
+    pub const NAMED: [(Self, &'static str); 3] = [(Self::Act, "act"), (Self::Watch, "watch"), (Self::Ok, "ok")];
+}
+
+/// Why a job that should run makes no progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StallCause {
+    NoSink,
+    SinkError,
+    /// The sink has work and writes no rows: it starts, waits for a lock or runs a long statement. Unlike the others, this is no failure.
+    NoRows,
+}
+
+/// Why source and target are not known to be equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ComparisonState {
+    Differs,
+    /// A table could not be compared.
+    Incomplete,
+    /// The job asks for a continuous comparison, which has no result at present.
+    Pending,
+}
+
+#[must_use]
+pub fn judge(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthContext) -> JobHealth {
+    let subject = AlertSubject::Job(job.record.name.clone());
+    let (stall, comparison) = (stall(job), comparison(job));
+    // The timeline may be a step behind, so it only tells the duration of a stall that is there now.
+    let stalled_for = stall.and(timeline.stalled_for(context.now));
+    let is_lasting = stalled_for >= Some(LASTING_STALL);
+    let judged_lag_ms = judged_lag_ms(job, is_lasting, context.wall_ms);
+    let is_failing = stall.is_some_and(|cause| cause != StallCause::NoRows);
+    let situation = match plain_situation(job) {
+        situation if !situation.is_running() => situation,
+        // A job that starts has no sink for a moment, and still reports the error that ended its last run.
+        situation if is_failing && (is_lasting || situation != JobSituation::Starting) => JobSituation::Stuck,
+        _ if judged_lag_ms.is_some_and(|ms| is_late(ms, timeline, &subject, &context.policy)) => JobSituation::Late,
+        JobSituation::Copying => JobSituation::Copying,
+        _ if comparison.is_some_and(|state| state != ComparisonState::Pending) => JobSituation::Differs,
+        situation => situation,
+    };
+    let purge_in_ms = purge_in_ms(job, &subject, context);
+    let has_warning = purge_in_ms.is_some() || context.alerted.contains(&subject);
+    JobHealth {
+        situation,
+        attention: situation.attention(is_lasting, has_warning),
+        since_ms: match situation {
+            JobSituation::Late => timeline.behind_for(context.now).map(|time| context.wall_ms_ago(time)),
+            JobSituation::Stuck | JobSituation::Unplaced => stalled_for.map(|time| context.wall_ms_ago(time)),
+            _ => job.hold().and_then(|hold| parse_rfc3339(&hold.at)),
+        },
+        caught_up: job.phase == JobPhase::Streaming && stall.is_none() && job.running().is_some_and(|brief| brief.is_caught_up),
+        stall,
+        comparison,
+        purge_in_ms,
+        judged_lag_ms,
+    }
+}
+
+/// Returns what the job's timeline records of this moment.
+#[must_use]
+pub fn sample(job: &JobSummary<'_>, wall_ms: u64) -> JobSample {
+    let lag_ms = job.lag_ms(wall_ms);
+    JobSample {
+        lag_ms,
+        rows_per_s: job.running().map(|brief| brief.rows_per_s),
+        is_behind: lag_ms >= Some(GROWING_LATE_MS),
+        is_stalled: stall(job).is_some(),
+    }
+}
+
+impl JobSituation {
+    fn is_running(self) -> bool {
+        matches!(self, Self::Starting | Self::Copying | Self::Streaming)
+    }
+
+    fn attention(self, is_lasting: bool, has_warning: bool) -> Attention {
+        match self {
+            Self::Failed | Self::Conflict | Self::SchemaChange | Self::Held | Self::Unplaced => Attention::Act,
+            Self::Stuck if is_lasting => Attention::Act,
+            Self::Stuck | Self::Late | Self::Differs => Attention::Watch,
+            _ if has_warning => Attention::Watch,
+            Self::Copying | Self::Starting | Self::Paused | Self::Stopped | Self::Streaming | Self::Done => Attention::Ok,
+        }
+    }
+}
+
+/// The situation that follows from the phase and the holds, before any measurement.
+fn plain_situation(job: &JobSummary<'_>) -> JobSituation {
+    match job.phase {
+        JobPhase::Paused => match job.ending_error() {
+            Some(error) if error.code == ErrorCode::RowConflict => JobSituation::Conflict,
+            Some(_) => JobSituation::SchemaChange,
+            None => JobSituation::Paused,
+        },
+        JobPhase::Unplaced => JobSituation::Unplaced,
+        JobPhase::Starting => JobSituation::Starting,
+        JobPhase::Copying => JobSituation::Copying,
+        JobPhase::Streaming => JobSituation::Streaming,
+        JobPhase::Stopped => JobSituation::Stopped,
+        JobPhase::Held => JobSituation::Held,
+        JobPhase::Failed => JobSituation::Failed,
+        JobPhase::Done => JobSituation::Done,
+    }
+}
+
+fn stall(job: &JobSummary<'_>) -> Option<StallCause> {
+    let Some(brief) = job.running() else {
+        return matches!(job.effective, Effective::Run(_)).then_some(StallCause::NoSink);
+    };
+    match job.phase {
+        _ if brief.error.is_some() => Some(StallCause::SinkError),
+        JobPhase::Streaming if brief.lag_ms.is_some_and(|ms| ms < BEHIND_MS) => None,
+        JobPhase::Streaming | JobPhase::Copying if brief.rows_per_s > 0 => None,
+        _ => Some(StallCause::NoRows),
+    }
+}
+
+fn judged_lag_ms(job: &JobSummary<'_>, is_stall_lasting: bool, wall_ms: u64) -> Option<u64> {
+    match job.phase {
+        // Only a released claim has recent progress. That of an owner that was killed may be days old.
+        JobPhase::Starting if job.record.claim.as_ref()?.is_released => job.lag_ms(wall_ms),
+        // Changes queue behind the rows of a copy, so its lag means little while it makes progress.
+        JobPhase::Copying if !is_stall_lasting => None,
+        _ => job.running()?.lag_ms,
+    }
+}
+
+fn is_late(lag_ms: u64, timeline: &Timeline, job: &AlertSubject, policy: &AlertPolicy) -> bool {
+    match policy.is_set(job, AlertRule::Lag) {
+        true => policy.threshold_ms(job, AlertRule::Lag).is_some_and(|ms| lag_ms > ms),
+        false => lag_ms >= LATE_MS || (lag_ms >= GROWING_LATE_MS && timeline.lag_trend() > Some(0)),
+    }
+}
+
+fn comparison(job: &JobSummary<'_>) -> Option<ComparisonState> {
+    match job.running().and_then(|brief| brief.verify.as_ref()) {
+        _ if VerifyVerdict::differs(job.record) => Some(ComparisonState::Differs),
+        Some(verify) if verify.differences > 0 => Some(ComparisonState::Differs),
+        Some(verify) if verify.failed_tables > 0 => Some(ComparisonState::Incomplete),
+        Some(verify) => verify.compared_at.is_none().then_some(ComparisonState::Pending),
+        None => (job.spec.as_ref().is_none_or(|spec| spec.verify.is_some())).then_some(ComparisonState::Pending),
+    }
+}
+
+/// The warning comes no later than the `binlog` alert, and earlier for a job that is far behind.
+fn purge_in_ms(job: &JobSummary<'_>, subject: &AlertSubject, context: &HealthContext) -> Option<u64> {
+    let binlog = job.binlog.as_ref()?;
+    let is_alerting = |left_ms: &u64| Some(*left_ms) <= context.policy.threshold_ms(subject, AlertRule::Binlog);
+    let early = binlog.warning_ms(job.lag_ms(context.wall_ms).unwrap_or(u64::MAX));
+    early.or(binlog.time_left_ms.filter(is_alerting))
+}

@@ -1,0 +1,290 @@
+//! The judgement of a job, case by case. `Scene` also serves the tests of the code that renders it.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::core::alert::incident::Incident;
+use crate::core::alert::rule::AlertRule;
+use crate::core::alert::settings::AlertSettingChange::{Mute, Threshold};
+use crate::core::alert::settings::tests::{orders, policy};
+use crate::core::error_code::ErrorCode;
+use crate::core::health::judgement::{HealthContext, JobHealth, judge, sample};
+use crate::core::health::summary::{Desired, JobSummary};
+use crate::core::ids::{Incarnation, JobName, NodeId};
+use crate::core::job::failure::{Cause, RunId};
+use crate::core::job::record::{Claim, Dot, Hold, JobRecord, LastProgress, SpecEntry};
+use crate::core::job::status::SinkStatus;
+use crate::core::job::task_report::{TaskBrief, TaskReport};
+use crate::core::job::timeline::{STEP, Timeline};
+use crate::core::member::{Member, MemberState};
+use crate::core::placement::ranking::tests::spec;
+use crate::core::stream::retention::BinlogReport;
+
+const HOUR_MS: u64 = 3_600_000;
+/// The wall clock of every scene. The job last recorded its progress at 0, and was held at `HOUR_MS`.
+pub(crate) const NOW_MS: u64 = 2 * HOUR_MS;
+
+/// The job `orders` on the only peer, `a`.
+pub(crate) struct Scene {
+    record: JobRecord,
+    roster: Vec<Member>,
+    brief: Option<TaskBrief>,
+    timeline: Timeline,
+    pub(crate) context: HealthContext,
+}
+
+impl Scene {
+    /// A job that streams and is up to date, except for `facts`. These are fields of its brief, and:
+    ///
+    /// `holds` (kinds, `conflict` or `ddl`), `owner` (its state), `released`, `no_sink`, `for_s` (for how long all this has been so),
+    /// `growth_ms` (of the lag in each step), `lag_max` and `binlog_min` (thresholds), `alert` (`open` or `muted`).
+    pub(crate) fn of(facts: &Value) -> Self {
+        let mut brief = json!(TaskBrief {
+            incarnation: Incarnation(1),
+            lag_ms: Some(0),
+            ..TaskBrief::default()
+        });
+        (brief["phase"], brief["is_caught_up"]) = ("streaming".into(), facts.get("lag_ms").is_none().into());
+        brief.as_object_mut().unwrap().extend(facts.as_object().unwrap().clone());
+        let steps = facts["for_s"].as_u64().unwrap_or(0) / STEP.as_secs();
+        let mut scene = Self {
+            record: record(facts),
+            roster: vec![Member {
+                name: "a".into(),
+                capacity: 8,
+                state: serde_json::from_value(facts["owner"].clone()).unwrap_or(MemberState::Alive),
+                ..Member::default()
+            }],
+            brief: (facts["no_sink"] != true).then(|| serde_json::from_value(brief).unwrap()),
+            timeline: Timeline::default(),
+            context: context(facts, STEP * steps as u32),
+        };
+        for step in 0..=steps {
+            let mut sample = sample(&scene.job(), NOW_MS);
+            let growth_ms = facts["growth_ms"].as_u64().unwrap_or(0) * (steps - step);
+            sample.lag_ms = sample.lag_ms.map(|ms| ms - growth_ms);
+            scene.timeline.record(STEP * step as u32, sample);
+        }
+        scene
+    }
+
+    pub(crate) fn job(&self) -> JobSummary<'_> {
+        JobSummary::new(&self.record, &self.roster, self.brief.clone())
+    }
+
+    pub(crate) fn judge(&self, job: &JobSummary<'_>) -> JobHealth {
+        judge(job, &self.timeline, &self.context)
+    }
+
+    /// The answer of an owner that knows no more than it has published.
+    pub(crate) fn report(&self) -> TaskReport {
+        let sink = self.brief.as_ref().map(|brief| SinkStatus {
+            phase: brief.phase,
+            reason: brief.error.clone(),
+            lag_ms: brief.lag_ms,
+            caught_up: brief.is_caught_up,
+            rows_per_s: brief.rows_per_s as f64,
+            ..SinkStatus::default()
+        });
+        TaskReport {
+            sink,
+            ..TaskReport::default()
+        }
+    }
+}
+
+fn record(facts: &Value) -> JobRecord {
+    let mut spec = spec("orders");
+    (spec.source.constraints, spec.sink.constraints) = (Vec::new(), Vec::new());
+    let entry = SpecEntry {
+        spec: json!(spec),
+        ..SpecEntry::default()
+    };
+    let dot = |counter| Dot {
+        counter,
+        ..Dot::default()
+    };
+    let holds = facts["holds"].as_array().into_iter().flatten();
+    JobRecord {
+        name: JobName("orders".into()),
+        incarnation: Incarnation(1),
+        spec: [(Dot::default(), entry)].into(),
+        holds: (1..).map(dot).zip(holds.map(|kind| hold(kind.as_str().unwrap()))).collect(),
+        claim: Some(Claim {
+            source: Some(NodeId::default()),
+            is_released: facts["released"] == true,
+            last: Some(Box::new(LastProgress::default())),
+            ..Claim::default()
+        }),
+        ..JobRecord::default()
+    }
+}
+
+fn hold(kind: &str) -> Hold {
+    let (kind, code) = match kind {
+        "conflict" => ("pause", Some(ErrorCode::RowConflict)),
+        "ddl" => ("pause", Some(ErrorCode::DdlPaused)),
+        kind => (kind, None),
+    };
+    let cause = code.map(|code| {
+        let error = json!({"at": "", "class": "fatal", "code": code, "text": "it does not apply"});
+        Cause::new(RunId::default(), 1, 0, &serde_json::from_value(error).unwrap())
+    });
+    let hold = json!({"kind": kind, "reason": "any words", "at": "1970-01-01T01:00:00Z", "author": "a", "cause": cause});
+    serde_json::from_value(hold).unwrap()
+}
+
+fn context(facts: &Value, now: Duration) -> HealthContext {
+    let threshold = |key, rule| Some(("orders", Threshold(rule, facts.get(key)?.as_u64())));
+    let mute = (facts["alert"] == "muted").then_some(("orders", Mute(None, 2 * NOW_MS)));
+    let changes = [
+        threshold("lag_max", AlertRule::Lag),
+        threshold("binlog_min", AlertRule::Binlog),
+        mute,
+    ];
+    let incident = facts
+        .get("alert")
+        .map(|_| Incident::open(orders(), AlertRule::Expiry, String::new(), None, 1));
+    HealthContext::new(policy(&Vec::from_iter(changes.into_iter().flatten())), incident, now, NOW_MS)
+}
+
+/// Checks the fields that each case names, as they are in JSON.
+fn check<const N: usize>(cases: [(Value, Value); N]) {
+    for (facts, expected) in cases {
+        let scene = Scene::of(&facts);
+        let health = json!(scene.judge(&scene.job()));
+        for (field, value) in expected.as_object().unwrap() {
+            assert_eq!(&health[field], value, "{field} of {facts}");
+        }
+    }
+}
+
+fn is(situation: &str, health: &str) -> Value {
+    json!({"situation": situation, "health": health})
+}
+
+#[test]
+fn a_hold_needs_an_operator_unless_an_operator_asked_for_it() {
+    check([
+        (json!({"holds": ["failed"]}), is("failed", "act")),
+        (json!({"holds": ["conflict"]}), is("conflict", "act")),
+        (json!({"holds": ["pause", "conflict"]}), is("conflict", "act")),
+        (json!({"holds": ["pause", "ddl"]}), is("schema_change", "act")),
+        (json!({"holds": ["arb"]}), is("held", "act")),
+        (json!({"holds": ["pause"], "lag_ms": 90_000}), is("paused", "ok")),
+        (json!({"holds": ["failed", "stop"]}), is("stopped", "ok")),
+        (json!({"holds": ["done"]}), is("done", "ok")),
+        (json!({"holds": ["pause"]}), json!({"since_ms": HOUR_MS, "stall": null})),
+    ]);
+    let desired = |holds: &[&str]| Scene::of(&json!({"holds": holds})).job().desired();
+    assert_eq!(desired(&["conflict"]), Desired::Run);
+    assert_eq!(desired(&["conflict", "pause"]), Desired::Pause);
+}
+
+#[test]
+fn a_job_that_fails_is_stuck_and_needs_an_operator_once_that_lasts() {
+    check([
+        (json!({"no_sink": true, "for_s": 25}), is("starting", "ok")),
+        (json!({"no_sink": true, "for_s": 30}), is("stuck", "act")),
+        (json!({"no_sink": true, "owner": "dead"}), is("unplaced", "act")),
+        (json!({"phase": "starting", "error": "old"}), is("starting", "ok")),
+        (json!({"phase": "starting", "for_s": 60}), is("starting", "ok")),
+        (json!({"error": "gone"}), is("stuck", "watch")),
+        (json!({"error": "gone", "for_s": 30}), is("stuck", "act")),
+        (json!({"error": "gone", "for_s": 30}), json!({"since_ms": NOW_MS - 30_000})),
+    ]);
+}
+
+#[test]
+fn a_stall_ends_before_the_timeline_samples_its_end() {
+    let mut scene = Scene::of(&json!({"error": "gone", "for_s": 60}));
+    scene.brief = Scene::of(&json!({})).brief;
+    assert_eq!(json!(scene.judge(&scene.job()))["situation"], "streaming");
+}
+
+#[test]
+fn a_job_is_stalled_only_if_it_fails_or_has_work_and_writes_nothing() {
+    let stall = |cause: Option<&str>| json!({"stall": cause});
+    check([
+        (json!({}), stall(None)),
+        (json!({"lag_ms": 60_000, "rows_per_s": 1}), stall(None)),
+        (json!({"lag_ms": 60_000}), stall(Some("no_rows"))),
+        (json!({"lag_ms": null}), stall(Some("no_rows"))),
+        (json!({"phase": "copying"}), stall(Some("no_rows"))),
+        (json!({"error": "gone", "rows_per_s": 1}), stall(Some("sink_error"))),
+        (json!({"no_sink": true}), stall(Some("no_sink"))),
+    ]);
+}
+
+#[test]
+fn only_a_measured_lag_makes_a_job_late() {
+    let late = || is("late", "watch");
+    check([
+        (json!({"lag_ms": 60_000}), late()),
+        (json!({"lag_ms": 15_000, "for_s": 10}), is("streaming", "ok")),
+        (json!({"lag_ms": 15_000, "for_s": 10, "growth_ms": 5_000}), late()),
+        (
+            json!({"lag_ms": 9_000, "for_s": 5, "growth_ms": 5_000}),
+            is("streaming", "ok"),
+        ),
+        (json!({"lag_ms": 60_000, "for_s": 40}), json!({"since_ms": NOW_MS - 40_000})),
+        (json!({"lag_ms": 90_000, "lag_max": 90_000}), is("streaming", "ok")),
+        (json!({"lag_ms": 2_001, "lag_max": 2_000}), late()),
+        (json!({"lag_ms": 90_000, "lag_max": null}), is("streaming", "ok")),
+        (json!({"lag_ms": 90_000, "phase": "copying"}), is("copying", "ok")),
+        (json!({"lag_ms": 90_000, "phase": "copying", "for_s": 30}), late()),
+        (json!({"no_sink": true, "released": true}), late()),
+        (json!({"no_sink": true}), is("starting", "ok")),
+    ]);
+}
+
+#[test]
+fn p9_a_job_is_up_to_date_only_on_evidence() {
+    let caught_up = |is: bool| json!({"caught_up": is});
+    check([
+        (json!({}), caught_up(true)),
+        (json!({"lag_ms": 0}), caught_up(false)),
+        (json!({"error": "gone"}), caught_up(false)),
+        (json!({"owner": "suspect"}), caught_up(false)),
+        (json!({"scope": "other tables"}), caught_up(false)),
+        (json!({"holds": ["pause"]}), caught_up(false)),
+    ]);
+    let scene = Scene::of(&json!({}));
+    assert!(!scene.judge(&scene.job().with_report(&TaskReport::default())).caught_up);
+}
+
+#[test]
+fn differences_and_alerts_are_worth_a_look() {
+    let compared = |rows, tables| json!({"verify": {"differences": rows, "failed_tables": tables, "compared_at": "t"}});
+    check([
+        (compared(0, 0), json!({"situation": "streaming", "comparison": null})),
+        (compared(1, 1), json!({"situation": "differs", "comparison": "differs"})),
+        (compared(0, 1), json!({"health": "watch", "comparison": "incomplete"})),
+        (
+            json!({"verify": {"differences": 0}}),
+            json!({"health": "ok", "comparison": "pending"}),
+        ),
+        (json!({"alert": "open"}), is("streaming", "watch")),
+        (json!({"alert": "muted"}), is("streaming", "ok")),
+    ]);
+}
+
+#[test]
+fn the_binlog_warning_comes_no_later_than_the_alert() {
+    for (facts, left_ms, is_warned) in [
+        (json!({"lag_ms": 9_000}), 2 * HOUR_MS, true),
+        (json!({"lag_ms": 9_000}), 5 * HOUR_MS, false),
+        (json!({"lag_ms": HOUR_MS}), 5 * HOUR_MS, true),
+        (json!({"lag_ms": 9_000, "binlog_min": 6 * HOUR_MS}), 5 * HOUR_MS, true),
+    ] {
+        let scene = Scene::of(&facts);
+        let mut report = scene.report();
+        report.binlog = Some(BinlogReport {
+            time_left_ms: Some(left_ms),
+            ..BinlogReport::default()
+        });
+        let health = scene.judge(&scene.job().with_report(&report));
+        assert_eq!(health.purge_in_ms, is_warned.then_some(left_ms), "{facts}");
+    }
+}

@@ -1,0 +1,9 @@
+//! The one answer to "what is wrong with this job?" (docs/status.md#health).
+//!
+//! `summary` collects the facts and `judgement::judge` judges them. Status, jobs, the overview, metrics and alerts only render the result.
+
+pub mod judgement;
+pub mod summary;
+
+#[cfg(test)]
+pub(crate) mod judgement_tests;

@@ -1,0 +1,235 @@
+//! The facts about one job: its record, its claim and what its sink reports. A job's state and lag are derived here and nowhere else.
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::job::merge::{Effective, effective};
+use crate::core::job::record::{Claim, Hold, HoldKind, JobRecord};
+use crate::core::job::spec::JobSpec;
+use crate::core::job::status::{ErrorReport, SinkPhase};
+use crate::core::job::task_report::{TaskBrief, TaskReport};
+use crate::core::member::{Member, MemberState, find, name_of};
+use crate::core::placement::summary::Placed;
+use crate::core::stream::retention::BinlogReport;
+
+/// One job as this peer sees it.
+pub struct JobSummary<'a> {
+    pub record: &'a JobRecord,
+    pub roster: &'a [Member],
+    pub effective: Effective,
+    /// The spec in force, or the newest spec of a held job; `None` if this version cannot read it.
+    pub spec: Option<JobSpec>,
+    /// The claim of an owner that is alive and has not released the job.
+    pub claim: Option<&'a Claim>,
+    pub phase: JobPhase,
+    brief: Option<TaskBrief>,
+    /// Gossip does not carry it, so it is `None` without [`Self::with_report`].
+    pub(super) binlog: Option<BinlogReport>,
+}
+
+impl<'a> JobSummary<'a> {
+    /// `briefs` are what live peers publish about sinks of this job.
+    #[must_use]
+    pub fn new(record: &'a JobRecord, roster: &'a [Member], briefs: impl IntoIterator<Item = TaskBrief>) -> Self {
+        let claim = record.claim.as_ref().filter(|claim| !claim.is_released);
+        let owner = claim.and_then(|claim| find(roster, &claim.owner));
+        let briefs = briefs.into_iter().filter(|brief| brief.incarnation == record.incarnation);
+        // During a takeover two peers may publish a brief. Only the larger epoch can write.
+        let mut brief = briefs.max_by_key(|brief| brief.epoch);
+        if let Some(brief) = &mut brief {
+            // The last brief of a silent owner is no evidence of the present.
+            brief.is_caught_up &= owner.is_some_and(|owner| owner.state == MemberState::Alive);
+        }
+        let effective = effective(record);
+        let spec = match &effective {
+            Effective::Run(run) => Some(&run.spec),
+            Effective::Held(held) => held.spec.as_ref(),
+            Effective::Absent => None,
+        };
+        let mut job = Self {
+            record,
+            roster,
+            spec: spec.and_then(|json| JobSpec::deserialize(json).ok()),
+            effective,
+            claim: claim.filter(|_| owner.is_some_and(Member::is_live)),
+            phase: JobPhase::Starting,
+            brief,
+            binlog: None,
+        };
+        job.phase = job.derive_phase();
+        job
+    }
+
+    /// Replaces the measurements from gossip with the answer of the job's peers. If no sink answered, its lag is unknown.
+    #[must_use]
+    pub fn with_report(mut self, report: &TaskReport) -> Self {
+        self.binlog.clone_from(&report.binlog);
+        if let Some(sink) = &report.sink {
+            self.brief = Some(TaskBrief::of(self.record.incarnation, sink, report.errors.last()));
+        } else if let Some(brief) = &mut self.brief {
+            (brief.lag_ms, brief.is_caught_up) = (None, false);
+        }
+        self
+    }
+
+    fn derive_phase(&self) -> JobPhase {
+        if let Effective::Held(held) = &self.effective {
+            return match held.kind {
+                HoldKind::Stop => JobPhase::Stopped,
+                HoldKind::Pause => JobPhase::Paused,
+                HoldKind::Failed => JobPhase::Failed,
+                HoldKind::Done => JobPhase::Done,
+                HoldKind::Arbitration | HoldKind::Other(_) => JobPhase::Held,
+            };
+        }
+        let is_outdated =
+            |scope: &str| !scope.is_empty() && self.spec.as_ref().is_some_and(|spec| spec.scope().digest() != scope);
+        let has_no_peer = |placed: Placed| placed.sink.eligible.is_empty() || placed.source.eligible.is_empty();
+        match &self.brief {
+            Some(brief) if self.claim.is_some() => match brief.phase {
+                SinkPhase::Starting => JobPhase::Starting,
+                SinkPhase::Copying => JobPhase::Copying,
+                // The spec asks for tables that the target does not have yet.
+                SinkPhase::Streaming if is_outdated(&brief.scope) => JobPhase::Copying,
+                SinkPhase::Streaming => JobPhase::Streaming,
+            },
+            None if self.placed().is_none_or(has_no_peer) => JobPhase::Unplaced,
+            _ => JobPhase::Starting,
+        }
+    }
+
+    /// Whether the peer that answers owns the job.
+    #[must_use]
+    pub fn is_owned_here(&self) -> bool {
+        let owner = self.claim.and_then(|claim| find(self.roster, &claim.owner));
+        owner.is_some_and(|owner| owner.is_self)
+    }
+
+    /// The lag that the sink measures. Without a measurement it is an upper bound: the time since a sink last recorded its progress.
+    #[must_use]
+    pub fn lag_ms(&self, now_ms: u64) -> Option<u64> {
+        let measured = self.brief.as_ref().and_then(|brief| brief.lag_ms);
+        measured.or_else(|| Some(self.record.last_progress()?.lag_ms(now_ms)))
+    }
+
+    /// The brief of the sink; `None` if there is no sink or the job is held.
+    #[must_use]
+    pub fn running(&self) -> Option<&TaskBrief> {
+        self.brief.as_ref().filter(|_| matches!(self.effective, Effective::Run(_)))
+    }
+
+    /// The hold that explains the phase: of the strongest kind, caused by an error if any is, and the oldest.
+    #[must_use]
+    pub fn hold(&self) -> Option<&'a Hold> {
+        let holds = self.record.holds.values();
+        holds.min_by_key(|hold| (&hold.kind, hold.cause.is_none(), &hold.at))
+    }
+
+    /// The error with which the job ended by itself.
+    #[must_use]
+    pub fn ending_error(&self) -> Option<&'a ErrorReport> {
+        let mut holds = self.record.holds.values().rev();
+        holds.find_map(|hold| Some(&hold.cause.as_ref()?.error))
+    }
+
+    #[must_use]
+    pub fn desired(&self) -> Desired {
+        let is_requested = |hold: &Hold| hold.kind == HoldKind::Pause && hold.cause.is_none();
+        match self.phase {
+            JobPhase::Stopped => Desired::Stop,
+            JobPhase::Paused if self.record.holds.values().any(is_requested) => Desired::Pause,
+            _ => Desired::Run,
+        }
+    }
+
+    /// Where placement would put the tasks, as seen from here; `None` if this version cannot read the spec.
+    #[must_use]
+    pub fn placed(&self) -> Option<Placed> {
+        let owner = self.claim.map(|claim| &claim.owner);
+        let source = self.claim.and_then(|claim| claim.source.as_ref());
+        Some(Placed::of(self.spec.as_ref()?, self.roster, owner, source))
+    }
+
+    #[must_use]
+    pub fn sink_peer(&self) -> Option<String> {
+        Some(name_of(self.roster, &self.claim?.owner))
+    }
+
+    #[must_use]
+    pub fn source_peer(&self) -> Option<String> {
+        Some(name_of(self.roster, self.claim?.source.as_ref()?))
+    }
+}
+
+/// The state of a job.
+///
+/// unplaced → starting → copying → streaming → done; any of them → paused | stopped | held | failed, and back to unplaced when the holds
+/// are lifted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum JobPhase {
+    /// No peer is eligible for one of its tasks.
+    #[default]
+    Unplaced,
+    Starting,
+    Copying,
+    Streaming,
+    /// By an operator, by a conflict, or by a schema change that needs consent.
+    Paused,
+    Stopped,
+    /// By any other hold, such as concurrent edits.
+    Held,
+    Failed,
+    Done,
+}
+
+impl JobPhase {
+    pub const ALL: [Self; 9] = [
+        Self::Unplaced,
+        Self::Starting,
+        Self::Copying,
+        Self::Streaming,
+        Self::Paused,
+        Self::Stopped,
+        Self::Held,
+        Self::Failed,
+        Self::Done,
+    ];
+
+    /// The name, as in JSON.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Unplaced => "unplaced",
+            Self::Starting => "starting",
+            Self::Copying => "copying",
+            Self::Streaming => "streaming",
+            Self::Paused => "paused",
+            Self::Stopped => "stopped",
+            Self::Held => "held",
+            Self::Failed => "failed",
+            Self::Done => "done",
+        }
+    }
+}
+
+/// What operators asked for. A job that paused itself or failed is still meant to run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Desired {
+    #[default]
+    Run,
+    Pause,
+    Stop,
+}
+
+impl Desired {
+    /// The name, as in JSON.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Run => "run",
+            Self::Pause => "pause",
+            Self::Stop => "stop",
+        }
+    }
+}
