@@ -128,7 +128,7 @@ fn hold(kind: &str) -> Hold {
         kind => (kind, None),
     };
     let cause = code.map(|code| {
-        let error = json!({"at": "", "class": "fatal", "code": code, "text": "it does not apply"});
+        let error = json!({"at": "", "class": "fatal", "code": code, "text": "it does not apply", "fix": ""});
         Cause::new(RunId::default(), 1, 0, &serde_json::from_value(error).unwrap())
     });
     let hold = json!({"kind": kind, "reason": "any words", "at": "1970-01-01T01:00:00Z", "author": "a", "cause": cause});
