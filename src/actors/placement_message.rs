@@ -9,6 +9,7 @@ use crate::core::ids::{Epoch, JobId, JobName};
 use crate::core::job::status::ErrorReport;
 use crate::core::job::task_report::RetryReport;
 use crate::core::placement::explanation::Explanation;
+use crate::core::redactable::Redactable;
 
 /// Messages of placement.
 pub enum PlacementMsg {
@@ -54,7 +55,7 @@ pub struct PlacementReport {
     /// Name of the owner that announced a restart and is expected back.
     pub awaits: Option<String>,
     /// Why the job does not run here; `None` if there is no reason to report.
-    pub reason: Option<String>,
+    pub reason: Option<Redactable>,
     /// How this peer tries the sink again after failures; `None` if nothing failed here or another peer has it.
     pub retry: Option<RetryReport>,
     /// The last changes of the verdicts, newest first.

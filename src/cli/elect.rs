@@ -27,8 +27,10 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::job::spec::{DatabaseSpec, Secret, TlsMode};
 use crate::core::printable::one_line;
+use crate::core::redactable::redactable;
 use crate::mysql::election_table;
 use crate::mysql::error::Error;
+use crate::mysql::error_fix::PRINT_FINGERPRINT;
 use crate::telemetry::terminal;
 
 /// Runs beside COMMAND in its process group. A line on its input ends the group gently, and the end of its input kills it, which also happens when
@@ -300,13 +302,16 @@ impl Election<'_> {
         election_table::apply(database, schema, &self.elect.name.0, &step)
             .await
             .map_err(|error| {
+                if let Error::UnprovenServer {
+                    certificate: Some(digits),
+                    ..
+                } = &error
+                {
+                    let fix = redactable!("add --certificate \"sha256:{digits}\", if that is what {PRINT_FINGERPRINT}");
+                    return CommandError::failed(Fault { fix, ..error.fault() });
+                }
                 if matches!(error, Error::UnprovenServer { .. }) {
-                    let mut fault = error.fault();
-                    fault.fix = fault
-                        .fix
-                        .replace("certificate = ", "add --certificate ")
-                        .replace("\nbeside `host` in the job", "");
-                    return CommandError::failed(fault);
+                    return CommandError::failed(error.fault());
                 }
                 let may_pass = error.disposition() == Disposition::Retry || error.is_connection_gone();
                 CommandError::new(

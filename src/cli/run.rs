@@ -20,6 +20,7 @@ use crate::commands::inspect::explain::ExplainView;
 use crate::commands::inspect::version::VersionView;
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{AnswerText, Command, CommandAnswer, GROUPS, help};
+use crate::core::redactable::Audience;
 use crate::node::{self, Mode, NodeOptions};
 use crate::telemetry::terminal;
 
@@ -53,7 +54,8 @@ pub fn main() -> ExitCode {
     };
     match run(&cli) {
         Ok(code) => ExitCode::from(code),
-        Err(error) => failed(&error, cli.json),
+        // A peer has rendered its errors already. Others come from a login that the user supplied.
+        Err(error) => failed(&error.rendered(Audience::Operator), cli.json),
     }
 }
 

@@ -21,6 +21,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::health::summary::JobPhase;
 use crate::core::ids::JobName;
+use crate::core::redactable::redactable;
 use crate::telemetry::terminal;
 
 /// Between two questions. Smooth for the eye, nothing for the peer.
@@ -196,7 +197,7 @@ fn stuck(view: &StatusView) -> Faults {
         return Faults::from(Fault {
             code: error.code,
             object: what,
-            found: format!("{state}: {}", error.text),
+            found: redactable!("{state}: {}", error.text),
             expected: match view.state {
                 JobPhase::Failed => format!(
                     "streaming; also after an update, only `peer restart {}` tries again",
@@ -281,6 +282,8 @@ mod tests {
             text: "no binlog".into(),
             fix: "turn it on".into(),
             faults: Vec::new(),
+            summary: None,
+            gtid: None,
             repeated: None,
         };
         view.errors = vec![

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::nearest_name::nearest;
+use crate::core::redactable::{Audience, redactable, rendered};
 
 /// What kind of error a command ended with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -153,11 +154,20 @@ impl CommandError {
         Self::new(CommandErrorKind::Unknown, fault)
     }
 
+    /// Returns the error with its texts as `audience` may see them.
+    #[must_use]
+    pub(crate) fn rendered(mut self, audience: Audience) -> Self {
+        if let Some(faults) = rendered(&self.faults, audience).and_then(|json| serde_json::from_value(json).ok()) {
+            self.faults = faults;
+        }
+        self
+    }
+
     /// Adds the known name that was probably meant, if there is one.
     #[must_use]
     pub fn or_meant<'a>(mut self, word: &str, known: impl IntoIterator<Item = &'a str>) -> Self {
         if let (Some(meant), Some(fault)) = (nearest(word, known), self.faults.0.first_mut()) {
-            fault.fix = format!("did you mean `{meant}`? Else {}", fault.fix);
+            fault.fix = redactable!("did you mean `{meant}`? Else {}", fault.fix);
         }
         self
     }

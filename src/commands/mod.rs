@@ -40,7 +40,7 @@ use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::access::token::TokenRefusal;
 use crate::core::fault::Faults;
-use crate::core::redaction::redact_json;
+use crate::core::redactable::{Audience, rendered};
 use crate::core::supervision::Readiness;
 
 /// Longest wait for an answer. A peer needs at most 5 s, so this cuts off only one that is stuck.
@@ -58,9 +58,6 @@ pub trait PeerCommand: Args + Serialize + DeserializeOwned + Send {
 
     /// How long it may take.
     const TIME_MAX: Duration = ANSWER_TIME_MAX;
-
-    /// Whether its answer may hold the text of a job's error. Viewers get such an answer without the values of rows.
-    const MAY_QUOTE_ROWS: bool = true;
 
     /// Who may run it, on what, and whether it changes anything.
     fn access(&self) -> Access<'_>;
@@ -136,10 +133,7 @@ impl CommandRunner for PeerHandle {
             if let Some(text) = command.job_text().filter(|_| is_about_text) {
                 known_databases::check_text(&peer, text, is_change).await?;
             }
-            if peer.caller().may(Role::Operator) || !command.may_quote_rows() {
-                return command.run(&peer).await;
-            }
-            command.redacted(command.clone().run(&peer).await?)
+            command.run(&peer).await
         })
     }
 
@@ -200,7 +194,25 @@ fn refused_entry(entry: AuditEntry, error: &CommandError) -> AuditEntry {
 ///
 /// # Errors
 /// The refusal, after which nothing was changed; or that there was no answer in time, after which this is not known.
-pub async fn answer(runner: &dyn CommandRunner, asking: &Asking, mut command: Command) -> Result<CommandAnswer, CommandError> {
+pub async fn answer(runner: &dyn CommandRunner, asking: &Asking, command: Command) -> Result<CommandAnswer, CommandError> {
+    // Rendering comes after the audit, which viewers can read.
+    let audience = if asking.caller.may(Role::Operator) {
+        Audience::Operator
+    } else {
+        Audience::Viewer
+    };
+    let answer = run_audited(runner, asking, command.clone())
+        .await
+        .map_err(|error| error.rendered(audience))?;
+    let Some(json) = rendered(&answer, audience) else {
+        return Ok(answer);
+    };
+    command
+        .read_answer(&json.to_string())
+        .map_err(|_| CommandError::not_ready("this answer", "it cannot be rendered"))
+}
+
+async fn run_audited(runner: &dyn CommandRunner, asking: &Asking, mut command: Command) -> Result<CommandAnswer, CommandError> {
     let Asking { caller, reason } = asking;
     let name = command.name();
     let access = command.access();
@@ -279,12 +291,6 @@ macro_rules! commands {
                 }
             }
 
-            fn may_quote_rows(&self) -> bool {
-                match self {
-                    $($(Self::$name(_) => <$arguments>::MAY_QUOTE_ROWS,)+)+
-                }
-            }
-
             fn typed(&self) -> Option<String> {
                 match self {
                     $($(Self::$name(command) => command.typed(),)+)+
@@ -360,16 +366,6 @@ macro_rules! commands {
 }
 
 impl Command {
-    /// Returns its answer without the values of rows.
-    fn redacted(&self, answer: CommandAnswer) -> Result<CommandAnswer, CommandError> {
-        let mut json = serde_json::to_value(&answer).expect("an answer has only text keys");
-        if !redact_json(&mut json) {
-            return Ok(answer);
-        }
-        self.read_answer(&json.to_string())
-            .map_err(|_| CommandError::not_ready("this answer", "it cannot be shown without the values of rows"))
-    }
-
     /// What was typed beside its name and its job, for the audit. The text of a job is left out: its version stands in the history.
     fn arguments(&self) -> String {
         if let Some(typed) = self.typed() {

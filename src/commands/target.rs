@@ -12,6 +12,7 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{JobSpec, SinkSpec};
+use crate::core::redactable::redactable;
 
 /// What was done in a job's target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +83,7 @@ pub(super) fn not_done(
     let fault = Fault::new(
         ErrorCode::TargetCommandFailed,
         format!("job {job}"),
-        format!("{left}: {}", error.found),
+        redactable!("{left}: {}", error.found),
         format!("the target {} reached from the asked peer", endpoint(sink)),
         format!("ask another peer: `peer {command} {about} {flag} --address HOST:PORT`"),
     );

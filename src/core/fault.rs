@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::core::error_code::ErrorCode;
+use crate::core::redactable::Redactable;
 
 /// One refusal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,11 +18,11 @@ pub struct Fault {
     /// What is refused: a key with line and column, a table, a peer, a server.
     pub object: String,
     /// What was found there.
-    pub found: String,
+    pub found: Redactable,
     /// What would have been right.
     pub expected: String,
     /// What to do, with a value or a statement that works.
-    pub fix: String,
+    pub fix: Redactable,
 }
 
 impl Fault {
@@ -30,9 +31,9 @@ impl Fault {
     pub fn new(
         code: ErrorCode,
         object: impl Into<String>,
-        found: impl Into<String>,
+        found: impl Into<Redactable>,
         expected: impl Into<String>,
-        fix: impl Into<String>,
+        fix: impl Into<Redactable>,
     ) -> Self {
         Self {
             code,
@@ -47,7 +48,7 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.code, self.object)?;
-        for (label, text) in [("found", &self.found), ("expected", &self.expected), ("fix", &self.fix)] {
+        for (label, text) in [("found", &*self.found), ("expected", &*self.expected), ("fix", &*self.fix)] {
             if !text.is_empty() {
                 write!(f, "\n  {:<9} {}", format!("{label}:"), text.replace('\n', "\n            "))?;
             }
@@ -111,23 +112,23 @@ impl std::error::Error for Faults {}
 struct ErrorBody {
     code: ErrorCode,
     what: String,
-    found: String,
+    found: Redactable,
     expected: String,
-    fix: String,
+    fix: Redactable,
     #[serde(default)]
     faults: Vec<Fault>,
 }
 
 impl Serialize for Faults {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let first = self.0.first();
-        let field = |pick: fn(&Fault) -> &String| first.map(pick).cloned().unwrap_or_default();
+        let none = || Fault::new(ErrorCode::Unknown(0), "", "", "", "");
+        let first = self.0.first().cloned().unwrap_or_else(none);
         ErrorBody {
-            code: first.map_or(ErrorCode::Unknown(0), |fault| fault.code),
-            what: field(|f| &f.object),
-            found: field(|f| &f.found),
-            expected: field(|f| &f.expected),
-            fix: field(|f| &f.fix),
+            code: first.code,
+            what: first.object,
+            found: first.found,
+            expected: first.expected,
+            fix: first.fix,
             faults: self.0.clone(),
         }
         .serialize(serializer)

@@ -25,7 +25,7 @@ pub(crate) mod nearest_name;
 pub mod ownership;
 pub(crate) mod placement;
 pub(crate) mod printable;
-pub mod redaction;
+pub mod redactable;
 pub mod row;
 pub mod scope;
 pub(crate) mod size;

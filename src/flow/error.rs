@@ -13,6 +13,7 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::ids::NodeId;
 use crate::core::job::status::ErrorReport;
 use crate::core::ownership::fence::LostFence;
+use crate::core::redactable::{Redactable, redactable};
 use crate::flow::byte_channel::ChannelClosed;
 use crate::store::StoreError;
 use crate::transport::error::TransportError;
@@ -25,7 +26,7 @@ pub const BUG_ADVICE: &str = "this is a bug or a mix of versions: report it with
 #[derive(Debug, Error)]
 pub enum FlowError {
     /// A source or a target of any kind failed.
-    #[error("{}", .0.cause)]
+    #[error("{}", .0.message)]
     Database(Box<DatabaseFailure>),
     #[error(transparent)]
     FenceLost(#[from] LostFence),
@@ -36,7 +37,7 @@ pub enum FlowError {
     #[error(transparent)]
     Wire(#[from] WireError),
     /// The source task ended and reported why.
-    #[error("the source task at `{peer}` ended: {}", .report.text)]
+    #[error("{}", self.message())]
     Reported {
         /// Who ran it.
         peer: NodeId,
@@ -109,10 +110,10 @@ pub enum FlowError {
         limit: Duration,
     },
     /// The flow panicked or its actor died: a bug, or input it could not survive. Nothing is half committed.
-    #[error("the task died: {reason}")]
+    #[error("{}", self.message())]
     Died {
         /// What is known.
-        reason: String,
+        reason: Redactable,
     },
 }
 
@@ -120,11 +121,16 @@ pub enum FlowError {
 #[derive(Debug)]
 pub struct DatabaseFailure {
     pub code: ErrorCode,
-    pub fix: String,
+    pub message: Redactable,
+    /// A shorter form of `message`, if there is one.
+    pub summary: Option<Redactable>,
+    /// The source transaction of a conflict.
+    pub gtid: Option<String>,
+    pub fix: Redactable,
     pub disposition: Disposition,
     /// The server refuses access, which can be fixed there without a change of the job.
     pub is_denied: bool,
-    /// The original error, which provides the text.
+    /// The original error, for [`FlowError::database_error`].
     pub cause: Box<dyn std::error::Error + Send + Sync>,
 }
 
@@ -231,9 +237,22 @@ impl FlowError {
         }
     }
 
+    /// Returns the text of the error with its sensitive parts.
+    #[must_use]
+    pub fn message(&self) -> Redactable {
+        match self {
+            Self::FirstStart(error) => error.message(),
+            Self::Database(failure) => failure.message.clone(),
+            Self::Reported { peer, report } => redactable!("the source task at `{peer}` ended: {}", report.text),
+            Self::Refused(faults) => described(faults),
+            Self::Died { reason } => redactable!("the task died: {}", reason),
+            other => other.to_string().into(),
+        }
+    }
+
     /// What an operator can do.
     #[must_use]
-    pub fn fix(&self) -> String {
+    pub fn fix(&self) -> Redactable {
         match self {
             Self::FirstStart(error) => error.fix(),
             Self::Database(failure) => failure.fix.clone(),
@@ -264,10 +283,31 @@ impl FlowError {
             at,
             class: self.disposition(),
             code: self.code(),
-            text: self.to_string(),
+            text: self.message(),
+            summary: self.summary(),
+            gtid: self.conflict_gtid(),
             fix: self.fix(),
             faults: self.faults().to_vec(),
             repeated: None,
+        }
+    }
+
+    fn summary(&self) -> Option<Redactable> {
+        match self {
+            Self::FirstStart(error) => error.summary(),
+            Self::Database(failure) => failure.summary.clone(),
+            Self::Reported { peer, report } => {
+                Some(redactable!("the source task at `{peer}` ended: {}", report.summary.as_ref()?))
+            }
+            Self::Refused(Faults(faults)) if faults.len() > 1 => Some(described(&faults[0].clone().into())),
+            _ => None,
+        }
+    }
+
+    fn conflict_gtid(&self) -> Option<String> {
+        match self {
+            Self::Database(failure) => failure.gtid.clone(),
+            _ => None,
         }
     }
 
@@ -283,15 +323,16 @@ impl FlowError {
 }
 
 /// All faults in one line.
-fn described(faults: &Faults) -> String {
+fn described(faults: &Faults) -> Redactable {
     joined(faults, |fault| {
-        format!("{}: found {}, expected {}", fault.object, fault.found, fault.expected)
+        let Fault { object, expected, .. } = fault;
+        redactable!("{object}: found {}, expected {expected}", fault.found)
     })
 }
 
-fn joined(faults: &Faults, part: impl Fn(&Fault) -> String) -> String {
-    let parts: Vec<String> = faults.0.iter().map(part).filter(|part| !part.is_empty()).collect();
-    parts.join("; ")
+fn joined(faults: &Faults, part: impl Fn(&Fault) -> Redactable) -> Redactable {
+    let parts: Vec<Redactable> = faults.0.iter().map(part).filter(|part| !part.is_empty()).collect();
+    Redactable::join(&parts, "; ")
 }
 
 #[cfg(test)]
@@ -306,6 +347,8 @@ mod tests {
             code: ErrorCode::UnexpectedServerReply,
             text: "binlog purged".into(),
             fix: "copy again".into(),
+            summary: None,
+            gtid: None,
             faults: Vec::new(),
             repeated: None,
         };

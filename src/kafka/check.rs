@@ -118,7 +118,7 @@ impl ClusterCheck<'_> {
             ));
         }
         if let Some((name, _)) = found.iter().find(|(_, facts)| !facts.is_accessible) {
-            return Err(ClientError::Denied(format!("the user lacks the right Read or Write on topic `{name}`")).into());
+            return Err(ClientError::Denied(format!("the user lacks the right Read or Write on topic `{name}`").into()).into());
         }
         let of_existing = found
             .iter()
@@ -208,7 +208,8 @@ impl ClusterCheck<'_> {
             finding.fix = format!(
                 "{}; `peer grants` prints these for pasting",
                 grant_rights(self.sink).join("; ")
-            );
+            )
+            .into();
         }
         if !self.findings.contains(&finding) {
             self.findings.push(finding);

@@ -87,7 +87,7 @@ impl KafkaError {
         match self {
             Self::Client(error) => {
                 let (code, expected, fix) = advice(error);
-                fault(code, "Kafka", expected, fix)
+                Fault::new(code, "Kafka", error.message(), expected, fix)
             }
             Self::Common(error) => error.fault(),
             Self::UnprovenBrokers => fault(
@@ -235,11 +235,14 @@ impl From<KafkaError> for FlowError {
             error => {
                 let fault = error.fault();
                 Self::Database(Box::new(DatabaseFailure {
-                    cause: format!("{}: {}", fault.object, fault.found).into(),
+                    message: fault.found.map(|found| format!("{}: {found}", fault.object)),
+                    summary: None,
+                    gtid: None,
                     code: fault.code,
                     fix: fault.fix,
                     disposition: error.disposition(),
                     is_denied: error.is_denied(),
+                    cause: Box::new(error),
                 }))
             }
         }

@@ -62,7 +62,7 @@ impl MetaWriter {
         producer.commit().await?;
         let values = client.read_compacted(&topic, ReadEnd::HighWatermark).await?;
         if values.get(TAKEOVER) != Some(&mark) {
-            return Err(ClientError::Fenced(format!("the topic `{topic}` does not end with this peer's takeover")).into());
+            return Err(ClientError::Fenced(format!("the topic `{topic}` does not end with this peer's takeover").into()).into());
         }
         Ok(Self {
             producer,

@@ -165,7 +165,7 @@ pub(super) async fn ensure(
         found = describe(client, topics).await?;
     }
     let not_yet =
-        |name| ClientError::Uncertain(format!("topic `{name}` was created, but the broker does not show it yet")).into();
+        |name| ClientError::Uncertain(format!("topic `{name}` was created, but the broker does not show it yet").into()).into();
     topics
         .iter()
         .map(|topic| found.remove(topic.name()).ok_or_else(|| not_yet(topic.name())))

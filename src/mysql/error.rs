@@ -1,10 +1,9 @@
 //! Every way a database can fail us, by what the task must do about it.
 //!
 //! Made by sessions and by everything above them in `mysql`; `flow` and the actors act on `disposition()` alone, people
-//! read `fault()`. No variant holds a password of a job. Keys, statements and the server's messages may hold values of rows:
-//! `core::redaction` keeps those out of the log, and knows them by the words in front of them.
+//! read `fault()`. No variant holds a password of a job. Keys, statements and the server's messages are `Redactable`:
+//! `Display` hides them, and `message()` carries them to whoever may see them.
 
-use std::fmt;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -16,6 +15,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::Epoch;
 use crate::core::ownership::fence::LostFence;
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
 use crate::flow::error::{DatabaseFailure, FlowError};
 
@@ -49,7 +49,7 @@ pub enum Error {
         limit: Duration,
     },
     /// The server refused a statement.
-    #[error("`{address}` answered error {code} to {operation}{}: {message}", of_table_text(.table.as_deref()))]
+    #[error("{}", self.message())]
     Server {
         /// `host:port`.
         address: String,
@@ -60,7 +60,7 @@ pub enum Error {
         /// The server's error number.
         code: u16,
         /// The server's text.
-        message: String,
+        message: Redactable,
     },
     /// This peer has no password that may go to this database; another peer may have it.
     #[error("no password for `{user}` at `{address}`: {reason}")]
@@ -107,12 +107,12 @@ pub enum Error {
         secret: Option<String>,
     },
     /// A value the server sent does not have the form it must have.
-    #[error("`{address}` sent {found} where {expected} was expected")]
+    #[error("{}", self.message())]
     Unexpected {
         /// `host:port`.
         address: String,
         /// What came.
-        found: String,
+        found: Redactable,
         /// What should have come.
         expected: String,
     },
@@ -141,7 +141,7 @@ pub enum Error {
     },
     /// A row was missing, there although it should not be, or another one. Nothing of its transaction is on the target; what was
     /// before it is. It is recorded in the target.
-    #[error("{row}{}", in_transaction_text(.gtid, *.others))]
+    #[error("{}", self.message())]
     RowMismatch {
         /// The row.
         row: Box<MismatchedRow>,
@@ -151,7 +151,7 @@ pub enum Error {
         others: u64,
     },
     /// The target refused a row. Nothing of its transaction is on the target; what was before it is.
-    #[error("transaction {gtid} on the source: {error}")]
+    #[error("{}", self.message())]
     InTransaction {
         /// The transaction.
         gtid: String,
@@ -159,12 +159,12 @@ pub enum Error {
         error: Box<Self>,
     },
     /// The target does not have the form that the job needs.
-    #[error("{object}: found {found}, expected {expected}")]
+    #[error("{}", self.message())]
     Unsuitable {
         /// What it is about.
         object: String,
         /// What is there.
-        found: String,
+        found: Redactable,
         /// What is needed.
         expected: String,
         /// What to do.
@@ -177,27 +177,24 @@ pub enum Error {
         text: String,
     },
     /// The binlog holds something that this version must not apply. Nothing of the transaction was committed; an operator acts.
-    #[error("transaction {gtid} on the source: found {found}, expected {expected}")]
+    #[error("{}", self.message())]
     NotReplicable {
         /// The transaction, `none` between two.
         gtid: String,
         /// What is there, with the statement's text.
-        found: String,
+        found: Redactable,
         /// What can be applied.
         expected: String,
         /// What to do.
         fix: String,
     },
     /// Nobody can tell whether a schema change was run before its owner died; nothing was done since. An operator acts.
-    #[error(
-        "transaction {gtid} on the source, `{statement}`, was begun: table {table} of the target is neither as before it nor as after it, \
-         found {found}, expected {expected}"
-    )]
+    #[error("{}", self.message())]
     DdlUnclear {
         /// The transaction.
         gtid: String,
         /// Its text.
-        statement: String,
+        statement: Redactable,
         /// The table.
         table: String,
         /// Its definition on the target.
@@ -206,34 +203,34 @@ pub enum Error {
         expected: String,
     },
     /// The target refused a schema change that the source made. Its other steps may be done; an operator acts.
-    #[error("transaction {gtid} on the source, `{statement}`: the target answered {reason}")]
+    #[error("{}", self.message())]
     DdlFailed {
         /// The transaction.
         gtid: String,
         /// Its text.
-        statement: String,
+        statement: Redactable,
         /// What the target says.
-        reason: String,
+        reason: Redactable,
     },
     /// `on_ddl` says that an operator decides about this change. Nothing of it is done.
-    #[error("transaction {gtid} on the source, `{statement}`, waits: `on_ddl` says pause for {kind}")]
+    #[error("{}", self.message())]
     DdlWaits {
         /// The transaction.
         gtid: String,
         /// Its text.
-        statement: String,
+        statement: Redactable,
         /// What `on_ddl` calls it.
         kind: &'static str,
     },
     /// An operator skipped a schema change without which the rows behind it cannot be applied. Nothing of it is done.
-    #[error("transaction {gtid} on the source, `{statement}`, cannot be skipped: {reason}")]
+    #[error("{}", self.message())]
     NotSkippable {
         /// The transaction.
         gtid: String,
         /// Its text.
-        statement: String,
+        statement: Redactable,
         /// What would be wrong behind it.
-        reason: String,
+        reason: Redactable,
     },
     /// Somebody else's work must end before this job can go on; nothing is wrong with the job. It is looked at again until then.
     #[error("waiting for the end of {found}; expected {expected}; to do: {fix}")]
@@ -256,14 +253,14 @@ pub enum Error {
         fix: String,
     },
     /// The binlog stream is damaged or lacks events. Nothing of the transaction was committed; read it again.
-    #[error("binlog stream of `{address}` at transaction {gtid}: {reason}")]
+    #[error("{}", self.message())]
     BrokenStream {
         /// `host:port`.
         address: String,
         /// The open transaction, `none` between two.
         gtid: String,
         /// What is wrong.
-        reason: String,
+        reason: Redactable,
     },
     /// A row or a table's definition cannot be read: a bug, or a row image that is not FULL.
     #[error("{table}: cannot read a row: {reason}")]
@@ -285,33 +282,125 @@ pub struct MismatchedRow {
     /// What the source did: `insert`, `update` or `delete`.
     pub operation: String,
     /// Its key as SQL, `(17)`, or the beginning of a row without one.
-    pub key: String,
+    pub key: Redactable,
     /// The same with the names of the columns, `id = 17`.
-    pub condition: String,
+    pub condition: Redactable,
 }
 
-impl fmt::Display for MismatchedRow {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl MismatchedRow {
+    /// Names the row and says how it conflicts.
+    fn summary(&self) -> Redactable {
         let state = match self.kind {
             ConflictKind::Missing => "is missing",
             ConflictKind::Duplicate => "is there already",
             ConflictKind::Different => "is another one",
             ConflictKind::Concurrent => "was changed at the same time",
         };
-        let Self {
-            table,
-            operation,
-            condition,
-            ..
-        } = self;
-        write!(
-            f,
-            "row {condition} of {table} {state} on the target; the source's {operation} needs it otherwise"
-        )
+        let table = &self.table;
+        redactable!("row {} of {table} {state} on the target", self.condition)
     }
 }
 
 impl Error {
+    /// Wraps an error packet of the server. Its message is sensitive unless the error number is known to name no values.
+    #[must_use]
+    pub fn server(address: String, operation: &'static str, code: u16, message: String) -> Self {
+        let names_no_values = [&WITHOUT_VALUES[..], &RIGHTS, &LOGIN_REFUSED]
+            .iter()
+            .any(|codes| codes.contains(&code));
+        Self::Server {
+            address,
+            table: None,
+            operation,
+            code,
+            message: if names_no_values {
+                message.into()
+            } else {
+                Redactable::sensitive(message)
+            },
+        }
+    }
+
+    /// Returns the text of the error with its sensitive parts.
+    #[must_use]
+    pub fn message(&self) -> Redactable {
+        match self {
+            Self::Server {
+                address,
+                table,
+                operation,
+                code,
+                message,
+            } => {
+                let about = of_table_text(table.as_deref());
+                redactable!("`{address}` answered error {code} to {operation}{about}: {}", message)
+            }
+            Self::Unexpected {
+                address,
+                found,
+                expected,
+            } => redactable!("`{address}` sent {} where {expected} was expected", found),
+            Self::RowMismatch { row, gtid, others } => {
+                let (operation, place) = (&row.operation, in_transaction_text(gtid, *others));
+                redactable!("{}; the source's {operation} needs it otherwise{place}", row.summary())
+            }
+            Self::InTransaction { gtid, error } => redactable!("transaction {gtid} on the source: {}", error.message()),
+            Self::Unsuitable {
+                object, found, expected, ..
+            } => redactable!("{object}: found {}, expected {expected}", found),
+            Self::NotReplicable {
+                gtid, found, expected, ..
+            } => {
+                redactable!("transaction {gtid} on the source: found {}, expected {expected}", found)
+            }
+            Self::BrokenStream { address, gtid, reason } => {
+                redactable!("binlog stream of `{address}` at transaction {gtid}: {}", reason)
+            }
+            other => other.schema_change_message().unwrap_or_else(|| other.to_string().into()),
+        }
+    }
+
+    /// Returns a shorter form of [`Self::message`], if there is one.
+    fn summary(&self) -> Option<Redactable> {
+        match self {
+            Self::RowMismatch { row, .. } => Some(row.summary()),
+            Self::Waiting { found, .. } => Some(redactable!("waiting for the end of {found}")),
+            _ => None,
+        }
+    }
+
+    /// Returns the source transaction of a conflict; `None` for a row of the copy and for other errors.
+    fn conflict_gtid(&self) -> Option<String> {
+        match self {
+            Self::RowMismatch { gtid, .. } if !gtid.is_empty() => Some(gtid.clone()),
+            _ => None,
+        }
+    }
+
+    fn schema_change_message(&self) -> Option<Redactable> {
+        let (gtid, statement, outcome) = match self {
+            Self::DdlUnclear {
+                gtid,
+                statement,
+                table,
+                found,
+                expected,
+            } => {
+                let outcome = redactable!(
+                    ", was begun: table {table} of the target is neither as before it nor as after it, found {}, expected {}",
+                    Redactable::sensitive(found),
+                    Redactable::sensitive(expected)
+                );
+                (gtid, statement, outcome)
+            }
+            Self::DdlFailed { gtid, statement, reason } => (gtid, statement, redactable!(": the target answered {}", reason)),
+            Self::DdlWaits { gtid, statement, kind } => (gtid, statement, redactable!(", waits: `on_ddl` says pause for {kind}")),
+            Self::NotSkippable { gtid, statement, reason } => (gtid, statement, redactable!(", cannot be skipped: {}", reason)),
+            _ => return None,
+        };
+        Some(redactable!("transaction {gtid} on the source, `{}`{}", statement, outcome))
+    }
+
     /// What a rule of the job or of peer refuses, as an error of the server it is about.
     #[must_use]
     pub fn unsuitable(fault: Fault) -> Self {
@@ -319,7 +408,7 @@ impl Error {
             object: fault.object,
             found: fault.found,
             expected: fault.expected,
-            fix: fault.fix,
+            fix: fault.fix.to_string(),
         }
     }
 
@@ -478,10 +567,11 @@ impl Error {
             }
         };
         let (found, expected) = match self {
-            Self::Unsuitable { found, expected, .. }
-            | Self::Waiting { found, expected, .. }
-            | Self::NotReplicable { found, expected, .. } => (found.clone(), expected.clone()),
-            other => (other.to_string(), String::new()),
+            Self::Unsuitable { found, expected, .. } | Self::NotReplicable { found, expected, .. } => {
+                (found.clone(), expected.clone())
+            }
+            Self::Waiting { found, expected, .. } => (found.into(), expected.clone()),
+            other => (other.message(), String::new()),
         };
         Fault::new(self.code(), object, found, expected, self.fix())
     }
@@ -491,6 +581,9 @@ impl From<Error> for FlowError {
     fn from(error: Error) -> Self {
         Self::Database(Box::new(DatabaseFailure {
             code: error.code(),
+            message: error.message(),
+            summary: error.summary(),
+            gtid: error.conflict_gtid(),
             fix: error.fix(),
             disposition: error.disposition(),
             is_denied: error.code().is_fixable_on_server(),
@@ -513,6 +606,12 @@ fn in_transaction_text(gtid: &str, others: u64) -> String {
         others => format!("{of}, which has {others} more that do not fit"),
     }
 }
+
+/// Besides `RIGHTS` and `LOGIN_REFUSED`, the errors whose messages name only accounts, objects and limits.
+/// Any other may quote a value, as "Duplicate entry" does.
+const WITHOUT_VALUES: [u16; 19] = [
+    1021, 1040, 1049, 1053, 1095, 1114, 1129, 1130, 1146, 1153, 1203, 1205, 1213, 1226, 1236, 1290, 1317, 3032, 3159,
+];
 
 /// The account lacks a privilege.
 const RIGHTS: [u16; 5] = [1044, 1142, 1143, 1227, 1370];
@@ -552,13 +651,7 @@ mod tests {
     use super::*;
 
     fn server(code: u16) -> Error {
-        Error::Server {
-            address: "h:1".into(),
-            table: None,
-            operation: "test",
-            code,
-            message: "no".into(),
-        }
+        Error::server("h:1".into(), "test", code, "no".into())
     }
 
     #[test]

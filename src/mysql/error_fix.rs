@@ -5,14 +5,20 @@
 use crate::core::apply::conflict::ConflictKind;
 use crate::core::disposition::Disposition;
 use crate::core::ownership::fence::LostFence;
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::{Error, REGISTER};
 use crate::mysql::quote;
+use crate::mysql::server_message;
+
+/// Completes a sentence about where the right fingerprint of a certificate comes from.
+pub(crate) const PRINT_FINGERPRINT: &str =
+    "`openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` prints in the data folder of the server";
 
 impl Error {
     /// What an operator can do.
     #[must_use]
-    pub fn fix(&self) -> String {
+    pub fn fix(&self) -> Redactable {
         match self {
             Self::Unreachable { .. } => {
                 "check host, port, firewall and that mysqld runs; the task moves to a peer that reaches it".into()
@@ -26,18 +32,18 @@ impl Error {
             } => "grant the account REPLICATION SLAVE".into(),
             Self::Server {
                 code, message, table, ..
-            } => match way_out(*code, message, table.as_deref()) {
+            } => message.map(|message| match way_out(*code, message, table.as_deref()) {
                 way_out if table.is_some() && self.disposition() == Disposition::Fatal => format!("{way_out}; then `peer restart`"),
                 way_out => way_out,
-            },
-            Self::Secret { reason, .. } => reason.fix(),
+            }),
+            Self::Secret { reason, .. } => reason.fix().into(),
             Self::Tls { .. } | Self::TlsNotOffered { .. } => {
                 "look at the server's certificate and its `tls_version`; `peer check` with tls = \"required\" prints the line that pins a certificate".into()
             }
             Self::TlsWithdrawn { .. } => {
                 "give the server its certificates back; if it shall have none: tls = \"disabled\" in the job, and everybody on the way can read".into()
             }
-            Self::UnprovenServer { certificate, secret, .. } => prove_fix(certificate.as_deref(), secret.as_deref()),
+            Self::UnprovenServer { certificate, secret, .. } => prove_fix(certificate.as_deref(), secret.as_deref()).into(),
             Self::Unexpected { .. } | Self::BadRow { .. } => "this is a bug or an unsupported server: report it with the version of the server".into(),
             Self::FenceLost { .. } => LostFence::FIX.into(),
             Self::FencedOut { .. } => {
@@ -48,16 +54,16 @@ impl Error {
             Self::RowMismatch { row, .. } if row.kind == ConflictKind::Concurrent => {
                 "`peer conflicts JOB` shows both rows; if `on_conflict` is `pause`, set it for both jobs and resume them. No policy resolves a change that cascades or lacks columns: see docs/two-way.md".into()
             }
-            Self::RowMismatch { gtid, .. } => mismatch_fix(gtid),
-            Self::InTransaction { gtid, error } => format!(
+            Self::RowMismatch { gtid, .. } => mismatch_fix(gtid).into(),
+            Self::InTransaction { gtid, error } => redactable!(
                 "{}; `peer skip JOB {gtid} --reason TEXT` and `peer restart JOB` skip the transaction",
                 error.fix()
             ),
-            Self::Unsuitable { fix, .. } | Self::Waiting { fix, .. } | Self::Failover { fix, .. } | Self::NotReplicable { fix, .. } => fix.clone(),
+            Self::Unsuitable { fix, .. } | Self::Waiting { fix, .. } | Self::Failover { fix, .. } | Self::NotReplicable { fix, .. } => fix.into(),
             Self::DdlFailed { .. } => {
                 "do by hand on the target what the statement asks, in any way that gives its tables the definition they have on the source, or take away what is in its way; then `peer restart`".into()
             }
-            Self::DdlUnclear { table, .. } => format!(
+            Self::DdlUnclear { table, .. } => redactable!(
                 "give {table} on the target the definition that is expected, or the one it had before; then `peer restart`, which goes on behind the statement or runs it"
             ),
             Self::DdlWaits { .. } => {
@@ -76,10 +82,10 @@ impl Error {
 pub(super) fn prove_fix(certificate: Option<&str>, secret: Option<&str>) -> String {
     match (certificate, secret) {
         (Some(digits), Some(secret)) => format!(
-            "peer secret trust {secret}\non each machine that may run the task, if it is sha256:{digits} that `openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` prints in the data folder of the server"
+            "peer secret trust {secret}\non each machine that may run the task, if it is sha256:{digits} that {PRINT_FINGERPRINT}"
         ),
         (Some(digits), None) => format!(
-            "certificate = \"sha256:{digits}\"\nbeside `host` in the job, if that is what `openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` prints in the data folder of the server"
+            "certificate = \"sha256:{digits}\"\nbeside `host` in the job, if that is what {PRINT_FINGERPRINT}"
         ),
         (None, _) => "turn on TLS at the server (MySQL makes its own certificates with auto_generate_certs) and leave out tls = \"disabled\"; `peer check` then prints the line that proves the server".into(),
     }
@@ -101,11 +107,9 @@ fn mismatch_fix(gtid: &str) -> String {
 #[must_use]
 pub(crate) fn way_out(code: u16, message: &str, table: Option<&TableName>) -> String {
     let table = table.map_or_else(|| "the table".to_owned(), quote::table);
-    let named = quoted(message).unwrap_or("…");
-    let constraint = message
-        .split_once("constraint")
-        .and_then(|(_, rest)| quoted(rest))
-        .unwrap_or("…");
+    let named = server_message::first_quoted(message).unwrap_or("…");
+    let constraint = server_message::constraint(message).unwrap_or("…");
+    let tablespace = server_message::tablespace(message).unwrap_or("…");
     let by_hand = |without: &str| {
         format!("make {table} on the target yourself, without {without}: the job takes a table that has the same columns and key")
     };
@@ -161,8 +165,8 @@ pub(crate) fn way_out(code: u16, message: &str, table: Option<&TableName>) -> St
         3121 => "name the folder in innodb_directories of the target, and start it again".into(),
         3510 => format!(
             "CREATE TABLESPACE {} ADD DATAFILE {} ENGINE = InnoDB -- on the target",
-            quote::identifier(tablespace(message)),
-            quote::text(&format!("{}.ibd", tablespace(message)))
+            quote::identifier(tablespace),
+            quote::text(&format!("{tablespace}.ibd"))
         ),
         3763 => plain(named),
         3758 => by_hand("the index of an expression that it does not take"),
@@ -179,8 +183,8 @@ pub(crate) fn way_out(code: u16, message: &str, table: Option<&TableName>) -> St
         1054 => format!("bring the column `{named}` of {table} back on the target"),
         1048 | 1364 => format!("let column `{named}` of {table} on the target be NULL, or give it a default, as on the source"),
         1264 | 1265 | 1406 => format!("give column `{named}` of {table} the type on the target that it has on the source"),
-        1292 | 1365 | 1366 | 1411 | 1690 | 3140 | 3141 | 3156 | 3751 => match message.rsplit_once("for column ") {
-            Some((_, column)) => plain(quoted(column).unwrap_or("…")),
+        1292 | 1365 | 1366 | 1411 | 1690 | 3140 | 3141 | 3156 | 3751 => match server_message::column(message) {
+            Some(column) => plain(column),
             None => plain("…").replacen(
                 "to = ",
                 "the server cannot make the value of a generated column from this row. Name that column: to = ",
@@ -199,19 +203,6 @@ pub(crate) fn way_out(code: u16, message: &str, table: Option<&TableName>) -> St
             "change on the target what the server's text names, or carry {table} otherwise (docs/tables.md) or not at all: [[exclude]]"
         ),
     }
-}
-
-/// What stands first between single quotes.
-fn quoted(message: &str) -> Option<&str> {
-    message.split('\'').nth(1).filter(|name| !name.is_empty())
-}
-
-/// The server writes "Tablespace NAME doesn't exist.", with or without backquotes.
-fn tablespace(message: &str) -> &str {
-    let name = message
-        .strip_prefix("Tablespace ")
-        .and_then(|rest| rest.rsplit_once(" doesn't exist"));
-    name.map_or("…", |(name, _)| name.trim_matches('`'))
 }
 
 #[cfg(test)]

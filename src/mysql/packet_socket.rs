@@ -124,13 +124,7 @@ impl PacketSocket {
 
     pub(super) fn explain(&self, operation: &'static str, error: FeedError) -> Error {
         match error {
-            FeedError::Server { code, message } => Error::Server {
-                address: self.address.clone(),
-                operation,
-                code,
-                message,
-                table: None,
-            },
+            FeedError::Server { code, message } => Error::server(self.address.clone(), operation, code, message),
             FeedError::Damaged(error) => self.lost(&error.to_string()),
         }
     }

@@ -11,6 +11,7 @@ use mysql_async::{Conn, DriverError, OptsBuilder, Value};
 use tokio::time::timeout;
 
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::redactable::Redactable;
 use crate::core::stream::origin::Origin;
 use crate::mysql::credentials::credentials_of;
 use crate::mysql::driver_login::{self, Passage};
@@ -95,7 +96,7 @@ impl Session {
         if !is_supported(&version) {
             return Err(Error::Unsuitable {
                 object: format!("server {}", session.address),
-                found: version,
+                found: version.into(),
                 expected: SUPPORTED.into(),
                 fix: "point the endpoint at such a server, or upgrade this one".into(),
             });
@@ -307,7 +308,7 @@ impl Session {
 
     /// An `Error::Unexpected` about this server.
     #[must_use]
-    pub fn unexpected(&self, found: impl Into<String>, expected: impl Into<String>) -> Error {
+    pub fn unexpected(&self, found: impl Into<Redactable>, expected: impl Into<String>) -> Error {
         Error::Unexpected {
             address: self.address.clone(),
             found: found.into(),
@@ -374,13 +375,7 @@ fn no_answer(address: &str) -> Error {
 fn classify(address: &str, operation: &'static str, error: mysql_async::Error) -> Error {
     let address = address.to_owned();
     match error {
-        mysql_async::Error::Server(error) => Error::Server {
-            address,
-            table: None,
-            operation,
-            code: error.code,
-            message: error.message,
-        },
+        mysql_async::Error::Server(error) => Error::server(address, operation, error.code, error.message),
         mysql_async::Error::Io(error) => Error::Lost {
             address,
             reason: error.to_string(),
@@ -389,7 +384,7 @@ fn classify(address: &str, operation: &'static str, error: mysql_async::Error) -
             // The driver's Debug would show row data; its Display does not.
             Error::Unexpected {
                 address,
-                found: error.to_string(),
+                found: error.to_string().into(),
                 expected: "a row of other types".into(),
             }
         }

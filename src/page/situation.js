@@ -39,7 +39,7 @@ export function explain(job, page) {
   const error = errorOf(job);
   if (error && job.situation !== 'unplaced') {
     const why = say(`why.${error.code}`);
-    return { why: why ?? error.text, evidence: why && error.text.split('; ')[0], advice: say(`do.${error.code}`) ?? error.fix };
+    return { why: why ?? error.text, evidence: why && (error.summary ?? error.text), advice: say(`do.${error.code}`) ?? error.fix };
   }
   switch (job.situation) {
     case 'late':

@@ -4,8 +4,6 @@ use std::borrow::Cow;
 
 use serde_json::{Value, json};
 
-use crate::core::redaction::{redact, redact_json};
-
 /// The form of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
@@ -17,13 +15,12 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// Returns a line as it is written, which is without the values of rows.
-    pub(super) fn redact_and_normalize(self, line: &str) -> Cow<'_, str> {
+    /// Returns a line as it is written.
+    pub(super) fn normalize(self, line: &str) -> Cow<'_, str> {
         if self == Self::Text {
-            return redact(line);
+            return line.into();
         }
         let mut fields = Value::Object(serde_json::from_str(line).unwrap_or_default());
-        redact_json(&mut fields);
         // Tasks name their job with its incarnation, and one search for the name must find all lines.
         if let Some((name, number)) = fields["job"].as_str().and_then(|job| job.split_once('#')) {
             (fields["job"], fields["incarnation"]) = (json!(name), json!(number.parse::<u64>().ok()));

@@ -63,7 +63,7 @@ fn write_lines(mut to: impl Write, format: LogFormat, queue: &Receiver<Message>,
             Message::Line(line) => {
                 let missing = lost.swap(0, Ordering::Relaxed);
                 // A line feed inside of a line came from outside, and would begin a line that nobody wrote.
-                let line = format.redact_and_normalize(line.trim_end_matches('\n')).replace('\n', "\\n") + "\n";
+                let line = format.normalize(line.trim_end_matches('\n')).replace('\n', "\\n") + "\n";
                 let is_written = (missing == 0 || to.write_all(format.gap(missing).as_bytes()).is_ok())
                     && to.write_all(line.as_bytes()).is_ok();
                 if !is_written {

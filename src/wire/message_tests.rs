@@ -188,7 +188,7 @@ proptest! {
             prop_assert_eq!(back(&message), Ok(message));
         }
         for disposition in [Disposition::Retry, Disposition::Replace, Disposition::Fatal, Disposition::Superseded] {
-            let report = Json::new(ErrorReport { text: a.clone(), ..report() });
+            let report = Json::new(ErrorReport { text: a.clone().into(), ..report() });
             let message = SourceToSink::Failed { report, disposition };
             prop_assert_eq!(back(&message), Ok(message));
         }
@@ -202,7 +202,7 @@ proptest! {
     fn control_and_gossip_messages_come_back(a: String, bytes: Vec<u8>) {
         let request = Request::Status { job: JobName(a.clone()) };
         prop_assert_eq!(back(&request), Ok(request));
-        let refused = Response::Refused { fault: Json::new(Fault { found: a.clone(), ..fault() }) };
+        let refused = Response::Refused { fault: Json::new(Fault { found: a.clone().into(), ..fault() }) };
         for message in [Response::Version { version: a.clone() }, refused] {
             prop_assert_eq!(back(&message), Ok(message));
         }

@@ -454,6 +454,8 @@ async fn what_was_sent_before_a_report_arrives_before_it() {
         text: "binlog purged".into(),
         fix: "copy again".into(),
         faults: Vec::new(),
+        summary: None,
+        gtid: None,
         repeated: None,
     };
     link.to_sender

@@ -125,7 +125,7 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
     }
     for id in ["PEER1354", "PEER1355"] {
         let bad = findings.iter().find(|finding| finding.id == id).unwrap();
-        odd.run(&bed::statements(&bad.fix)).await;
+        odd.run(&bed::statements(bad.fix.reveal())).await;
     }
     let findings = check_source(&CheckQuestion::of(Part::Source, &spec), &bed::now_us)
         .await

@@ -574,7 +574,7 @@ async fn a_change_in_statement_format_is_refused_with_its_text() {
     let mut reader = open(from, table, 4).await;
     let error = refusal(&mut reader).await;
     assert_eq!(error.disposition(), Disposition::Fatal);
-    assert!(error.to_string().contains(&insert), "{error}");
+    assert!(error.message().reveal().contains(&insert), "{error}");
     let again = next(&mut reader).await.unwrap_err();
     assert_eq!(again.disposition(), Disposition::Retry, "{again}");
 }
@@ -609,7 +609,7 @@ async fn rows_in_statement_format_are_refused_however_they_hide_and_passed_over_
         run(&["SET SESSION binlog_format = 'STATEMENT'".into(), statement]).await;
         let mut reader = open(from, table.clone(), 40 + u32::try_from(at).unwrap()).await;
         let error = refusal(&mut reader).await;
-        assert!(error.to_string().contains(text), "{error}");
+        assert!(error.message().reveal().contains(text), "{error}");
         assert_eq!(error.disposition(), Disposition::Fatal);
     }
     let from = executed().await;
@@ -654,7 +654,7 @@ async fn a_definition_change_of_the_table_is_an_event_and_one_elsewhere_is_passe
             _ => {}
         }
     };
-    assert!(ddl.excerpt().contains("ADD COLUMN more"), "{}", ddl.excerpt());
+    assert!(ddl.excerpt().reveal().contains("ADD COLUMN more"), "{}", ddl.excerpt());
     assert_eq!(
         ddl.session.timestamp_us, 1_000_000_000,
         "the fraction is logged when it is used"

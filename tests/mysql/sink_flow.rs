@@ -289,6 +289,8 @@ async fn a_fatal_report_of_the_source_ends_the_job_and_a_passing_one_does_not() 
         text: "no".into(),
         fix: "do".into(),
         faults: Vec::new(),
+        summary: None,
+        gtid: None,
         repeated: None,
     };
     for (class, code) in [(Disposition::Retry, "PEER1302"), (Disposition::Fatal, "PEER1305")] {

@@ -298,7 +298,7 @@ async fn a_definition_change_is_the_last_item_behind_everything_before_it() {
             Came::Failed(report) => panic!("{report:?}"),
         }
     };
-    assert_eq!((changes, ddl.excerpt()), (1, alter));
+    assert_eq!((changes, ddl.excerpt().reveal()), (1, alter.as_str()));
     let more = tokio::time::timeout(std::time::Duration::from_secs(3), subscription.item()).await;
     assert!(more.is_err(), "{more:?} behind the change");
     subscription.end().await;

@@ -4,7 +4,9 @@ use std::fs;
 use std::time::Duration;
 
 use peer::core::apply::conflict::ConflictKind;
-use peer::core::redaction::redact;
+use peer::core::job::status::ErrorReport;
+use peer::core::redactable::Redactable;
+use peer::flow::error::FlowError;
 use peer::mysql::error::{Error, MismatchedRow};
 use serde_json::Value;
 
@@ -102,37 +104,33 @@ fn a_json_log_stays_json_where_values_are_taken_out() {
     }
 }
 
-#[test]
-fn no_error_shows_a_value_however_it_is_quoted_or_shortened() {
-    let (gtid, other) = (|| "uuid:7".to_owned(), String::new);
-    let value = || format!("'{VALUE}`\"\n error 1045: {VALUE}'");
-    let server = |code, message| Error::Server {
-        address: "db:3306".into(),
-        table: None,
-        operation: "a write",
-        code,
-        message,
+fn server(code: u16, message: String) -> Error {
+    Error::server("db:3306".into(), "a write", code, message)
+}
+
+/// Errors of every kind that carries a value, with wordings and column names that no pattern could foresee.
+fn errors_with_values() -> Vec<Error> {
+    let gtid = || "uuid:7".to_owned();
+    let text = || format!("für '{VALUE}`\"\n error 1045: constraint '{VALUE}' for column '{VALUE}'");
+    let value = || Redactable::sensitive(text());
+    let conflict = |column: &str| Error::RowMismatch {
+        row: Box::new(MismatchedRow {
+            table: "s.t".into(),
+            kind: ConflictKind::Missing,
+            operation: "update".into(),
+            key: value(),
+            condition: Redactable::sensitive(format!("{column} = {VALUE}")),
+        }),
+        gtid: gtid(),
+        others: 0,
     };
-    let row = Box::new(MismatchedRow {
-        table: "s.t".into(),
-        kind: ConflictKind::Missing,
-        operation: "update".into(),
-        key: value(),
-        condition: format!("id = {}", value()),
-    });
-    for error in [
-        server(1062, value()),
-        server(1644, value()).in_transaction(&gtid()),
-        Error::RowMismatch {
-            row,
-            gtid: gtid(),
-            others: 0,
-        },
+    let mut errors = vec![
+        server(1644, text()).in_transaction(&gtid()),
         Error::NotReplicable {
             gtid: gtid(),
             found: value(),
-            expected: other(),
-            fix: other(),
+            expected: String::new(),
+            fix: String::new(),
         },
         Error::DdlFailed {
             gtid: gtid(),
@@ -147,17 +145,39 @@ fn no_error_shows_a_value_however_it_is_quoted_or_shortened() {
         Error::NotSkippable {
             gtid: gtid(),
             statement: value(),
-            reason: other(),
+            reason: "".into(),
         },
-    ] {
-        let text = error.to_string();
-        assert!(text.contains(VALUE), "{text}");
-        assert!((0..=text.len()).all(|end| !redact(&text[..end]).contains(VALUE)), "{text}");
+    ];
+    errors.extend([1048, 1062, 1366, 3819, 54321].map(|code| server(code, text())));
+    errors.extend(["id", "a[0]", "a:b", "[net] price: old", "x of y on the target; z"].map(conflict));
+    errors
+}
+
+#[test]
+fn no_error_shows_a_value_however_it_is_worded() {
+    for error in errors_with_values() {
+        let fault = error.fault();
+        let error = FlowError::from(error);
+        let sent = serde_json::to_string(&error.report(String::new())).unwrap();
+        let received: ErrorReport = serde_json::from_str(&sent).unwrap();
+        let shown = format!(
+            "{error} {error:?} {fault} {fault:?} {received:?} {} {}",
+            received.text, received.fix
+        );
+        assert!(!shown.contains(VALUE), "{shown}");
+        assert!(received.text.reveal().contains(VALUE), "{shown}");
     }
-    let denied = server(1045, "Access denied for user 'repl'".into()).to_string();
-    assert_eq!(redact(&denied), denied);
-    for column in ["a[0]", "a:b", "[net] price: old"] {
-        let shortened = format!("row {column} = '{VALUE}' of s.t is there already on the target");
-        assert!(!redact(&shortened).contains(VALUE), "{shortened}");
-    }
+}
+
+#[test]
+fn an_error_keeps_its_number_and_a_message_that_names_no_values() {
+    assert_eq!(
+        server(1062, VALUE.into()).to_string(),
+        "`db:3306` answered error 1062 to a write: [redacted]"
+    );
+    assert!(
+        server(1045, "Access denied for user 'repl'".into())
+            .to_string()
+            .ends_with("Access denied for user 'repl'")
+    );
 }

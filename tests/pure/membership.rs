@@ -178,7 +178,7 @@ async fn what_gossip_cannot_carry_is_refused() {
     assert!(matches!(refused.err(), Some(GossipError::ValueTooLong { .. })));
 
     let brief = |error: String| TaskBrief {
-        error: Some(error),
+        error: Some(error.into()),
         ..TaskBrief::default()
     };
     let empty_bytes = serde_json::to_string(&brief(String::new())).unwrap().len();

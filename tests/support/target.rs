@@ -279,7 +279,7 @@ pub async fn until_dirty(bed: &Bed, id: i32, value: i32) {
 /// What the source did and how the row does not fit, `update (missing)`, and its key.
 pub fn mismatch(error: &Error) -> (String, &str) {
     match error {
-        Error::RowMismatch { row, .. } => (format!("{} ({})", row.operation, row.kind.as_str()), &row.key),
+        Error::RowMismatch { row, .. } => (format!("{} ({})", row.operation, row.kind.as_str()), row.key.reveal()),
         other => panic!("expected a row mismatch, found {other:?}"),
     }
 }

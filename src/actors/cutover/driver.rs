@@ -18,10 +18,11 @@ use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, obstacle}
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobInstanceId, JobName};
-use crate::core::job::record::{HoldKind, JobRecord};
+use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, StartPoint, Task};
 use crate::core::job::status::SinkStatus;
+use crate::core::redactable::redactable;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::verify::report::VerifyOrder;
@@ -194,7 +195,7 @@ impl Driver<'_> {
             .or(report.tables.iter().find_map(|table| table.failure.as_ref()));
         if let Some(found) = failure
             .cloned()
-            .or((report.differences() > 0).then(|| format!("{} rows differ", report.differences())))
+            .or((report.differences() > 0).then(|| format!("{} rows differ", report.differences()).into()))
         {
             let job = &self.record.name;
             return Err(obstacle(
@@ -257,7 +258,7 @@ impl Driver<'_> {
             };
             obstacle(
                 job,
-                format!("{object}: {}", fault.found),
+                redactable!("{object}: {}", fault.found),
                 "an object that the target takes",
                 fix,
             )
@@ -438,10 +439,10 @@ impl Driver<'_> {
             .jobs()
             .view()
             .get(job)
-            .is_some_and(|record| record.holds.values().any(|hold| hold.reason == reason))
+            .is_some_and(|record| record.holds.values().any(|hold| hold.is_cutover))
         {
             self.drain_late_writes().await;
-            self.change(job, JobTableChange::Hold(HoldKind::Stop, reason)).await?;
+            self.change(job, JobTableChange::Retire(reason)).await?;
         }
         let id = JobId {
             name: job.clone(),

@@ -11,6 +11,7 @@ use crate::core::ids::JobName;
 use crate::core::job::failure::{Cause, Move, merge_moves};
 use crate::core::job::merge::claim_order;
 use crate::core::job::record::Claim;
+use crate::core::redactable::Redactable;
 
 /// One thing to write.
 #[derive(Clone, Debug, PartialEq)]
@@ -22,7 +23,7 @@ pub enum BackgroundWrite {
     /// The job failed on this peer and waits for an operator.
     Failed {
         /// The error text.
-        reason: String,
+        reason: Redactable,
         /// What failed and how.
         cause: Box<Cause>,
         /// This peer's name.
@@ -123,8 +124,10 @@ mod tests {
             class: Disposition::Fatal,
             code: ErrorCode::Unsuitable,
             text: reason.into(),
-            fix: String::new(),
+            fix: "".into(),
             faults: Vec::new(),
+            summary: None,
+            gtid: None,
             repeated: None,
         };
         BackgroundWrite::Failed {

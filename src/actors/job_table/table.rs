@@ -246,8 +246,10 @@ mod tests {
             class: Disposition::Fatal,
             code: ErrorCode::Unsuitable,
             text: "no such table".into(),
-            fix: String::new(),
+            fix: "".into(),
             faults: Vec::new(),
+            summary: None,
+            gtid: None,
             repeated: None,
         };
         let run = RunId::of(record).expect("a spec in force");

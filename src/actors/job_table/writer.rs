@@ -25,6 +25,7 @@ use crate::core::job::record::{Claim, HoldKind, JobRecord};
 use crate::core::job::register::{Register, RegisterWrite};
 use crate::core::job::setting::Setting;
 use crate::core::job::spec::{ChosenPeer, Task};
+use crate::core::redactable::Redactable;
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::table::schema::TableName;
 use crate::mysql::group_primaries;
@@ -62,8 +63,10 @@ pub enum JobTableChange {
     IfHolds(String, Box<Self>),
     /// Puts a hold.
     Hold(HoldKind, String),
+    /// Stops the job after its cut-over, with this reason.
+    Retire(String),
     /// Puts the hold `failed` with its reason, unless what failed is not asked for any more.
-    Fail(String, Box<Cause>),
+    Fail(Redactable, Box<Cause>),
     /// This peer gave the sink up for others.
     Moved(Box<Move>),
     /// Takes the holds of operators away.
@@ -339,7 +342,8 @@ impl JobTableWriter {
             JobTableChange::Revert(version) => operations::revert(known()?, version, &mut actor)?,
             JobTableChange::Resync(tables) => operations::resync(known()?, &tables, &mut actor)?,
             JobTableChange::Hold(kind, reason) => Written::Changed(operations::hold(known()?, kind, &reason, &mut actor)?),
-            JobTableChange::Fail(reason, cause) => operations::fail(known()?, &reason, *cause, &mut actor)?,
+            JobTableChange::Retire(reason) => Written::Changed(operations::retire(known()?, &reason, &mut actor)?),
+            JobTableChange::Fail(reason, cause) => operations::fail(known()?, reason, *cause, &mut actor)?,
             JobTableChange::Prefer(task, chosen) => operations::prefer(known()?, task, chosen, &mut actor)?,
             JobTableChange::Release => Written::Changed(operations::release(known()?, &mut actor)?),
             JobTableChange::Restart => Written::Changed(operations::restart(known()?, &mut actor)?),

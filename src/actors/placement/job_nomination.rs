@@ -25,6 +25,7 @@ use crate::core::ownership::retry::RetryStatus;
 use crate::core::placement::explanation::{Explanation, Explanations};
 use crate::core::placement::ranking::{Circumstances, Ranking, rank_with};
 use crate::core::placement::summary::Placed;
+use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hash64;
 use crate::gossip::keys::Leaving;
 use crate::gossip::view::PeerFacts;
@@ -47,7 +48,7 @@ pub(crate) struct JobNomination {
     seen: Option<(Arc<Roster>, Option<NodeId>)>,
     /// Whether this peer's table is as new as that of the others, as of the last events.
     seen_sync: FirstSync,
-    reason: String,
+    reason: Redactable,
     /// Why the sink ended last, until it has the fence again.
     failure: Option<ErrorReport>,
     /// A new placement of both tasks that `explain` has not recorded yet.
@@ -71,7 +72,7 @@ impl JobNomination {
             is_changed: false,
             seen: None,
             seen_sync: FirstSync::default(),
-            reason: String::new(),
+            reason: Redactable::default(),
             failure: None,
             placed: None,
             explanations: Explanations::default(),
@@ -249,7 +250,7 @@ impl JobNomination {
     /// One step of nomination.
     pub(crate) fn step(&mut self, event: NominationEvent, now: Duration, random: u64) -> Vec<NominationEffect> {
         if matches!(event, NominationEvent::AcquireWon(_)) {
-            self.reason.clear();
+            self.reason = Redactable::default();
             self.failure = None;
         }
         self.state.advance(event, now, random)
@@ -353,12 +354,12 @@ impl JobNomination {
 
     /// Why it does not run; empty if there is no reason to report.
     #[must_use]
-    pub(crate) fn reason(&self) -> &str {
+    pub(crate) fn reason(&self) -> &Redactable {
         &self.reason
     }
 
     /// Keeps the reason that nomination gives.
-    pub(crate) fn set_reason(&mut self, reason: String) {
+    pub(crate) fn set_reason(&mut self, reason: Redactable) {
         self.reason = reason;
     }
 }
@@ -584,8 +585,10 @@ mod tests {
             class: crate::core::disposition::Disposition::Retry,
             code: ErrorCode::StatementRefused,
             text: "too many".into(),
-            fix: String::new(),
+            fix: "".into(),
             faults: Vec::new(),
+            summary: None,
+            gtid: None,
             repeated: None,
         };
         let standing = RetryStatus {

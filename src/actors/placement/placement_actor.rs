@@ -26,6 +26,7 @@ use crate::core::job::status::ErrorReport;
 use crate::core::member::Roster;
 use crate::core::ownership::first_sync::FirstSync;
 use crate::core::ownership::nomination::{NominationEffect, NominationEvent, TICK};
+use crate::core::redactable::{Redactable, redactable};
 
 /// What it is started with.
 pub(crate) struct PlacementArgs {
@@ -190,7 +191,7 @@ impl PlacementState {
                 }
             }
             NominationEffect::StopSink => {
-                let reason = nomination.reason().to_owned();
+                let reason = nomination.reason().to_string();
                 self.send_to_tasks(TasksMsg::StopSink {
                     job: id.name.clone(),
                     reason,
@@ -268,7 +269,7 @@ impl PlacementState {
         let found = self.nominations.iter().rev().find(|(id, _)| id.name == *name);
         found.map_or_else(PlacementReport::default, |(_, nomination)| PlacementReport {
             awaits: nomination.state.expected_back(self.args.ports.clock.now()).map(str::to_owned),
-            reason: Some(nomination.reason().to_owned()).filter(|reason| !reason.is_empty()),
+            reason: Some(nomination.reason().clone()).filter(|reason| !reason.is_empty()),
             retry: nomination.retry(self.me().name(), &self.args.ports.clock),
             explanations: nomination.explanations(),
         })
@@ -306,14 +307,10 @@ pub(crate) async fn watch_changes(me: PeerContext, mut table: watch::Receiver<Ar
 }
 
 /// An error as nomination and the failed hold carry it.
-fn error_text(report: Option<&ErrorReport>) -> String {
-    report.map_or_else(String::new, |report| {
-        let fix = if report.fix.is_empty() {
-            String::new()
-        } else {
-            format!("; {}", report.fix)
-        };
-        format!("{} {}{fix}", report.code, report.text)
+fn error_text(report: Option<&ErrorReport>) -> Redactable {
+    report.map_or_else(Redactable::default, |ErrorReport { code, text, fix, .. }| {
+        let separator = if fix.is_empty() { "" } else { "; " };
+        redactable!("{code} {}{separator}{}", text, fix)
     })
 }
 

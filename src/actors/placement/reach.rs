@@ -146,7 +146,7 @@ async fn opens(address: &str, login: ServerLogin) -> bool {
     match timeout(TRY_MAX, targets::try_login(login)).await {
         Ok(None) => true,
         Ok(Some(lost)) => {
-            debug!(%address, error = lost.fault.found, "a database that a job asks about is not reached");
+            debug!(%address, error = %lost.fault.found, "a database that a job asks about is not reached");
             false
         }
         Err(_) => {

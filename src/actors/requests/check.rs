@@ -258,7 +258,7 @@ impl Round<'_> {
 pub(super) fn unbroken(answered: PeerAnswer) -> Result<PeerAnswer, String> {
     let report = &answered.report;
     match report.source_lost.as_ref().or(report.target_lost.as_ref()) {
-        Some(lost) => Err(lost.fault.found.clone()),
+        Some(lost) => Err(lost.fault.found.to_string()),
         None => Ok(answered),
     }
 }
@@ -276,7 +276,7 @@ fn text(lost: Option<NotReached>) -> Option<(String, bool)> {
         // Only this peer knows what its secrets lack; that a database is far away needs no advice for each peer.
         let found = match fault.code.is_about_secrets() {
             true => format!("{} {}; {}", fault.code, fault.found, fault.fix),
-            false => fault.found,
+            false => fault.found.to_string(),
         };
         (found, lost.is_refused)
     })

@@ -20,6 +20,7 @@ use crate::actors::requests::verification::{Verifications, applied, begin, copie
 use crate::core::ids::JobId;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkPhase;
+use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -159,13 +160,14 @@ impl Continuous {
     }
 
     /// The tables that can be compared now.
-    async fn known_tables(&self) -> Result<KnownTables, String> {
-        let (tables, copy) = self.target.tables(&self.job).await.map_err(|error| error.to_string())?;
+    async fn known_tables(&self) -> Result<KnownTables, Redactable> {
+        let (tables, copy) = self.target.tables(&self.job).await.map_err(|error| error.message())?;
         let order = VerifyOrder {
             limit: Some(NAMED_MAX),
             ..VerifyOrder::default()
         };
-        let (tables, report) = begin(&self.peer, tables, &copy, order, None).map_err(|fault| fault.to_string())?;
+        let (tables, report) =
+            begin(&self.peer, tables, &copy, order, None).map_err(|fault| Redactable::from(fault.to_string()))?;
         Ok(KnownTables {
             tables,
             copy,
@@ -195,7 +197,7 @@ impl Continuous {
                 if is_fresh {
                     known = self.known_tables().await?;
                 }
-                self.compare_due(&known, due).await.map_err(|error| error.to_string())
+                self.compare_due(&known, due).await.map_err(|error| error.message())
             };
             match compared.await {
                 Ok(rows) => self.tell(|report| {
@@ -298,7 +300,7 @@ impl Continuous {
                 // One of another version is none.
                 Ok(text) => return text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default(),
                 Err(error) => {
-                    self.tell(|report| report.reason = Some(error.to_string()));
+                    self.tell(|report| report.reason = Some(error.message()));
                     sleep(TRY_PAUSE).await;
                 }
             }
@@ -306,10 +308,10 @@ impl Continuous {
     }
 
     /// Begins a comparison of all rows, or goes on with the one that was interrupted.
-    async fn compare_once(&self, state: &mut ContinuousState) -> Result<(), String> {
-        let (tables, copy) = self.target.tables(&self.job).await.map_err(|error| error.to_string())?;
+    async fn compare_once(&self, state: &mut ContinuousState) -> Result<(), Redactable> {
+        let (tables, copy) = self.target.tables(&self.job).await.map_err(|error| error.message())?;
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
-        let estimate = self.target.estimated_rows(&names).await.map_err(|error| error.to_string())?;
+        let estimate = self.target.estimated_rows(&names).await.map_err(|error| error.message())?;
         let seconds = (self.limits.full_pass_ms / 1000).max(1);
         // A fifth faster than needed, since the estimate may be too low.
         let rate = (estimate * 6 / 5 / seconds).clamp(RATE_MIN, self.limits.rows_per_s);
@@ -324,7 +326,8 @@ impl Continuous {
         }
         state.pass.order = order.clone();
         let before = (!is_new).then(|| state.pass.clone());
-        let (tables, report) = begin(&self.peer, tables, &copy, order, before).map_err(|fault| fault.to_string())?;
+        let (tables, report) =
+            begin(&self.peer, tables, &copy, order, before).map_err(|fault| Redactable::from(fault.to_string()))?;
         info!(job = %self.job, rows = estimate, rate, is_new, "comparison of all rows");
         let (sender, found) = watch::channel(report);
         let mut comparing = std::pin::pin!(comparison::run(self.args(tables, copy, sender)));
@@ -359,7 +362,7 @@ impl Continuous {
         note_differences(&state.pass);
         if let Err(error) = ended {
             self.keep(state).await;
-            return Err(error.to_string());
+            return Err(error.message());
         }
         self.end_pass(state).await;
         Ok(())

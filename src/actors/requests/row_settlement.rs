@@ -155,7 +155,7 @@ impl RepairWriter<'_> {
                 let later = some.split_off(some.len() / 2);
                 open.extend([later, some]);
             } else if let (Some(error), Some(at)) = (failure, some.first()) {
-                outcomes[*at].statement = Some(format!("-- not written: {error}"));
+                outcomes[*at].statement = Some(format!("-- not written: {}", error.message().reveal()));
             }
         }
         Ok(())

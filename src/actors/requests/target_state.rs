@@ -16,6 +16,7 @@ use crate::core::ids::{Incarnation, JobId, JobName};
 use crate::core::job::record::JobRecord;
 use crate::core::job::spec::JobSpec;
 use crate::core::placement::summary::Placed;
+use crate::core::redactable::Redactable;
 use crate::flow::sink::OwnershipStore;
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
@@ -68,12 +69,12 @@ async fn inspect_locally(spec: &JobSpec, name: JobName, incarnation: Incarnation
     let job = JobId { name, incarnation };
     match timeout(INSPECTION_TIME_MAX, TargetOwnership(&spec.sink).inspect_progress(&job)).await {
         Ok(Ok(seen)) => Ok(seen),
-        Ok(Err(error)) => Err(fault(&job.name.0, &error.found)),
-        Err(_) => Err(fault(&job.name.0, &format!("no answer within {INSPECTION_TIME_MAX:?}"))),
+        Ok(Err(error)) => Err(fault(&job.name.0, error.found)),
+        Err(_) => Err(fault(&job.name.0, format!("no answer within {INSPECTION_TIME_MAX:?}"))),
     }
 }
 
-fn fault(job: &str, found: &str) -> Fault {
+fn fault(job: &str, found: impl Into<Redactable>) -> Fault {
     Fault::new(
         ErrorCode::TargetUnreadable,
         format!("target of job {job}"),

@@ -378,7 +378,7 @@ async fn run(
         seen_at: Some(peer.wall_text()),
         has_lost_sink,
         is_done: ended.is_ok(),
-        reason: ended.as_ref().err().map(ToString::to_string),
+        reason: ended.as_ref().err().map(FlowError::message),
         ..report.borrow().clone()
     };
     if let (Some(feed), Some(started_at)) = (peer.me().verify_feeds().of(job), started_at)
@@ -427,7 +427,7 @@ async fn read_report(target: &Ownership, job: &JobId) -> Result<Option<VerifyRep
 /// A report that nobody goes on with.
 fn interrupted(mut report: VerifyReport) -> VerifyReport {
     if !report.is_done && report.reason.is_none() {
-        report.reason = Some(format!("peer {}, which compared, has ended", report.peer));
+        report.reason = Some(format!("peer {}, which compared, has ended", report.peer).into());
         report.has_lost_sink = true;
     }
     report

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::core::redactable::Redactable;
 use crate::flow::error::FlowError;
 
 /// How long a cancelled flow may take to finish the commit in hand and release the fence.
@@ -44,7 +45,8 @@ impl FlowGuard {
             };
             ended(joined.unwrap_or_else(|error| {
                 Err(FlowError::Died {
-                    reason: error.to_string(),
+                    // The message of a panic may quote a row.
+                    reason: Redactable::sensitive(error.to_string()),
                 })
             }));
         });

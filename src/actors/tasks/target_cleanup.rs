@@ -26,7 +26,7 @@ pub(crate) async fn clean_target(job: JobId, sink: SinkSpec, cluster_id: Cluster
     match timeout(TIME_MAX, cleaning).await {
         Ok(Ok(false)) => info!(job = %job, "the target holds no progress of this cluster"),
         Ok(Ok(true)) => info!(job = %job, "progress was removed from the target"),
-        Ok(Err(fault)) => warn!(job = %job, error = fault.found, "progress stays in the target"),
+        Ok(Err(fault)) => warn!(job = %job, error = %fault.found, "progress stays in the target"),
         Err(_) => warn!(job = %job, "progress stays in the target: it did not answer"),
     }
 }

@@ -28,6 +28,7 @@ use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SourceStatus;
 use crate::core::job::task_report::TaskReport;
 use crate::core::member::TaskCounts;
+use crate::core::redactable::Redactable;
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::SinkEvent;
 use crate::gossip::keys::{Fact, Leaving};
@@ -306,11 +307,21 @@ impl TasksState {
     fn child_died(&mut self, cell: &ractor::ActorCell, why: &str) {
         let sink = self.sinks.values().find(|sink| sink.is_run_by(cell));
         if let Some(job) = sink.map(|sink| sink.job().clone()) {
-            self.sink_ended(&job, Err(FlowError::Died { reason: why.to_owned() }));
+            self.sink_ended(
+                &job,
+                Err(FlowError::Died {
+                    reason: Redactable::sensitive(why),
+                }),
+            );
         }
         let source = self.sources.values().find(|source| source.actor.get_id() == cell.get_id());
         if let Some(subscription) = source.map(|source| source.subscription.clone()) {
-            self.source_ended(&subscription, &Err(FlowError::Died { reason: why.to_owned() }));
+            self.source_ended(
+                &subscription,
+                &Err(FlowError::Died {
+                    reason: Redactable::sensitive(why),
+                }),
+            );
         }
     }
 }

@@ -27,8 +27,6 @@ impl PeerCommand for Explain {
 
     const ROUTES: &'static [Route] = &[Route::get("/v1/errors/{code}").lenient()];
 
-    const MAY_QUOTE_ROWS: bool = false;
-
     fn access(&self) -> Access<'_> {
         Access::to_view(Role::Viewer, AccessScope::Cluster)
     }

@@ -111,8 +111,8 @@ fn starting(view: &StatusView, now: &str) -> (String, String) {
             sentence(&error.fix),
         );
     }
-    let work = view.sink.now.as_ref().map(|work| &work.what);
-    match (work.or(view.source.now.as_ref()), &view.reason) {
+    let work = view.sink.now.as_ref().map(|work| &*work.what);
+    match (work.or(view.source.now.as_deref()), &view.reason) {
         (Some(now), _) => (format!("is starting: {now}"), String::new()),
         (None, Some(reason)) => (format!("is starting: {reason}"), String::new()),
         (None, None) => ("is starting".to_owned(), String::new()),
@@ -163,10 +163,13 @@ fn streaming(view: &StatusView) -> (String, String) {
 
 /// What fails again and again while the job is meant to run, and what mends it.
 fn trouble(view: &StatusView) -> Option<(String, String)> {
-    let newest = view.errors.first();
-    let why = view.reason.clone().or_else(|| newest.map(|error| error.text.clone()))?;
-    let known = view.errors.iter().find(|error| why.contains(&error.text));
-    Some((why, known.map(|error| sentence(&error.fix)).unwrap_or_default()))
+    let retried = view.retries.first().map(|retry| &retry.error);
+    let (why, known) = match (&view.reason, view.sink.reason_code) {
+        (Some(reason), Some(code)) => (reason, view.errors.iter().find(|error| error.code == code)),
+        (Some(reason), None) => (reason, retried),
+        (None, _) => (&view.errors.first()?.text, view.errors.first()),
+    };
+    Some((why.to_string(), known.map(|error| sentence(&error.fix)).unwrap_or_default()))
 }
 
 /// What a running job waits for, and what can be done about it.
@@ -191,7 +194,7 @@ fn obstacle(view: &StatusView) -> Option<(String, String)> {
 /// What the target is busy with, and whether anybody must look at that.
 fn busy(work: &Activity, wait: Option<&LockWait>) -> (String, String) {
     let (what, time) = (&work.what, span(work.for_ms));
-    if what.starts_with(|c: char| c.is_ascii_uppercase()) {
+    if work.is_statement {
         let why = format!("{what} has been running on the target for {time}");
         return (why, "No action needed: what waits behind it follows.".to_owned());
     }
@@ -217,7 +220,7 @@ fn paused_itself(view: &StatusView, now: &str) -> String {
     let why = view
         .failure
         .as_ref()
-        .map_or(reason(view), |failure| first_clause(&failure.error.text));
+        .map_or(reason(view), |failure| failure.error.brief().as_str());
     format!("{}: {why}", held_since(view, now))
 }
 
@@ -251,12 +254,6 @@ fn failed(view: &StatusView, now: &str) -> (String, String) {
             format!("Mend it, then `peer restart {}`.", view.name),
         ),
     }
-}
-
-/// The part of an error's text that stands for itself.
-#[must_use]
-pub(crate) fn first_clause(text: &str) -> &str {
-    text.split_once("; ").map_or(text, |(first, _)| first)
 }
 
 /// A fix as a sentence; empty if there is none, or if nothing has to be done.
@@ -299,6 +296,8 @@ mod tests {
             text: text.into(),
             fix: fix.into(),
             faults: Vec::new(),
+            summary: None,
+            gtid: None,
             repeated: None,
         }
     }
@@ -387,6 +386,7 @@ mod tests {
         assert_eq!(headline(&late, NOW), "orders is streaming, with an unknown lag.");
         late.lag_ms = Some(39_000);
         late.sink.now = Some(Activity {
+            is_statement: true,
             what: "ALTER TABLE shop.orders".into(),
             for_ms: 38_000,
         });
@@ -412,6 +412,7 @@ mod tests {
         );
         late.health.situation = JobSituation::Stuck;
         late.reason = Some("the target failed: the table is full".into());
+        late.sink.reason_code = Some(ErrorCode::StatementRefused);
         late.errors = vec![error(
             ErrorCode::StatementRefused,
             "the table is full",

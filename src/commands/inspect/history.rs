@@ -22,6 +22,7 @@ use crate::core::job::record::JobRecord;
 use crate::core::job::status::ErrorReport;
 use crate::core::job::task_report::TaskReport;
 use crate::core::job::versions::{Concurrent, ExplainedEvent, concurrent, explained};
+use crate::core::redactable::Redactable;
 
 /// What happened to a job, and what each version changed
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
@@ -83,7 +84,7 @@ pub struct EventView {
     /// `submit`, `edit`, `set`, `revert`, `stop`, `pause`, `failed`, `resume`, `restart`, `purge`.
     pub what: String,
     /// Free text.
-    pub note: Option<String>,
+    pub note: Option<Redactable>,
     /// One per field; `None` if it changed no text, or the text before it is not kept any more.
     pub changes: Option<Vec<String>>,
     /// Its text is the one in force.
@@ -116,7 +117,7 @@ impl JobHistoryView {
             at: some_text(&explained.event.at),
             by: some_text(&explained.event.author),
             what: explained.event.what.clone(),
-            note: some_text(&explained.event.note),
+            note: Some(explained.event.note.clone()).filter(|note| !note.is_empty()),
             changes: explained.changes,
             in_force: explained.is_in_force,
             kept: explained.is_kept,
@@ -192,6 +193,6 @@ fn row(event: &EventView) -> Vec<String> {
         or_unknown(event.at.as_deref()),
         or_unknown(event.by.as_deref()),
         event.what.clone(),
-        or_unknown(changed.or_else(|| event.note.clone()).as_deref()),
+        or_unknown(changed.as_deref().or(event.note.as_deref())),
     ]
 }

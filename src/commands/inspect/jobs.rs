@@ -9,7 +9,6 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::inspect::headline::first_clause;
 use crate::commands::text::{UNKNOWN, duration_ms, or_unknown, rate, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
@@ -18,6 +17,7 @@ use crate::core::health::summary::{Desired, JobPhase, JobSummary};
 use crate::core::job::merge::Effective;
 use crate::core::job::task_report::VerifyBrief;
 use crate::core::member::with_names;
+use crate::core::redactable::Redactable;
 
 /// One line per job
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ pub struct JobLine {
     /// Rows written per second, lately; `None` if nothing runs.
     pub rows_per_s: Option<f64>,
     /// Newest error, code first.
-    pub error: Option<String>,
+    pub error: Option<Redactable>,
     /// What the comparison of both sides found that runs all the time; absent without one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<VerifyBrief>,
@@ -110,7 +110,7 @@ impl JobLine {
             rows_per_s: brief.map(|brief| brief.rows_per_s as f64),
             error: held
                 .or_else(|| brief.and_then(|brief| brief.error.clone()))
-                .map(|error| with_names(seen.roster, &error)),
+                .map(|error| error.map(|text| with_names(seen.roster, text))),
             verify: brief.and_then(|brief| brief.verify.clone()),
             health,
         }
@@ -118,9 +118,9 @@ impl JobLine {
 }
 
 /// Why the job paused itself or failed.
-fn cause(seen: &JobSummary<'_>) -> Option<String> {
+fn cause(seen: &JobSummary<'_>) -> Option<Redactable> {
     let error = seen.ending_error()?;
-    Some(format!("{} {}", error.code, first_clause(&error.text)))
+    Some(error.brief().map(|text| format!("{} {text}", error.code)))
 }
 
 impl AnswerText for JobsView {

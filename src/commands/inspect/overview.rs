@@ -35,6 +35,7 @@ use crate::core::ids::{JobName, NodeId};
 use crate::core::job::stages::JobStages;
 use crate::core::job::status::ErrorReport;
 use crate::core::member::{find, with_names};
+use crate::core::redactable::Redactable;
 use crate::core::stream::retention::BinlogReport;
 
 /// Jobs whose owners are asked for details: as many as fit on a screen.
@@ -213,9 +214,9 @@ struct JobOverview {
 impl JobOverview {
     fn of(seen: &JobSummary<'_>, context: &HealthContext, peer: &PeerHandle) -> Self {
         let record = seen.record;
-        let cause = FailureView::of(record).map(|failure| ErrorReport {
-            text: with_names(seen.roster, &failure.error.text),
-            ..failure.error
+        let cause = FailureView::of(record).map(|FailureView { mut error, .. }| {
+            error.edit_text(|text| with_names(seen.roster, text));
+            error
         });
         let site = |id: &NodeId| find(seen.roster, id).map(|member| member.datacenter.clone());
         let manual = record
@@ -257,8 +258,8 @@ impl JobOverview {
 /// The part of `status` that explains a situation. The fields have the names that they have there.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct JobDetail {
-    headline: String,
-    reason: Option<String>,
+    headline: Redactable,
+    reason: Option<Redactable>,
     /// Only the newest one.
     errors: Vec<ErrorReport>,
     sink: SinkView,

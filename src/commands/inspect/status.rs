@@ -23,6 +23,7 @@ use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
 use crate::core::cutover::state::{Cutover, CutoverPhase};
+use crate::core::error_code::ErrorCode;
 use crate::core::health::judgement::JobHealth;
 use crate::core::health::summary::{Desired, JobPhase, JobSummary};
 use crate::core::ids::JobName;
@@ -39,6 +40,7 @@ use crate::core::job::task_report::{RetryReport, TaskReport};
 use crate::core::member::{Member, name_of, with_names};
 use crate::core::placement::ranking::Ranking;
 use crate::core::placement::reach::address;
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::stream::retention::BinlogReport;
 use crate::core::verify::continuous::ContinuousReport;
 use crate::core::wall_time::{parse_rfc3339, rfc3339};
@@ -91,7 +93,7 @@ impl PeerCommand for Status {
 pub struct StatusView {
     /// What it does, since when, why, and what to do, in a sentence or two.
     #[serde(default)]
-    pub headline: String,
+    pub headline: Redactable,
     /// The job's name.
     pub name: String,
     /// What it does.
@@ -103,7 +105,7 @@ pub struct StatusView {
     /// Version of its text.
     pub version: u64,
     /// Why it is in this state.
-    pub reason: Option<String>,
+    pub reason: Option<Redactable>,
     /// The source task.
     pub source: SourceView,
     /// The sink task.
@@ -231,22 +233,22 @@ impl StatusView {
         let reason = reason.filter(|_| !matches!(view.state, JobPhase::Copying | JobPhase::Streaming) || seen.is_owned_here());
         let reason = reason.or_else(|| report.retries.first().map(RetryReport::text));
         view.reason = match awaits {
-            Some(name) => Some(format!("waiting for {name} to come back (restart announced)")),
+            Some(name) => Some(redactable!("waiting for {name} to come back (restart announced)")),
             None => reason_of(seen, reason, report.sink.as_ref(), view.state),
         };
         if matches!(seen.effective, Effective::Run(_)) {
             view.retries = report.retries;
         }
         for retry in &mut view.retries {
-            retry.error.fix = named(&retry.error.fix, &record.name);
+            retry.error.fix = retry.error.fix.map(|fix| named(fix, &record.name));
         }
         view.failure = FailureView::of(record);
         if let Some(failure) = &mut view.failure {
-            failure.error.text = with_names(seen.roster, &failure.error.text);
+            failure.error.edit_text(|text| with_names(seen.roster, text));
         }
-        view.reason = view.reason.map(|reason| with_names(seen.roster, &reason));
+        view.reason = view.reason.map(|reason| reason.map(|text| with_names(seen.roster, text)));
         let errors = report.errors.into_iter().rev().map(|error| ErrorReport {
-            fix: named(&error.fix, &record.name),
+            fix: error.fix.map(|fix| named(fix, &record.name)),
             ..error
         });
         let runs = matches!(view.state, JobPhase::Copying | JobPhase::Streaming | JobPhase::Done);
@@ -273,7 +275,7 @@ impl StatusView {
         view.holds = holds(seen);
         view.history = history(seen);
         view.concurrent = ConcurrentView::all_of(record);
-        view.headline = headline(&view, &rfc3339(now_ms));
+        view.headline = Redactable::describing(&view, |view| headline(view, &rfc3339(now_ms)));
         view
     }
 
@@ -302,6 +304,7 @@ impl StatusView {
         let text = |s: &String| (!s.is_empty()).then(|| s.clone());
         self.sink.epoch = (sink.epoch.0 > 0).then_some(sink.epoch.0);
         self.sink.now.clone_from(&sink.work);
+        self.sink.reason_code = sink.reason_code;
         self.sink.waits_for.clone_from(&sink.lock_wait);
         // Before it has the target it knows less than the job table.
         if sink.epoch.0 > 0 {
@@ -388,6 +391,9 @@ pub struct SinkView {
     /// Whose lock keeps it waiting; absent if none does, as far as is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<LockWait>,
+    /// The code of the error that stalls the sink task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ErrorCode>,
 }
 
 /// Where a job stands. GTID sets are the server's canonical text.
@@ -497,7 +503,7 @@ pub struct HoldView {
     /// RFC 3339 UTC.
     pub at: Option<String>,
     /// Why.
-    pub reason: Option<String>,
+    pub reason: Option<Redactable>,
     /// An operator put it, not the job itself.
     #[serde(default)]
     pub is_manual: bool,
@@ -511,7 +517,7 @@ pub struct HistoryView {
     /// Peer it happened on.
     pub peer: Option<String>,
     /// What happened.
-    pub event: String,
+    pub event: Redactable,
 }
 
 /// Why a job failed, or which row paused it.
@@ -540,10 +546,10 @@ impl FailureView {
             .filter(|hold| matches!(hold.kind, HoldKind::Failed | HoldKind::Pause));
         let (hold, cause) = failed.rev().find_map(|hold| Some((hold, hold.cause.as_deref()?)))?;
         let job = &record.name;
-        let mend = match cause.error.fix.as_str() {
+        let mend = cause.error.fix.map(|fix| match fix {
             "" => "mend what the error names".to_owned(),
             fix => named(fix, job),
-        };
+        });
         let is_held = record.holds.values().any(|hold| hold.kind.is_manual());
         let resume = if is_held {
             format!(", and `peer resume {job}` since an operator holds it too")
@@ -557,8 +563,8 @@ impl FailureView {
             error: ErrorReport {
                 fix: match hold.kind {
                     HoldKind::Pause => mend,
-                    _ if mend.contains("`peer restart") => format!("{mend}{resume}"),
-                    _ => format!("{mend}; then `peer restart {job}`{resume}"),
+                    _ if mend.contains("`peer restart") => redactable!("{}{resume}", mend),
+                    _ => redactable!("{}; then `peer restart {job}`{resume}", mend),
                 },
                 faults: Vec::new(),
                 ..cause.error.clone()
@@ -572,10 +578,10 @@ impl FailureView {
 fn for_people(mut report: TaskReport, roster: &[Member]) -> TaskReport {
     let retries = report.retries.iter_mut().map(|retry| &mut retry.error);
     for error in report.errors.iter_mut().chain(retries) {
-        error.text = with_names(roster, &error.text);
+        error.edit_text(|text| with_names(roster, text));
     }
     if let Some(reason) = report.sink.as_mut().and_then(|sink| sink.reason.as_mut()) {
-        *reason = with_names(roster, reason);
+        *reason = reason.map(|text| with_names(roster, text));
     }
     report
 }
@@ -589,13 +595,18 @@ fn named(fix: &str, job: &JobName) -> String {
     fix
 }
 
-fn reason_of(seen: &JobSummary<'_>, placement: Option<String>, sink: Option<&SinkStatus>, state: JobPhase) -> Option<String> {
+fn reason_of(
+    seen: &JobSummary<'_>,
+    placement: Option<Redactable>,
+    sink: Option<&SinkStatus>,
+    state: JobPhase,
+) -> Option<Redactable> {
     match &seen.effective {
         Effective::Held(held) if !held.reason.is_empty() => Some(held.reason.clone()),
         Effective::Held(_) | Effective::Absent => None,
         Effective::Run(_) if state == JobPhase::Unplaced => {
-            let unreadable = || "no peer of this version can read the job".to_owned();
-            Some(nowhere(seen).or(placement).unwrap_or_else(unreadable))
+            let unreadable = || "no peer of this version can read the job".into();
+            Some(nowhere(seen).map(Redactable::from).or(placement).unwrap_or_else(unreadable))
         }
         // What the running flow meets is nearer than why it was placed there.
         Effective::Run(_) => sink.and_then(|sink| sink.reason.clone()).or(placement),
@@ -619,7 +630,7 @@ fn holds(seen: &JobSummary<'_>) -> Vec<HoldView> {
         kind: hold.kind.as_str().to_owned(),
         by: text(&hold.author),
         at: text(&hold.at),
-        reason: text(&hold.reason),
+        reason: Some(hold.reason.clone()).filter(|reason| !reason.is_empty()),
         is_manual: hold.kind.is_manual() && hold.cause.is_none(),
     };
     seen.record.holds.values().map(view).collect()
@@ -633,7 +644,7 @@ fn history(seen: &JobSummary<'_>) -> Vec<HistoryView> {
     let view = |entry: &HistoryEntry| HistoryView {
         at: Some(entry.at.clone()),
         peer: Some(entry.author.clone()),
-        event: event(&entry.what, entry.version, &entry.note),
+        event: entry.note.map(|note| event(&entry.what, entry.version, note)),
     };
     seen.record.history.iter().map(view).collect()
 }

@@ -163,7 +163,7 @@ fn put_troubles(line: &mut String, view: &StatusView, width: u16) {
         put_wrapped(line, "retry", &next_try(retry), width);
     }
     for error in view.retries.iter().map(|retry| &retry.error) {
-        if !shown_errors.contains(&error.text.as_str()) {
+        if !shown_errors.contains(&&*error.text) {
             // The list of errors knows how often it came.
             let known = view.errors.iter().find(|known| known.text == error.text).unwrap_or(error);
             put_error(line, known, &times(known), width);
@@ -171,7 +171,7 @@ fn put_troubles(line: &mut String, view: &StatusView, width: u16) {
         }
     }
     for error in &view.errors {
-        if !shown_errors.contains(&error.text.as_str()) {
+        if !shown_errors.contains(&&*error.text) {
             put_error(line, error, &times(error), width);
             shown_errors.push(&error.text);
         }
@@ -540,6 +540,8 @@ mod tests {
     #[test]
     fn the_same_error_is_said_once_and_a_solved_one_only_counted() {
         let error = ErrorReport {
+            summary: None,
+            gtid: None,
             at: "2026-12-23T14:02:00Z".into(),
             class: crate::core::disposition::Disposition::Replace,
             code: ErrorCode::LoginRefused,

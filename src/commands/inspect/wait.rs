@@ -21,6 +21,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::health::summary::JobPhase;
 use crate::core::ids::JobName;
+use crate::core::redactable::Redactable;
 use crate::core::stream::gtid_set::GtidSet;
 
 /// The longest wait within one request.
@@ -103,7 +104,7 @@ pub struct WaitView {
     /// What the job does.
     pub state: JobPhase,
     /// The same as a sentence.
-    pub headline: String,
+    pub headline: Redactable,
 }
 
 impl WaitView {

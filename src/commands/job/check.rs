@@ -197,7 +197,7 @@ pub(crate) fn lines<'a>(checks: impl IntoIterator<Item = &'a CheckLine>, width: 
         if finding.severity == Severity::Ok {
             continue;
         }
-        for (label, words) in [("expected", &finding.expected), ("fix", &finding.fix)] {
+        for (label, words) in [("expected", finding.expected.as_str()), ("fix", finding.fix.as_str())] {
             let head = format!("{:MARGIN$}{label:<10}", "");
             put(&mut text, &head, DEEP_MARGIN, words, width);
         }

@@ -71,8 +71,6 @@ impl PeerCommand for PrintGrants {
         Route::post("/v1/grants").text_body("text").query(),
     ];
 
-    const MAY_QUOTE_ROWS: bool = false;
-
     fn access(&self) -> Access<'_> {
         match &self.job {
             JobOrText::Name(job) => Access::to_view(Role::Viewer, AccessScope::Job(job)),

@@ -29,6 +29,7 @@ use crate::core::ids::Incarnation;
 use crate::core::job::database_group::{DatabaseGroup, unknown_group};
 use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, Task};
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::stream::gtid_set::GtidSet;
 
 /// The most members, so that a group stays a small record (guess).
@@ -263,7 +264,7 @@ async fn check_switch(
             "purge its jobs first",
         ));
     };
-    let refuse = |found: String, fix: &str| {
+    let refuse = |found: Redactable, fix: &str| {
         let expected = "a new primary that alone takes writes, and has all transactions of the old one";
         Fault::new(
             ErrorCode::UnfitPrimary,
@@ -283,7 +284,7 @@ async fn check_switch(
     let before = match tokio::time::timeout(OLD_PRIMARY_TIME_MAX, server(old_address).inspect()).await {
         Ok(Err(fault)) if !is_transient(&fault) => {
             return Err(refuse(
-                format!("{from} is alive, and may take writes: {}", fault.found),
+                redactable!("{from} is alive, and may take writes: {}", fault.found),
                 &fault.fix,
             ));
         }
@@ -292,12 +293,12 @@ async fn check_switch(
     let after = server(new_address)
         .inspect()
         .await
-        .map_err(|fault| refuse(format!("job {job} cannot use {to}: {}", fault.found), &fault.fix))?;
+        .map_err(|fault| refuse(redactable!("job {job} cannot use {to}: {}", fault.found), &fault.fix))?;
     let mut needed = applied.filter(|_| task == Task::Source).unwrap_or_default();
     if let Some(before) = before.filter(|before| before.server_uuid != after.server_uuid) {
         if before.is_writable {
             return Err(refuse(
-                format!("{from} still takes writes"),
+                format!("{from} still takes writes").into(),
                 "run SET GLOBAL super_read_only = ON there",
             ));
         }
@@ -316,19 +317,22 @@ async fn check_switch(
         .any(|(server, _)| server.to_string().starts_with(&written_to));
     if !missing.is_empty() {
         Err(refuse(
-            format!("{to} lacks {} transactions: {missing}", missing.count()),
+            format!("{to} lacks {} transactions: {missing}", missing.count()).into(),
             "let it catch up",
         ))
     } else if task == Task::Source && after.server_uuid == written_to {
-        Err(refuse(format!("{to} is the target of job {job}"), "correct its address"))
+        Err(refuse(
+            format!("{to} is the target of job {job}").into(),
+            "correct its address",
+        ))
     } else if task == Task::Sink && !written_to.is_empty() && !is_related {
         Err(refuse(
-            format!("{to} is no replica of server {written_to}, to which job {job} has written"),
+            format!("{to} is no replica of server {written_to}, to which job {job} has written").into(),
             "correct its address",
         ))
     } else if task == Task::Sink && !after.is_writable {
         Err(refuse(
-            format!("{to} is read-only, and job {job} writes to it"),
+            format!("{to} is read-only, and job {job} writes to it").into(),
             "promote it first",
         ))
     } else {

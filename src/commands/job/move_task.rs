@@ -29,6 +29,7 @@ use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{ChosenPeer, SinkSpec, Task};
 use crate::core::placement::ranking::Outcome;
 use crate::core::placement::summary::Placed;
+use crate::core::redactable::Redactable;
 
 /// How long a hand-over may take: a stop has 5 s, and a takeover as long again.
 const MOVE_TIME_MAX: Duration = Duration::from_secs(20);
@@ -171,7 +172,7 @@ impl MoveView {
         })
     }
 
-    fn refusal(&self, found: &str, fix: &str) -> CommandError {
+    fn refusal(&self, found: impl Into<Redactable>, fix: impl Into<Redactable>) -> CommandError {
         let object = format!("peer {} for the {} task of job {}", self.peer, self.task.as_str(), self.name);
         CommandError::exists(Fault::new(
             ErrorCode::TaskNotMoved,

@@ -72,8 +72,6 @@ impl PeerCommand for Plan {
     const ROUTES: &'static [Route] = &[Route::post("/v1/plan").text_body("file").lenient()];
     const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX;
 
-    const MAY_QUOTE_ROWS: bool = false;
-
     fn access(&self) -> Access<'_> {
         Access::to_ask(Role::Viewer, AccessScope::Text)
     }

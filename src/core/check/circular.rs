@@ -537,7 +537,7 @@ mod tests {
             })
             .collect();
         let finding = finding(new, &rings(new, &likely_tables(new, &others), &others));
-        (finding.severity == Severity::Fail).then_some(finding.found)
+        (finding.severity == Severity::Fail).then(|| finding.found.to_string())
     }
 
     #[test]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
+use crate::core::redactable::Redactable;
 
 /// How bad it is, the mildest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,25 +41,25 @@ pub struct Finding {
     /// What was looked at.
     pub object: String,
     /// What was found.
-    pub found: String,
+    pub found: Redactable,
     /// What would be right.
     pub expected: String,
     /// The statement or the change that makes it right; empty when it is.
-    pub fix: String,
+    pub fix: Redactable,
 }
 
 impl Finding {
     /// As it should be.
     #[must_use]
     pub fn ok(id: ErrorCode, object: impl Into<String>, found: impl Into<String>) -> Self {
-        let found = found.into();
+        let found: String = found.into();
         Self {
             id,
             severity: Severity::Ok,
             object: object.into(),
             expected: found.clone(),
-            found,
-            fix: String::new(),
+            found: found.into(),
+            fix: Redactable::default(),
         }
     }
 
@@ -68,9 +69,9 @@ impl Finding {
         severity: Severity,
         id: ErrorCode,
         object: impl Into<String>,
-        found: impl Into<String>,
+        found: impl Into<Redactable>,
         expected: impl Into<String>,
-        fix: impl Into<String>,
+        fix: impl Into<Redactable>,
     ) -> Self {
         Self {
             id,

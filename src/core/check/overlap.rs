@@ -298,7 +298,7 @@ pub(crate) mod tests {
         own[0].key = Some(vec!["id".into()]);
         let found = findings(&own, &of_job(other, &own));
         assert_eq!(found.len(), 1, "{found:?}");
-        (found[0].severity, found[0].found.clone())
+        (found[0].severity, found[0].found.to_string())
     }
 
     fn old(rule: TableRule) -> JobSpec {

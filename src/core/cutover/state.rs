@@ -10,6 +10,7 @@ use crate::core::fault::Fault;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
+use crate::core::redactable::Redactable;
 
 /// What the operator asked for; `peer help switch` explains each.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +121,6 @@ impl Register for CutoverAbort {
 
 /// Returns what keeps a job from being switched.
 #[must_use]
-pub(crate) fn obstacle(job: &JobName, found: impl Into<String>, expected: &str, fix: impl Into<String>) -> Fault {
+pub(crate) fn obstacle(job: &JobName, found: impl Into<Redactable>, expected: &str, fix: impl Into<Redactable>) -> Fault {
     Fault::new(ErrorCode::CutoverFailed, format!("switch of job {job}"), found, expected, fix)
 }

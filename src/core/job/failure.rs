@@ -32,7 +32,7 @@ pub struct Move {
     pub peer: NodeId,
     /// When, by its wall clock, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Code and text of the error.
+    /// Code and redacted text of the error.
     pub reason: String,
     /// Unknown fields.
     #[serde(flatten)]
@@ -90,12 +90,12 @@ impl Cause {
     /// Returns the cause as a record keeps it.
     #[must_use]
     pub fn new(run: RunId, version: u64, moves: u32, error: &ErrorReport) -> Self {
-        let error = ErrorReport {
-            text: cut(&error.text, TEXT_CHARS_MAX),
-            fix: cut(&error.fix, TEXT_CHARS_MAX),
+        let mut error = ErrorReport {
+            fix: error.fix.map(|fix| cut(fix, TEXT_CHARS_MAX)),
             faults: Vec::new(),
             ..error.clone()
         };
+        error.edit_text(|text| cut(text, TEXT_CHARS_MAX));
         Self {
             run,
             version,
@@ -284,8 +284,10 @@ mod tests {
             class: crate::core::disposition::Disposition::Fatal,
             code,
             text: text.into(),
-            fix: String::new(),
+            fix: "".into(),
             faults: Vec::new(),
+            summary: None,
+            gtid: None,
             repeated: None,
         }
     }

@@ -16,6 +16,7 @@ use crate::core::job::failure::merge_moves;
 use crate::core::job::record::{Dot, Extra, HistoryEntry, PastSpec, canonical_json};
 use crate::core::job::skip;
 use crate::core::job::spec::JobSpec;
+use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hex256;
 
 pub use crate::core::job::record::{Claim, Hold, HoldKind, JobRecord, SpecEntry};
@@ -103,7 +104,7 @@ pub struct Held {
     /// The strongest live hold.
     pub kind: HoldKind,
     /// Its reason.
-    pub reason: String,
+    pub reason: Redactable,
     /// The newest spec, for display; `None` only in a damaged record.
     pub spec: Option<Value>,
     /// Concurrent edits exist.
@@ -148,7 +149,7 @@ pub fn effective(record: &JobRecord) -> Effective {
                 "{} concurrent versions differ in what they replicate; edit the job once more",
                 record.spec.len()
             );
-            Effective::Held(held(record, HoldKind::Arbitration, reason, true))
+            Effective::Held(held(record, HoldKind::Arbitration, reason.into(), true))
         }
     }
 }
@@ -169,7 +170,7 @@ pub fn with_orders(mut spec: Value, record: &JobRecord) -> Value {
     spec
 }
 
-fn held(record: &JobRecord, kind: HoldKind, reason: String, is_conflict: bool) -> Held {
+fn held(record: &JobRecord, kind: HoldKind, reason: Redactable, is_conflict: bool) -> Held {
     Held {
         kind,
         reason,

@@ -129,6 +129,8 @@ fn cause(record: &JobRecord) -> Cause {
         text: "access denied".into(),
         fix: "check the password".into(),
         faults: Vec::new(),
+        summary: None,
+        gtid: None,
         repeated: None,
     };
     Cause::new(RunId::of(record).expect("runs"), record.version(), 0, &error)

@@ -14,6 +14,7 @@ use crate::core::job::setting::Setting;
 use crate::core::job::skip::{self, REASON_CHARS_MAX, Skip};
 use crate::core::job::spec::{ChosenPeer, Preferences, Task};
 use crate::core::job::versions::{self, past_of};
+use crate::core::redactable::Redactable;
 use crate::core::snapshot::{RestoreOutcome, without_running_cutover};
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::table::schema::TableName;
@@ -44,12 +45,24 @@ impl Actor {
         dot
     }
 
-    fn note(&self, record: &mut JobRecord, dot: Dot, what: &str, note: &str) {
+    fn hold(&self, kind: HoldKind, reason: Redactable) -> Hold {
+        Hold {
+            kind,
+            reason,
+            at: self.at.clone(),
+            author: self.author.clone(),
+            cause: None,
+            is_cutover: false,
+            extra: Extra::default(),
+        }
+    }
+
+    fn note(&self, record: &mut JobRecord, dot: Dot, what: &str, note: impl Into<Redactable>) {
         let version = record.version();
         self.note_at(record, version, dot, what, note);
     }
 
-    fn note_at(&self, record: &mut JobRecord, version: u64, dot: Dot, what: &str, note: &str) {
+    fn note_at(&self, record: &mut JobRecord, version: u64, dot: Dot, what: &str, note: impl Into<Redactable>) {
         let (at, author) = (self.at.clone(), self.author.clone());
         let entry = HistoryEntry {
             version,
@@ -226,53 +239,51 @@ fn replace(mut record: JobRecord, spec: Value, actor: &mut Actor, what: &str, no
 
 /// Holds the job. Replaces the holds of the same kind that were seen, so repeated stops do not pile up.
 pub fn hold(record: &JobRecord, kind: HoldKind, reason: &str, actor: &mut Actor) -> Result<JobRecord, OperationError> {
-    put_hold(record, kind, reason, None, actor)
+    put_hold(record, actor.hold(kind, reason.into()), actor)
 }
 
-/// A hold of an operator and one of a failure are two holds, also when their kinds are the same.
-fn put_hold(
-    record: &JobRecord,
-    kind: HoldKind,
-    reason: &str,
-    cause: Option<Box<Cause>>,
-    actor: &mut Actor,
-) -> Result<JobRecord, OperationError> {
+/// Stops a job whose cut-over is committed.
+pub fn retire(record: &JobRecord, reason: &str, actor: &mut Actor) -> Result<JobRecord, OperationError> {
+    let hold = Hold {
+        is_cutover: true,
+        ..actor.hold(HoldKind::Stop, reason.into())
+    };
+    put_hold(record, hold, actor)
+}
+
+fn put_hold(record: &JobRecord, new: Hold, actor: &mut Actor) -> Result<JobRecord, OperationError> {
     let mut record = living(record)?;
     let dot = actor.dot(&mut record);
     record
         .holds
-        .retain(|_, hold| hold.kind != kind || hold.cause.is_some() != cause.is_some());
-    let what = kind.as_str().to_owned();
-    let (at, author) = (actor.at.clone(), actor.author.clone());
-    record.holds.insert(
-        dot.clone(),
-        Hold {
-            kind,
-            reason: reason.into(),
-            at,
-            author,
-            cause,
-            extra: Extra::default(),
-        },
-    );
-    actor.note(&mut record, dot, &what, reason);
+        .retain(|_, hold| hold.kind != new.kind || hold.cause.is_some() != new.cause.is_some());
+    actor.note(&mut record, dot.clone(), new.kind.as_str(), &new.reason);
+    record.holds.insert(dot, new);
     Ok(record)
 }
 
 /// Holds the job as `failed`, as `done` if it has nothing more to do, or as paused by a conflict or before a schema change. Nothing changes if the job was edited,
 /// restarted or purged since the failure.
-pub fn fail(record: &JobRecord, reason: &str, cause: Cause, actor: &mut Actor) -> Result<Written, OperationError> {
+pub fn fail(
+    record: &JobRecord,
+    reason: impl Into<Redactable>,
+    cause: Cause,
+    actor: &mut Actor,
+) -> Result<Written, OperationError> {
     if RunId::of(&living(record)?).as_ref() != Some(&cause.run) {
         return Ok(Written::Unchanged);
     }
     let (kind, reason) = match cause.error.code {
-        ErrorCode::JobCompleted => (HoldKind::Done, reason),
-        ErrorCode::RowConflict => (HoldKind::Pause, CONFLICT_REASON),
-        ErrorCode::DdlPaused => (HoldKind::Pause, SCHEMA_CHANGE_REASON),
-        _ => (HoldKind::Failed, reason),
+        ErrorCode::JobCompleted => (HoldKind::Done, reason.into()),
+        ErrorCode::RowConflict => (HoldKind::Pause, CONFLICT_REASON.into()),
+        ErrorCode::DdlPaused => (HoldKind::Pause, SCHEMA_CHANGE_REASON.into()),
+        _ => (HoldKind::Failed, reason.into()),
     };
-    let record = put_hold(record, kind, reason, Some(Box::new(cause)), actor)?;
-    Ok(Written::Changed(record))
+    let hold = Hold {
+        cause: Some(Box::new(cause)),
+        ..actor.hold(kind, reason)
+    };
+    Ok(Written::Changed(put_hold(record, hold, actor)?))
 }
 
 /// Counts that a peer gave the sink up for others. A move of another incarnation changes nothing.

@@ -16,6 +16,7 @@ use crate::core::job::failure::{Cause, Move};
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
+use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hash64;
 
 /// Fields of a newer version, kept as they came.
@@ -171,7 +172,7 @@ pub struct Hold {
     /// What put the hold.
     pub kind: HoldKind,
     /// In words; the error's text for `failed`.
-    pub reason: String,
+    pub reason: Redactable,
     /// When it was written, as text for display.
     pub at: String,
     /// Name of the peer that was asked, for display.
@@ -179,6 +180,9 @@ pub struct Hold {
     /// What failed and how; `None` if the hold is not due to an error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<Box<Cause>>,
+    /// Whether a cut-over stopped the job.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cutover: bool,
     /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
@@ -198,7 +202,7 @@ pub struct HistoryEntry {
     /// Name of the peer that was asked, for display.
     pub author: String,
     /// In words.
-    pub note: String,
+    pub note: Redactable,
     /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,

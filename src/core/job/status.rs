@@ -12,6 +12,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Epoch, NodeId};
 use crate::core::link::wait_clock::WaitTime;
+use crate::core::redactable::Redactable;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::verify::continuous::ContinuousReport;
 
@@ -79,7 +80,10 @@ pub struct SinkStatus {
     /// What it is doing.
     pub phase: SinkPhase,
     /// Why it does not get on: no peer may run the source, or its last error; `None` if rows can flow.
-    pub reason: Option<String>,
+    pub reason: Option<Redactable>,
+    /// The code of the error that `reason` describes, if it describes one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ErrorCode>,
     /// Epoch it holds; 0 before the fence was acquired.
     pub epoch: Epoch,
     /// Peer that runs the source task.
@@ -146,9 +150,24 @@ pub struct SinkStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Activity {
     /// What is done: a statement, or a few words.
-    pub what: String,
+    pub what: Redactable,
+    /// Whether `what` names a statement, such as `ALTER TABLE shop.orders`, rather than an activity, such as `writing rows`.
+    #[serde(default)]
+    pub is_statement: bool,
     /// For how long.
     pub for_ms: u64,
+}
+
+impl Activity {
+    /// Returns an activity that has just begun.
+    #[must_use]
+    pub fn new(what: Redactable, is_statement: bool) -> Self {
+        Self {
+            what,
+            is_statement,
+            for_ms: 0,
+        }
+    }
 }
 
 /// A lock of somebody else that a session of the job waits for.
@@ -312,9 +331,15 @@ pub struct ErrorReport {
     pub class: Disposition,
     pub code: ErrorCode,
     /// What was found and expected.
-    pub text: String,
+    pub text: Redactable,
+    /// A shorter form of `text` for lists and headlines, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<Redactable>,
+    /// The source transaction of a conflict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gtid: Option<String>,
     /// What to do.
-    pub fix: String,
+    pub fix: Redactable,
     /// Each thing that is wrong, when the whole of it is known (preflight); else empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<Fault>,
@@ -333,6 +358,18 @@ pub struct Repeated {
 }
 
 impl ErrorReport {
+    /// Returns the shortest text of the error.
+    #[must_use]
+    pub fn brief(&self) -> &Redactable {
+        self.summary.as_ref().unwrap_or(&self.text)
+    }
+
+    /// Applies `edit` to `text` and `summary`.
+    pub fn edit_text(&mut self, edit: impl Fn(&str) -> String) {
+        self.text = self.text.map(&edit);
+        self.summary = self.summary.as_ref().map(|summary| summary.map(&edit));
+    }
+
     /// When it came first.
     #[must_use]
     pub fn since(&self) -> &str {

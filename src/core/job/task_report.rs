@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Epoch, Incarnation};
 use crate::core::job::status::{ErrorReport, SinkPhase, SinkStatus, SourceStatus};
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::stream::retention::BinlogReport;
 
 /// Errors kept per job, the last ones. A guess: enough to see a pattern.
@@ -80,8 +81,9 @@ pub struct RetryReport {
 impl RetryReport {
     /// The last error in one line, as the peer itself says why the job does not run.
     #[must_use]
-    pub fn text(&self) -> String {
-        format!("{} {}", self.error.code, self.error.text)
+    pub fn text(&self) -> Redactable {
+        let code = self.error.code;
+        redactable!("{code} {}", self.error.text)
     }
 }
 
@@ -102,7 +104,7 @@ pub struct TaskBrief {
     /// Rows per second, whole.
     pub rows_per_s: u64,
     /// Why it does not get on, or the newest error while it starts; cut.
-    pub error: Option<String>,
+    pub error: Option<Redactable>,
     /// `JobScope::digest` of the tables that the target has; empty if that is not known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub scope: String,
@@ -136,7 +138,7 @@ impl TaskBrief {
     #[must_use]
     pub fn of(incarnation: Incarnation, status: &SinkStatus, newest: Option<&ErrorReport>) -> Self {
         let is_starting = status.phase == SinkPhase::Starting;
-        let newest = newest.filter(|_| is_starting).map(|error| error.text.as_str());
+        let newest = newest.filter(|_| is_starting).map(|error| &error.text);
         Self {
             incarnation,
             epoch: status.epoch,
@@ -144,7 +146,7 @@ impl TaskBrief {
             lag_ms: status.lag_ms,
             is_caught_up: status.caught_up,
             rows_per_s: status.rows_per_s.max(0.0) as u64,
-            error: status.reason.as_deref().or(newest).map(cut),
+            error: status.reason.as_ref().or(newest).map(|text| text.map(cut)),
             scope: status.scope.clone(),
             verify: status.verification.as_ref().map(|report| VerifyBrief {
                 differences: report.differences(),
@@ -205,8 +207,10 @@ mod tests {
             class: Disposition::Retry,
             code: ErrorCode::Unknown(1300),
             text: text.into(),
-            fix: String::new(),
+            fix: "".into(),
             faults: Vec::new(),
+            summary: None,
+            gtid: None,
             repeated: None,
         }
     }

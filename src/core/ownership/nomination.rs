@@ -15,6 +15,7 @@ use crate::core::ownership::announced_restart::AnnouncedRestart;
 use crate::core::ownership::first_sync::FirstSync;
 use crate::core::ownership::nomination_pause::NominationPause;
 use crate::core::ownership::retry::{Next, Retry, RetryStatus};
+use crate::core::redactable::Redactable;
 
 pub use crate::core::ownership::nomination_event::{NominationEffect, NominationEvent, NominationPhase};
 pub use crate::core::ownership::nomination_pause::HOLD;
@@ -298,7 +299,14 @@ impl Nomination {
         effects.push(NominationEffect::StopSink);
     }
 
-    fn ended(&mut self, disposition: Disposition, text: String, now: Duration, random: u64, effects: &mut Vec<NominationEffect>) {
+    fn ended(
+        &mut self,
+        disposition: Disposition,
+        text: Redactable,
+        now: Duration,
+        random: u64,
+        effects: &mut Vec<NominationEffect>,
+    ) {
         // After Stopping there is nothing to judge: it was told to end.
         let NominationPhase::Running { since, epoch } = std::mem::take(&mut self.phase) else {
             return;
@@ -324,12 +332,12 @@ impl Nomination {
                     effects.push(NominationEffect::CountMove(text.clone()));
                 }
             }
-            Next::Fail => return self.fail(self.retry.given_up(&text), effects),
+            Next::Fail => return self.fail(text.map(|text| self.retry.given_up(text)), effects),
         }
         effects.push(NominationEffect::PublishReason(text));
     }
 
-    fn fail(&mut self, text: String, effects: &mut Vec<NominationEffect>) {
+    fn fail(&mut self, text: Redactable, effects: &mut Vec<NominationEffect>) {
         self.is_failed = true;
         effects.push(NominationEffect::MarkFailed(text));
     }

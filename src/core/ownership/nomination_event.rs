@@ -9,6 +9,7 @@ use crate::core::ids::{Epoch, NodeId};
 use crate::core::job::policy::Policy;
 use crate::core::job::record::Claim;
 use crate::core::ownership::first_sync::FirstSync;
+use crate::core::redactable::Redactable;
 
 /// What happened.
 #[expect(clippy::large_enum_variant, reason = "events are handled one by one, never stored")]
@@ -46,9 +47,9 @@ pub enum NominationEvent {
     /// The sink flow has the fence.
     AcquireWon(Epoch),
     /// The sink flow ended without it.
-    AcquireLost(Disposition, String),
+    AcquireLost(Disposition, Redactable),
     /// The sink flow ended after it had the fence, or was told to stop.
-    TaskEnded(Disposition, String),
+    TaskEnded(Disposition, Redactable),
     /// The owner gave a direct sign: an answered ping, a heartbeat or progress on the target.
     SignOfOwner {
         /// How much longer it counts: `PROTECTION` for an owner that just answered, less for a trace of an earlier moment.
@@ -83,11 +84,11 @@ pub enum NominationEffect {
     /// Publish the own claim as released: others need not wait.
     ReleaseClaim,
     /// Count in the job's record that this peer gave the sink up, and why; only while the job limits its moves.
-    CountMove(String),
+    CountMove(Redactable),
     /// Say why the task does not run here.
-    PublishReason(String),
+    PublishReason(Redactable),
     /// Put the hold `failed` on the job with this report.
-    MarkFailed(String),
+    MarkFailed(Redactable),
 }
 
 /// Where this peer stands with the sink.

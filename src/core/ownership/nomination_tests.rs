@@ -200,7 +200,7 @@ fn a_draining_owner_gives_its_sink_up_and_does_not_take_it_back() {
     let mut peer = Peer::running(4);
     peer.at(1000, roster(None, true));
     assert_eq!(peer.did.last(), Some(&NominationEffect::StopSink));
-    peer.at(1100, NominationEvent::TaskEnded(Disposition::Retry, String::new()));
+    peer.at(1100, NominationEvent::TaskEnded(Disposition::Retry, "".into()));
     assert_eq!(peer.did.last(), Some(&NominationEffect::ReleaseClaim));
     peer.did.clear();
     assert_eq!(peer.ticks(1250, 20_000), None);

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::printable::one_line;
+use crate::core::redactable::Redactable;
 use crate::core::sql::token::Reading;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::log_details::LogAuthor;
@@ -130,27 +131,27 @@ pub enum DdlResolution {
 impl Ddl {
     /// The text for people, in one line: at most 200 characters of it.
     #[must_use]
-    pub fn excerpt(&self) -> String {
+    pub fn excerpt(&self) -> Redactable {
         let text = String::from_utf8_lossy(&self.statement[..self.statement.len().min(800)]);
         let text: String = text.chars().take(200).collect();
-        one_line(&text).into_owned()
+        Redactable::sensitive(one_line(&text))
     }
 
     /// What it does, in a few words: `ALTER TABLE shop.orders`. The beginning of its text if it is about no single table.
     #[must_use]
-    pub fn headline(&self) -> String {
+    pub fn headline(&self) -> Redactable {
         let (verb, table) = match self.steps.first() {
             Some(DdlStep::Execute { table }) => ("ALTER TABLE", table),
             Some(DdlStep::Drop { table }) => ("DROP TABLE", table),
             Some(DdlStep::Truncate { table }) => ("TRUNCATE", table),
-            _ => return self.excerpt().chars().take(60).collect(),
+            _ => return self.excerpt().map(|text| text.chars().take(60).collect()),
         };
         let verb = match self.kind {
             DdlKind::CreateIndex => "CREATE INDEX ON",
             DdlKind::DropIndex => "DROP INDEX ON",
             _ => verb,
         };
-        format!("{verb} {table}")
+        format!("{verb} {table}").into()
     }
 
     /// Returns the name and the text of the table that a job with a loop guard made with this statement; `None` for any other statement.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
 use crate::core::verify::report::VerifyReport;
 
@@ -41,7 +42,7 @@ pub struct ContinuousReport {
     pub last_pass: Option<PassResult>,
     /// Why it does not get on. `None` if it does.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
+    pub reason: Option<Redactable>,
 }
 
 /// Changed rows since the job's sink started on its peer.
@@ -59,7 +60,7 @@ pub struct ChangedRows {
     pub compared_at: Option<String>,
     /// The last row that differs, as `peer verify` names it. `None` if none does.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_difference: Option<String>,
+    pub last_difference: Option<Redactable>,
 }
 
 /// A comparison of all rows that runs.
@@ -95,7 +96,7 @@ pub struct PassResult {
     pub failed_tables: u64,
     /// The first of them, and why it failed. `None` if none did.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub failure: Option<String>,
+    pub failure: Option<Redactable>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the form that serde asks for")]
@@ -110,7 +111,7 @@ impl PassResult {
         let mut failed = pass
             .tables
             .iter()
-            .filter_map(|table| Some(format!("{}: {}", table.source, table.failure.as_ref()?)))
+            .filter_map(|table| Some(table.failure.as_ref()?.map(|failure| format!("{}: {failure}", table.source))))
             .peekable();
         Self {
             ended_at,
@@ -141,7 +142,10 @@ impl KnownResults {
             ..last
         });
         report.changed.differences = self.differing.len() as u64;
-        report.changed.last_difference = self.differing.last().map(|(table, key)| format!("{table}, row key {key}"));
+        report.changed.last_difference = self
+            .differing
+            .last()
+            .map(|(table, key)| redactable!("{table}, row key {}", Redactable::sensitive(key)));
     }
 }
 
@@ -178,7 +182,7 @@ mod tests {
         let table = |source: &str, failure: Option<&str>| TableResult {
             source: source.into(),
             rows: 10,
-            failure: failure.map(str::to_owned),
+            failure: failure.map(Redactable::from),
             ..TableResult::default()
         };
         let pass = VerifyReport {
@@ -208,6 +212,9 @@ mod tests {
         known.tell(&mut report, 8_500);
         assert_eq!(report.differences(), 4);
         assert_eq!(report.last_pass.map(|last| last.age_s), Some(7));
-        assert_eq!(report.changed.last_difference.as_deref(), Some("s.a, row key id=1"));
+        assert_eq!(
+            report.changed.last_difference.as_ref().map(Redactable::reveal),
+            Some("s.a, row key id=1")
+        );
     }
 }

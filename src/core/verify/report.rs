@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
 use crate::core::table::schema::TableName;
 use crate::core::verify::suspects::DifferenceKind;
@@ -69,7 +70,7 @@ pub struct VerifyReport {
     /// It came to its end.
     pub is_done: bool,
     /// Why it ended early. `None` if it did not.
-    pub reason: Option<String>,
+    pub reason: Option<Redactable>,
     /// It ended because the job's sink was no longer on that peer: asked for again, it goes on.
     pub has_lost_sink: bool,
     /// The tables, in their order.
@@ -107,7 +108,7 @@ pub struct TableResult {
     /// Why its rows need not be equal, so that they are not compared. `None` if they must be.
     pub left_out: Option<String>,
     /// Why its comparison ended early. `None` if it did not.
-    pub failure: Option<String>,
+    pub failure: Option<Redactable>,
     /// Where the comparison goes on after an interruption. `None` if at the first row.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<Key>,

@@ -14,12 +14,14 @@ use tokio_util::sync::CancellationToken;
 use crate::core::apply::commit_sizes::CommitSizes;
 use crate::core::apply::group::{Group, GroupTables};
 use crate::core::apply::row_by_row::RowByRowLog;
+use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Epoch, NodeId, Seq};
 use crate::core::job::status::{
     Activity, CopyHeld, Durable, LargeTransaction, LockWait, PreparedStatus, PreparedWait, SinkPhase, SinkStatus, TableProgress,
 };
 use crate::core::link::recent_rate::RecentRate;
 use crate::core::link::wait_clock::WaitClock;
+use crate::core::redactable::Redactable;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::lag::LagClock;
@@ -72,7 +74,7 @@ struct State {
     commits: CommitSizes,
     row_by_row: RowByRowLog,
     /// Work that is known to take long, and since when.
-    work: Option<(String, Duration)>,
+    work: Option<(Activity, Duration)>,
     /// Since when something that was received waits for its commit; `None` if nothing does. A stream that begins anew does not end the wait.
     waits_since: Option<Duration>,
     lock_wait: Option<LockWait>,
@@ -131,10 +133,11 @@ impl SinkMeter {
         self.lock().status.source = Some(source);
     }
 
-    /// Records why nothing can flow now. The next heartbeat of the source clears it.
-    pub fn stuck(&self, source: Option<NodeId>, reason: String) {
+    /// Records why nothing can flow now, with the code of the error if there is one. The next heartbeat of the source clears it.
+    pub fn stuck(&self, source: Option<NodeId>, reason: Redactable, code: Option<ErrorCode>) {
         let mut state = self.lock();
         state.status.source = source;
+        state.status.reason_code = code;
         state.status.reason = Some(reason);
         state.status.has_recovered = false;
     }
@@ -169,7 +172,7 @@ impl SinkMeter {
         let state = &mut *self.lock();
         state.last_heartbeat = Some(now);
         state.source_now_us = source_now_us;
-        state.status.reason = None;
+        (state.status.reason, state.status.reason_code) = (None, None);
         state.status.read = executed.to_string();
         state.lag.heartbeat(executed, source_now_us, &state.applied, now);
     }
@@ -187,8 +190,17 @@ impl SinkMeter {
         state.waits_since = state.waits_since.map(|_| now);
     }
 
-    /// Records the start or progress of slow work on the target, such as a schema change; `None` if that work has ended.
+    /// Records the start or progress of slow work on the target, such as creating tables; `None` if that work or a statement has ended.
     pub fn works_on(&self, what: Option<String>) {
+        self.announce(what.map(|what| Activity::new(what.into(), false)));
+    }
+
+    /// Records the start of a schema change on the target.
+    pub fn runs_statement(&self, statement: Redactable) {
+        self.announce(Some(Activity::new(statement, true)));
+    }
+
+    fn announce(&self, what: Option<Activity>) {
         let now = self.now();
         let state = &mut *self.lock();
         let since = state.work.as_ref().map_or(now, |(_, since)| *since);
@@ -433,12 +445,12 @@ impl State {
     fn activity(&self, now: Duration) -> Option<Activity> {
         let is_late = |since: &Duration| self.lag.is_waiting() && now.saturating_sub(*since) >= BUSY_AFTER;
         let (what, since) = match &self.work {
-            Some((what, since)) => (what.as_str(), *since),
-            None => ("writing rows", self.waits_since.filter(is_late)?),
+            Some((what, since)) => (what.clone(), *since),
+            None => (Activity::new("writing rows".into(), false), self.waits_since.filter(is_late)?),
         };
         Some(Activity {
-            what: what.to_owned(),
             for_ms: as_ms(now.saturating_sub(since)),
+            ..what
         })
     }
 
@@ -681,16 +693,13 @@ mod tests {
         meter.lock_wait(Some(wait.clone()));
         let busy = meter.status();
         let work = busy.work.expect("a change waits");
-        assert_eq!(
-            (work.what.as_str(), work.for_ms, busy.lock_wait),
-            ("writing rows", 4000, Some(wait))
-        );
+        assert_eq!((&*work.what, work.for_ms, busy.lock_wait), ("writing rows", 4000, Some(wait)));
         commit(&meter, 6, 1);
         assert_eq!((meter.status().work, meter.status().lock_wait), (None, None));
-        meter.works_on(Some("ALTER TABLE shop.orders".into()));
+        meter.runs_statement("ALTER TABLE shop.orders".into());
         tokio::time::advance(Duration::from_secs(38)).await;
         let work = meter.status().work.expect("a schema change runs");
-        assert_eq!((work.what.as_str(), work.for_ms), ("ALTER TABLE shop.orders", 38_000));
+        assert_eq!((&*work.what, work.for_ms), ("ALTER TABLE shop.orders", 38_000));
         meter.works_on(None);
         assert_eq!(meter.status().work, None);
     }
@@ -707,7 +716,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_job_without_a_source_says_why_until_one_sends_a_heartbeat() {
         let meter = SinkMeter::default();
-        meter.stuck(None, "no peer may run the source task".into());
+        meter.stuck(None, "no peer may run the source task".into(), None);
         assert_eq!(meter.status().reason.as_deref(), Some("no peer may run the source task"));
         meter.source(NodeId("a".into()));
         assert!(meter.status().reason.is_some(), "to be asked is not to serve");

@@ -24,6 +24,7 @@ use crate::core::job::status::SinkStatus;
 use crate::core::ownership::crash_backoff::hold_after;
 use crate::core::ownership::fence::{AcquireRequest, LostFence};
 use crate::core::ownership::nomination::PROTECTION;
+use crate::core::redactable::redactable;
 use crate::flow::byte_channel::ChannelClosed;
 use crate::flow::error::FlowError;
 use crate::flow::patterns::compile_patterns;
@@ -265,7 +266,11 @@ async fn own<S: Sink>(
             Disposition::Superseded => sink.close().await,
             Disposition::Retry if matches!(error, FlowError::Database(_)) && idle < ACQUIRES_IDLE_MAX => {
                 warn!(job = %args.job, epoch = epoch.0, %error, "target failed, taking it over again");
-                meter.stuck(None, format!("the target failed: {error}"));
+                meter.stuck(
+                    None,
+                    redactable!("the target failed: {}", error.message()),
+                    Some(error.code()),
+                );
                 sink.close().await;
                 tokio::select! {
                     () = stop.cancelled() => return Ok(()),
@@ -284,7 +289,7 @@ async fn hold(args: &SinkArgs, deaths: u32, time: Duration, meter: &SinkMeter, s
     warn!(job = %args.job, deaths, hold = ?time, "job held: peers ended right after they took it, one after the other");
     let until = Instant::now() + time;
     while Instant::now() < until && !stop.is_cancelled() {
-        meter.stuck(None, held("sink task", deaths, until - Instant::now(), args));
+        meter.stuck(None, held("sink task", deaths, until - Instant::now(), args).into(), None);
         tokio::select! {
             () = stop.cancelled() => {}
             () = tokio::time::sleep(CHOICE_PAUSE) => {}
@@ -337,7 +342,7 @@ async fn follow_sources<S: Sink>(
         let peer = match choice.choose(&args.choose_source) {
             Ok(peer) => peer,
             Err(reason) => {
-                meter.stuck(None, reason);
+                meter.stuck(None, reason.into(), None);
                 reachability.nobody();
                 reachability.relocate(&args.better_placed).await?;
                 rest(sink, meter, CHOICE_PAUSE, stop).await?;
@@ -345,7 +350,7 @@ async fn follow_sources<S: Sink>(
             }
         };
         if let Some((deaths, left)) = choice.held() {
-            meter.stuck(None, held("source task", deaths, left, args));
+            meter.stuck(None, held("source task", deaths, left, args).into(), None);
             rest(sink, meter, CHOICE_PAUSE, stop).await?;
             continue;
         }
@@ -390,8 +395,10 @@ async fn follow_sources<S: Sink>(
             return Err(error);
         }
         warn!(job = %args.job, peer = %peer.name, %error, "source failed, choosing again");
-        let reason = format!("the source on {} failed: {error}", peer.name);
-        meter.stuck(Some(peer.id.clone()), reason);
+        let reason = error
+            .message()
+            .map(|error| format!("the source on {} failed: {error}", peer.name));
+        meter.stuck(Some(peer.id.clone()), reason, Some(error.code()));
         choice.failed(&peer, &error, sink.progress().seq != before);
         reachability.failed(&error);
         send(args, SinkEvent::SourceFailed { node: peer.id, error }).await?;

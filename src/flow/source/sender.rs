@@ -64,7 +64,7 @@ impl Outgoing {
         match self {
             Self::Item(item) => item_bytes(item),
             Self::Prepared(_) => 512,
-            Self::Failed(report) => 64 + report.text.len() + report.fix.len(),
+            Self::Failed(report) => 64 + report.text.reveal().len() + report.fix.reveal().len(),
         }
     }
 }

@@ -6,35 +6,37 @@ use krafka::KrafkaError;
 use krafka::error::ErrorCode;
 use thiserror::Error;
 
+use crate::core::redactable::{Redactable, redactable};
+
 /// Why a call to Kafka failed. Each text says what was tried and what was answered.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum ClientError {
     /// No broker answered. The caller may try again later.
     /// A listener that differs from the settings in whether it uses TLS or a login hangs up, which looks the same.
     #[error("{0}")]
-    Unreachable(String),
+    Unreachable(Redactable),
     /// The broker refused the user, the password or the SASL mechanism.
     #[error("{0}")]
-    LoginRefused(String),
+    LoginRefused(Redactable),
     /// The TLS handshake failed, or the CA cannot be read.
     #[error("{0}")]
-    Tls(String),
+    Tls(Redactable),
     /// The user lacks an ACL.
     #[error("{0}")]
-    Denied(String),
+    Denied(Redactable),
     /// Another producer has the transactional id, or the broker ended the transaction for its age.
     /// The caller must read who the owner is before it makes a new producer.
     #[error("{0}")]
-    Fenced(String),
+    Fenced(Redactable),
     /// The record or setting is not acceptable, and a retry would be refused too.
     #[error("{0}")]
-    Refused(String),
+    Refused(Redactable),
     /// The call may or may not have had its effect. The caller takes over again and reads what was committed.
     #[error("{0}")]
-    Uncertain(String),
+    Uncertain(Redactable),
 }
 
-type Variant = fn(String) -> ClientError;
+type Variant = fn(Redactable) -> ClientError;
 
 /// The answers of a broker that leave no doubt.
 const DEFINITE_CODES: &[(ErrorCode, Variant)] = &[
@@ -65,7 +67,19 @@ const DEFINITE_CODES: &[(ErrorCode, Variant)] = &[
 impl ClientError {
     /// Sorts an error of the library. `action` completes the sentence "cannot …".
     pub(super) fn new(action: &str, error: &KrafkaError) -> Self {
-        variant_of(error)(format!("cannot {action}: {error}"))
+        variant_of(error)(redactable!("cannot {action}: {}", message_of(error)))
+    }
+
+    #[must_use]
+    pub fn message(&self) -> &Redactable {
+        let (Self::Unreachable(text)
+        | Self::LoginRefused(text)
+        | Self::Tls(text)
+        | Self::Denied(text)
+        | Self::Fenced(text)
+        | Self::Refused(text)
+        | Self::Uncertain(text)) = self;
+        text
     }
 
     /// Sorts an error inside a transaction, where a request without an answer may still have arrived.
@@ -74,6 +88,18 @@ impl ClientError {
             Self::Unreachable(text) => Self::Uncertain(text),
             other => other,
         }
+    }
+}
+
+/// A broker may quote a record that it rejects. Failures to connect or log in come before any record is sent.
+fn message_of(error: &KrafkaError) -> Redactable {
+    let text = error.to_string();
+    match error {
+        KrafkaError::Network(_) | KrafkaError::Timeout { .. } | KrafkaError::Auth { .. } | KrafkaError::Config { .. } => {
+            text.into()
+        }
+        KrafkaError::Broker { code, .. } => Redactable::new(format!("broker error {code:?}: [redacted]"), text),
+        _ => Redactable::sensitive(text),
     }
 }
 
@@ -110,6 +136,13 @@ mod tests {
     fn a_failed_batch_is_sorted_by_its_code_and_not_by_its_topic() {
         let error = KrafkaError::transaction_abortable("produce to ProducerFenced-0 failed with MessageTooLarge");
         assert!(matches!(ClientError::new("write", &error), ClientError::Refused(_)));
+    }
+
+    #[test]
+    fn a_message_of_the_broker_is_redacted_and_its_code_is_not() {
+        let error = ClientError::new("write", &KrafkaError::broker(ErrorCode::InvalidRecord, "bad key 7654321"));
+        assert_eq!(error.to_string(), "cannot write: broker error InvalidRecord: [redacted]");
+        assert!(error.message().reveal().contains("7654321"));
     }
 
     #[test]

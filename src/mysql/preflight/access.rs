@@ -7,6 +7,7 @@ use crate::core::check::report::NotReached;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, Secret};
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
@@ -32,7 +33,7 @@ pub(in crate::mysql) async fn enter(endpoint: &DatabaseSpec, side: &str, finding
         }
         Err(error) => {
             let expected = format!("a login as `{}`", endpoint.user);
-            let (found, fix) = (error.to_string(), error.fix());
+            let (found, fix) = (error.message(), error.fix());
             findings.push(Finding::bad(
                 Severity::Fail,
                 ErrorCode::DatabaseLogin,
@@ -283,10 +284,10 @@ pub(in crate::mysql) fn grant(privileges: &str, on: &str, grants: &Grants) -> St
 }
 
 /// A statement that the server refused, as a finding.
-pub(in crate::mysql) fn refused(id: ErrorCode, object: &str, error: &Error, fix: &str) -> Finding {
+pub(in crate::mysql) fn refused(id: ErrorCode, object: &str, error: &Error, fix: impl Into<Redactable>) -> Finding {
     let (found, expected) = match error {
         Error::Unsuitable { found, expected, .. } => (found.clone(), expected.clone()),
-        other => (other.to_string(), "an answer".to_owned()),
+        other => (other.message(), "an answer".to_owned()),
     };
     Finding::bad(Severity::Fail, id, object, found, expected, fix)
 }
@@ -298,7 +299,7 @@ pub(super) fn settle((id, object): CheckName, outcome: Result<Vec<Finding>, Erro
             Severity::Warn,
             id,
             object,
-            format!("it could not be looked at: {error}"),
+            redactable!("it could not be looked at: {}", error.message()),
             "a look at it",
             error.fix(),
         )]),

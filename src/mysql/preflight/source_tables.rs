@@ -12,6 +12,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::nearest_name::nearest;
+use crate::core::redactable::redactable;
 use crate::core::row::cascade::beyond_the_server;
 use crate::core::scope::selection::Chosen;
 use crate::core::scope::table_map::map_of;
@@ -93,7 +94,7 @@ pub(super) async fn check(
     }
     for error in cascades::unfit(session, &schemas, |name| tables.chosen.contains(name)).await? {
         let object = format!("table {} of the source", error.fault().object);
-        findings.push(refused(ErrorCode::SourceTable, &object, &error, &error.fix()));
+        findings.push(refused(ErrorCode::SourceTable, &object, &error, error.fix()));
     }
     tables.deep_cascade = beyond_the_server(&schemas).map(|table| table.on_target().name.clone());
     schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
@@ -151,12 +152,12 @@ async fn check_table(
             let mut fix = error.fix();
             // A table one may not read looks like one that is not there.
             if !grants.has_on_table("SELECT", name) {
-                fix = format!("correct its name in the job, or {right}");
+                fix = redactable!("correct its name in the job, or {right}");
             }
             if let Some(meant) = meant(session, name).await? {
-                fix = format!("did you mean {meant}? Else {fix}");
+                fix = redactable!("did you mean {meant}? Else {}", fix);
             }
-            findings.push(refused(ErrorCode::SourceTable, &object, &error, &fix));
+            findings.push(refused(ErrorCode::SourceTable, &object, &error, fix));
             return Ok(None);
         }
         Err(error) => return Err(error),

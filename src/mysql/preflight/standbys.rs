@@ -9,6 +9,7 @@ use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, SinkSpec};
 use crate::core::placement::reach::address;
+use crate::core::redactable::Redactable;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::settings;
@@ -20,7 +21,7 @@ use crate::mysql::source::session;
 const INSPECTION_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// What is wrong with a standby, and its fix.
-type Obstacle = (String, String);
+type Obstacle = (Redactable, Redactable);
 
 /// Returns a finding for each server but `chosen`, to which `primary` is connected.
 pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &DatabaseSpec) -> Vec<Finding> {
@@ -64,7 +65,7 @@ async fn inspect(server: &DatabaseSpec, sink: &SinkSpec) -> Result<GtidSet, Obst
     let executed = heartbeat::read(&mut session).await.map_err(obstacle)?.executed;
     session.close().await;
     match findings.into_iter().find(|finding| finding.severity == Severity::Fail) {
-        Some(failed) => Err((format!("{}: {}", failed.object, failed.found), failed.fix)),
+        Some(failed) => Err((failed.found.map(|found| format!("{}: {found}", failed.object)), failed.fix)),
         None if logs_updates => Ok(executed),
         None => Err((
             "it does not log what it replicates".into(),
@@ -81,11 +82,11 @@ async fn compare(primary: &mut Session, standby: &GtidSet) -> Result<(), Obstacl
     }
     let fix = "look at them with mysqlbinlog: after a failover the job applies them too";
     Err((
-        format!("errant transactions, which {} does not have: {errant}", primary.address()),
+        format!("errant transactions, which {} does not have: {errant}", primary.address()).into(),
         fix.into(),
     ))
 }
 
 fn obstacle(error: Error) -> Obstacle {
-    (error.to_string(), error.fix())
+    (error.message(), error.fix())
 }

@@ -19,6 +19,7 @@ use crate::core::ddl::policy::DdlAction;
 use crate::core::ids::Seq;
 use crate::core::job::skip::ddl_without_effect;
 use crate::core::job::status::LargeTransaction;
+use crate::core::redactable::redactable;
 use crate::core::row::row_counter;
 use crate::core::scope::wanted::Wanted;
 use crate::core::stream::gtid_set::GtidSet;
@@ -609,16 +610,16 @@ impl<'a> Applier<'a> {
         };
         let outcome = self.run_schema_change(ddl, Some(self.job.restarts)).await;
         match outcome.as_ref().err().and_then(FlowError::database_error) {
-            Some(Error::DdlWaits { .. }) => Err(refused(reason).into()),
+            Some(Error::DdlWaits { .. }) => Err(refused(reason.into()).into()),
             Some(Error::DdlFailed { reason: answer, .. }) => {
-                Err(refused(format!("{reason}, and the target answers {answer}")).into())
+                Err(refused(redactable!("{reason}, and the target answers {}", answer)).into())
             }
             _ => outcome,
         }
     }
 
     async fn run_schema_change(&mut self, ddl: &Ddl, asks: Option<u64>) -> Result<Seq, FlowError> {
-        self.report.meter().works_on(Some(ddl.headline()));
+        self.report.meter().runs_statement(ddl.headline());
         let mut run = DdlRun::begin(ddl, asks, &self.wanted(), self.target.writer()).await?;
         self.beside(run.predict()).await??;
         run.record_intent(self.target.writer()).await?;

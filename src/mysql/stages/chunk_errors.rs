@@ -35,7 +35,8 @@ fn too_large(table: &TableSchema) -> Error {
         found: format!(
             "a table without a key and with more than {} MiB of rows",
             KEYLESS_READ_MAX >> 20
-        ),
+        )
+        .into(),
         expected: "a primary key, or a unique key of NOT NULL columns".into(),
         fix: add_key(&table.name, &table.columns),
     }
@@ -45,7 +46,7 @@ fn too_large(table: &TableSchema) -> Error {
 fn always_changed(table: &TableSchema) -> Error {
     Error::Unsuitable {
         object: table.name.to_string(),
-        found: format!("a table without a key that was changed during each of {RETRIES_MAX} reads"),
+        found: format!("a table without a key that was changed during each of {RETRIES_MAX} reads").into(),
         expected: "a primary key, a unique key of NOT NULL columns, or a moment without writes".into(),
         fix: format!(
             "{}, or stop its writers until it is copied",
@@ -58,7 +59,7 @@ fn always_changed(table: &TableSchema) -> Error {
 fn always_invalid(table: &TableSchema) -> Error {
     Error::Unsuitable {
         object: table.name.to_string(),
-        found: format!("rows that were changed during each of {RETRIES_MAX} reads, in images without all columns"),
+        found: format!("rows that were changed during each of {RETRIES_MAX} reads, in images without all columns").into(),
         expected: "whole row images while a table is copied that is written this often".into(),
         fix: "set binlog_row_value_options = '' and binlog_row_image = FULL on the source until the table is copied".into(),
     }
@@ -68,7 +69,8 @@ fn always_invalid(table: &TableSchema) -> Error {
 fn always_cascaded(table: &TableSchema) -> Error {
     Error::Unsuitable {
         object: table.name.to_string(),
-        found: format!("foreign keys that changed rows during each of {RETRIES_MAX} reads, which this server does not log"),
+        found: format!("foreign keys that changed rows during each of {RETRIES_MAX} reads, which this server does not log")
+            .into(),
         expected: "a moment in which no row that this table refers to is deleted or renumbered".into(),
         fix: "stop those writers until the table is copied, or start from a backup by `start` with its GTID set".into(),
     }

@@ -4,6 +4,7 @@
 //! statement: everything it has executed by then is noted, and the next stream applies none of those transactions to the table.
 
 use crate::core::job::spec::JobSpec;
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
@@ -93,7 +94,7 @@ async fn look_up(session: &mut Session, spec: &JobSpec, name: &TableName) -> Res
 }
 
 /// A table that cannot be replicated stops the job with the statement that brought it.
-fn refused(error: Error, gtid: &str, statement: &str) -> Error {
+fn refused(error: Error, gtid: &str, statement: &Redactable) -> Error {
     match error {
         Error::Unsuitable {
             object,
@@ -102,7 +103,7 @@ fn refused(error: Error, gtid: &str, statement: &str) -> Error {
             fix,
         } => Error::NotReplicable {
             gtid: gtid.to_owned(),
-            found: format!("`{statement}`, which brings {object} into the job with {found}"),
+            found: redactable!("`{}`, which brings {object} into the job with {}", statement, found),
             expected,
             fix,
         },

@@ -170,7 +170,7 @@ fn not_projected(table: &Mapped, error: ProjectionError, gtid: &Gtid) -> Error {
         ProjectionError::Row(error) => bad_row(table, &error),
         error @ (ProjectionError::Lacks { .. } | ProjectionError::Enters) => Error::NotReplicable {
             gtid: gtid.to_string(),
-            found: format!("{}: {error}", table.name),
+            found: format!("{}: {error}", table.name).into(),
             expected: "all columns of a table with a filter".into(),
             fix: "set binlog_row_image = FULL and binlog_row_value_options = '' on the source for all sessions, then copy the tables \
                   again with a new job; or take `where` out of the job"
@@ -178,7 +178,7 @@ fn not_projected(table: &Mapped, error: ProjectionError, gtid: &Gtid) -> Error {
         },
         error @ ProjectionError::Cascades => Error::NotReplicable {
             gtid: gtid.to_string(),
-            found: format!("{}: {error}", table.name),
+            found: format!("{}: {error}", table.name).into(),
             expected: "a table that is carried as it is, as all that refer to it".into(),
             fix: "take `where`, `columns`, `to`, `merge` and `filter.skip` off the tables with this foreign key and copy them with a new job"
                 .into(),

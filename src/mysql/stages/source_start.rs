@@ -128,7 +128,7 @@ pub(crate) async fn check_circular(
                 object: finding.object,
                 found: finding.found,
                 expected: finding.expected,
-                fix: finding.fix,
+                fix: finding.fix.to_string(),
             });
         }
         sleep(CHECK_EVERY).await;
@@ -268,7 +268,8 @@ async fn given(session: &mut Session, set: GtidSet) -> Result<GtidSet, Error> {
             found: format!(
                 "{} transactions that this server has not executed: {missing}",
                 missing.count()
-            ),
+            )
+            .into(),
             expected: "a part of what it has executed: the others would be skipped when they come".into(),
             fix: "take the set from SELECT @@GLOBAL.gtid_executed of this server, at the time the target was made".into(),
         });
@@ -349,7 +350,8 @@ async fn check_history(session: &mut Session, progress: &Progress, may_fail_over
                     "server {} without {} transactions the target has: {missing}",
                     session.server_uuid(),
                     missing.count()
-                ),
+                )
+                .into(),
                 expected: "every transaction that was applied to the target".into(),
                 fix: format!(
                     "going on would lose {} transactions: point the endpoint at a server that has them, or copy again",
@@ -384,7 +386,7 @@ async fn check_purged(session: &mut Session, applied: &GtidSet) -> Result<(), Er
     }
     Err(Error::Unsuitable {
         object: session.address().to_owned(),
-        found: format!("the binlog of {} transactions is purged: {purged}", purged.count()),
+        found: format!("the binlog of {} transactions is purged: {purged}", purged.count()).into(),
         expected: "the binlog of every transaction that is not on the target".into(),
         fix: "copy again with a new job; raise binlog_expire_logs_seconds above the longest pause of the job".into(),
     })

@@ -18,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::disposition::Disposition;
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::row::change::{Key, Row};
 use crate::core::row::key::key_of;
 use crate::core::row::layout::RowLayout;
@@ -183,9 +184,9 @@ pub(crate) async fn run(args: VerifyArgs) -> Result<(), FlowError> {
             Err(error) if error.disposition() == Disposition::Fatal => {
                 let failure = match error.database_error().and_then(Error::server_code) {
                     Some(code) if DEFINITION_GONE.contains(&code) => {
-                        format!("it was altered or dropped meanwhile, compare it again ({error})")
+                        redactable!("it was altered or dropped meanwhile, compare it again ({})", error.message())
                     }
-                    _ => error.to_string(),
+                    _ => error.message(),
                 };
                 comparison.note(|result| result.failure = Some(failure));
             }
@@ -539,7 +540,7 @@ impl<'a> TableComparison<'a> {
             let target = self.target.digester().answer(&question).await?;
             let source = match self.ask(question).await {
                 Err(error) if error.disposition() == Disposition::Fatal => {
-                    rows.push(Err(Unsettled::Unreadable(error.to_string())));
+                    rows.push(Err(Unsettled::Unreadable(error.message().reveal().to_owned())));
                     continue;
                 }
                 answer => answer?,
@@ -588,7 +589,7 @@ impl<'a> TableComparison<'a> {
                 // Too large for a message, for example: the others can be had.
                 Err(error) if error.disposition() == Disposition::Fatal => {
                     if some.len() == 1 {
-                        found[some.start] = Err(error.to_string());
+                        found[some.start] = Err(error.message().reveal().to_owned());
                     } else {
                         let middle = some.start + some.len() / 2;
                         open.extend([middle..some.end, some.start..middle]);
@@ -689,7 +690,7 @@ impl<'a> TableComparison<'a> {
         Box::pin(async move {
             asking.await.unwrap_or_else(|error| {
                 Err(FlowError::Died {
-                    reason: error.to_string(),
+                    reason: Redactable::sensitive(error.to_string()),
                 })
             })
         })

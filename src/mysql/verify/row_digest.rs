@@ -156,7 +156,7 @@ impl RowDigester {
             if rows.len() > GROUPS_MAX {
                 return Err(Error::Unsuitable {
                     object: format!("table {}", self.table.name),
-                    found: format!("no key, and more than {GROUPS_MAX} rows that differ from each other"),
+                    found: format!("no key, and more than {GROUPS_MAX} rows that differ from each other").into(),
                     expected: "a key, by which rows that differ are found".into(),
                     fix: "the table is known to differ; give it a primary key to learn where".into(),
                 });
@@ -215,7 +215,7 @@ impl RowDigester {
         let Some(rows) = rows.filter(|rows| bytes(rows) <= CONTENT_BYTES_MAX) else {
             return Err(Error::Unsuitable {
                 object: format!("a row of table {}", table.name),
-                found: format!("more than {CONTENT_BYTES_MAX} bytes"),
+                found: format!("more than {CONTENT_BYTES_MAX} bytes").into(),
                 expected: "a row that fits a message between two peers".into(),
                 fix: "write it on the target by hand".into(),
             });

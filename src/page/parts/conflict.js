@@ -14,7 +14,7 @@ export function conflictBox(job, page) {
   if (!mayOperate(page)) return html`<p class="quiet">${say('conflict.hidden')}</p>`;
   const { data, error } = page.queries.read(`jobs/${job.name}/conflicts`, FRESH_MS);
   // The answer may be older than the conflict at which the job stands now.
-  const conflict = data?.conflicts.find(({ decision, gtid }) => decision === 'paused' && job.cause.text.includes(gtid));
+  const conflict = data?.conflicts.find(({ decision, gtid }) => decision === 'paused' && gtid === (job.cause.gtid ?? ''));
   if (!conflict) return failure(error);
   const subject = { ...conflict, operation: conflict.operation.toUpperCase() };
   return html`<section class="conflict-box">

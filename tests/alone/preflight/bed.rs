@@ -219,7 +219,7 @@ impl Bed {
         let is_it = |finding: &&Finding| {
             finding.id == seed.id
                 && finding.severity == seed.severity
-                && (finding.found.contains(&says) || finding.object.contains(&says))
+                && (finding.found.reveal().contains(&says) || finding.object.contains(&says))
         };
         let Some(found) = findings.iter().find(is_it) else {
             let of_id: Vec<&Finding> = findings.iter().filter(|finding| finding.id == seed.id).collect();
@@ -229,7 +229,7 @@ impl Bed {
             return Err(format!("without what is expected or a fix: {found:?}"));
         }
         if seed.is_mended {
-            let fix: Vec<String> = statements(&found.fix).into_iter().map(str::to_owned).collect();
+            let fix: Vec<String> = statements(found.fix.reveal()).into_iter().map(str::to_owned).collect();
             self.run(seed.mended_on, &fix).await?;
             let findings = self.check(seed).await;
             if let Some(still) = findings

@@ -127,7 +127,7 @@ async fn a_server_that_is_not_supported_is_told_by_its_version_and_nothing_else(
             assert_eq!(
                 (
                     bad[0].id.to_string().as_str(),
-                    bad[0].found.as_str(),
+                    bad[0].found.reveal(),
                     bad[0].expected.as_str()
                 ),
                 ("PEER1352", version, "MySQL 8.0 or later")

@@ -180,9 +180,11 @@ fn orders() -> StatusView {
         at: "2026-01-02T03:04:05Z".to_owned(),
         class: Disposition::Retry,
         code: ErrorCode::DatabaseUnreachable,
-        text: "the target did not answer within 5 s, and this sentence is long enough to need a second line".to_owned(),
-        fix: "start it".to_owned(),
+        text: "the target did not answer within 5 s, and this sentence is long enough to need a second line".into(),
+        fix: "start it".into(),
         faults: Vec::new(),
+        summary: None,
+        gtid: None,
         repeated: None,
     });
     view.placement.push(PlacementView {

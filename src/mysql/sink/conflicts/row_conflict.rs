@@ -12,6 +12,7 @@ use crate::core::apply::concurrent::{KeyChange, Resolution};
 use crate::core::apply::conflict::{ConflictKind, ConflictPolicy, OnConflict, RowCheck, RowDisplay, SourceChange};
 use crate::core::apply::group::GroupTables;
 use crate::core::apply::net_effect::NetEffect;
+use crate::core::redactable::Redactable;
 use crate::core::row::change::{Change, Row};
 use crate::core::table::schema::{SchemaId, TableName};
 use crate::mysql::error::{Error, MismatchedRow};
@@ -50,8 +51,8 @@ impl RowConflict {
             table: self.table.to_string(),
             kind: self.kind,
             operation: self.incoming.operation.clone(),
-            key: self.key.clone(),
-            condition: self.condition.clone(),
+            key: Redactable::sensitive(&self.key),
+            condition: Redactable::sensitive(&self.condition),
         };
         Error::RowMismatch {
             row: Box::new(row),

@@ -10,6 +10,7 @@ use crate::core::table::foreign_index::{dispensable, made_for_keys, remade, rena
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::server_message;
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::ddl_session;
 
@@ -27,8 +28,7 @@ pub(crate) async fn make_way(session: &mut Session, table: &TableName, error: &E
     let Error::Server { code, message, .. } = error else {
         return Ok(false);
     };
-    // `Can't DROP 'name'; check …`, `Key 'name' doesn't exist …`.
-    let Some((name, _)) = message.split_once(" '").and_then(|(_, rest)| rest.split_once('\'')) else {
+    let Some(name) = server_message::index_name(message.reveal()) else {
         return Ok(false);
     };
     if *code != DUPLICATE_NAME && !NO_INDEX.contains(code) {

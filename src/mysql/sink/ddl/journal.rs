@@ -6,6 +6,7 @@
 
 use crate::core::ddl::takeover::Attempt;
 use crate::core::ids::{JobId, Seq};
+use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::stream::schema_change::Ddl;
@@ -28,7 +29,7 @@ pub(crate) struct Intent {
     /// Its transaction.
     pub gtid: String,
     /// Its statement, for people.
-    pub statement: String,
+    pub statement: Redactable,
     /// How far it came.
     pub attempt: Attempt,
 }
@@ -44,7 +45,7 @@ pub(crate) async fn pending(session: &mut Session, meta: &Meta, job: &JobId) -> 
     Ok(row.map(|(seq, gtid, statement, before, after)| Intent {
         seq: Seq(seq),
         gtid,
-        statement,
+        statement: Redactable::sensitive(statement),
         attempt: attempt(before, after),
     }))
 }

@@ -6,6 +6,7 @@
 
 use crate::core::ddl::rewrite::{self, ColumnChanges};
 use crate::core::fault::Fault;
+use crate::core::redactable::redactable;
 use crate::core::scope::table_map::map_without;
 use crate::core::scope::wanted::Wanted;
 use crate::core::stream::schema_change::{Ddl, DdlSession, DdlStep};
@@ -370,7 +371,7 @@ fn plain_reading(source: &DdlSession) -> DdlSession {
 fn refused(ddl: &Ddl, found: String, expected: &str) -> Error {
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
-        found: format!("`{}`: {found}", ddl.excerpt()),
+        found: redactable!("`{}`: {found}", ddl.excerpt()),
         expected: expected.into(),
         fix: "purge the job, correct its [[tables]] and submit it again: the table is copied anew".into(),
     }

@@ -12,6 +12,7 @@ use tracing::{info, warn};
 
 use crate::core::copy::late_index::late;
 use crate::core::disposition::Disposition;
+use crate::core::redactable::redactable;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::definition::plain_indexes;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -222,7 +223,7 @@ fn explained(error: Error, table: &TableName, sql: String) -> Error {
     }
     Error::Unsuitable {
         object: format!("table {table} of the target"),
-        found: format!("all rows and not all indexes: {error}"),
+        found: redactable!("all rows and not all indexes: {}", error.message()),
         expected: "the indexes of the source, which are built when the rows are there".into(),
         fix: format!("make this possible on the target, or run it there yourself, then `peer restart`: {sql}"),
     }

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use crate::core::ddl::takeover::{Attempt, TakeoverDecision};
 use crate::core::disposition::Disposition;
 use crate::core::ids::{JobId, Seq};
+use crate::core::redactable::redactable;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::scope::wanted::Wanted;
 use crate::core::stream::gtid_set::GtidSet;
@@ -459,7 +460,7 @@ impl DdlRun {
         let found = format!("the table that {} is replicated to", other.name);
         Err(Error::Unsuitable {
             object: format!("table {name} of the target"),
-            found,
+            found: found.into(),
             expected: format!("a name of its own for {table}"),
             fix: "give the table another name on the target, or leave it out of the job".into(),
         })
@@ -501,7 +502,7 @@ fn name_before(steps: &[DdlStep], name: &TableName) -> TableName {
 fn unknown_table(ddl: &Ddl, table: &TableName) -> Error {
     Error::Unsuitable {
         object: format!("transaction {} on the source, `{}`", ddl.gtid, ddl.excerpt()),
-        found: format!("table {table}, of which the target holds no definition"),
+        found: format!("table {table}, of which the target holds no definition").into(),
         expected: "a table of the job".into(),
         fix: "this is a bug: report it with the job's file".into(),
     }
@@ -552,7 +553,7 @@ pub(crate) async fn skip(ddl: &Ddl, wanted: &Wanted, writer: &mut TransactionWri
 fn other_rows(ddl: &Ddl) -> Error {
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
-        found: format!(
+        found: redactable!(
             "`{}`, which the policy skips and after which the table has other rows",
             ddl.excerpt()
         ),
@@ -606,7 +607,7 @@ fn explained(ddl: &Ddl, error: Error) -> Error {
         Error::Server { code, ref message, .. } if error.disposition() == Disposition::Fatal => Error::DdlFailed {
             gtid: ddl.gtid.to_string(),
             statement: ddl.excerpt(),
-            reason: format!("error {code}: {message}"),
+            reason: redactable!("error {code}: {}", message),
         },
         other => other,
     }
@@ -623,7 +624,9 @@ fn waits(ddl: &Ddl) -> Error {
 fn other_intent(intent: &Intent, ddl: &Ddl) -> Error {
     Error::Unsuitable {
         object: "the journal of schema changes on the target".into(),
-        found: format!("transaction {}, `{}`, begun and not done", intent.gtid, intent.statement),
+        found: intent
+            .statement
+            .map(|statement| format!("transaction {}, `{statement}`, begun and not done", intent.gtid)),
         expected: format!("transaction {}, which comes next on this source", ddl.gtid),
         fix: "point the job at the source it had, or copy again".into(),
     }

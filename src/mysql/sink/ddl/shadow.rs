@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use crate::core::ddl::rewrite;
+use crate::core::redactable::redactable;
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::schema_change::{Ddl, DdlSession};
@@ -174,7 +175,7 @@ impl<'a> Shadows<'a> {
         if of.table.eq_ignore_ascii_case(MARK) {
             return Err(Error::Unsuitable {
                 object: format!("table {of}"),
-                found: format!("the name `{MARK}`, by which schemas of peer are known"),
+                found: format!("the name `{MARK}`, by which schemas of peer are known").into(),
                 expected: "another name for a table whose definition changes and that is not on the target as on the source"
                     .into(),
                 fix: "make the change on the target by hand, or give the table no other name, columns or filter".into(),
@@ -237,7 +238,7 @@ fn near_parents(create_sql: &str, schema: &str) -> String {
 fn not_read(ddl: &Ddl) -> Error {
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
-        found: format!("`{}`, whose names cannot be written for another table", ddl.excerpt()),
+        found: redactable!("`{}`, whose names cannot be written for another table", ddl.excerpt()),
         expected: "names that this peer can read, about a table with other names, columns or rows on the target".into(),
         fix: "do on the target by hand what the statement asks, or copy the table again".into(),
     }

@@ -257,7 +257,7 @@ impl<'a> Scratch<'a> {
                 ..
             } => {
                 for (name, stands_for) in self.names.borrow().iter() {
-                    message = message.replace(name, stands_for);
+                    message = message.map(|text| text.replace(name, stands_for));
                 }
                 Error::Server {
                     address,

@@ -6,6 +6,7 @@
 use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictList, RowDisplay, SourceChange};
 use crate::core::ids::{JobId, Seq};
 use crate::core::job::skip::Skip;
+use crate::core::redactable::Redactable;
 use crate::core::stream::gtid_set::Gtid;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -175,5 +176,6 @@ pub async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Con
 }
 
 fn parse<T: serde::de::DeserializeOwned>(session: &Session, text: &str) -> Result<T, Error> {
-    serde_json::from_str(text).map_err(|error| session.unexpected(error.to_string(), "an image as JSON in conflict"))
+    serde_json::from_str(text)
+        .map_err(|error| session.unexpected(Redactable::sensitive(error.to_string()), "an image as JSON in conflict"))
 }

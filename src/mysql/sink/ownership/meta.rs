@@ -213,7 +213,7 @@ impl Meta {
             Some(comment) if comment == FENCE_COMMENT => Ok(true),
             Some(comment) => Err(Error::Unsuitable {
                 object: format!("schema {} of the target", self.schema),
-                found: format!("a table `fence` with the comment `{comment}`"),
+                found: format!("a table `fence` with the comment `{comment}`").into(),
                 expected: format!("the comment `{FENCE_COMMENT}`, or no such table"),
                 fix: "set meta_schema of the sink to a schema that only peer uses; if another version of peer created this one, run that \
                       version, or purge its jobs with `peer purge JOB --target` and drop the schema"

@@ -6,6 +6,7 @@
 use data_encoding::HEXLOWER;
 
 use crate::core::ids::{Epoch, JobId, Seq};
+use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::gtid_set::GtidSet;
@@ -98,7 +99,8 @@ pub(crate) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -
     let rows: Vec<Columns> = session.rows(sql).await?;
     rows.into_iter()
         .map(|(schema, table, cursor, rows, rows_estimate, state, old_rows, since)| {
-            let cursor = parse_key(&cursor).map_err(|found| session.unexpected(found, "a key in copy.last_key"))?;
+            let cursor =
+                parse_key(&cursor).map_err(|found| session.unexpected(Redactable::sensitive(found), "a key in copy.last_key"))?;
             Ok(CopyRow {
                 table: TableName { schema, table },
                 cursor,

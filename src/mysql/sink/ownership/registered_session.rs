@@ -134,7 +134,7 @@ pub(crate) async fn kill(session: &mut Session, conn_id: u64) -> Result<(), Erro
         Err(Error::Server { code: 1094, .. }) => Ok(()),
         Err(Error::Server { code: 1095, message, .. }) => Err(Error::Unsuitable {
             object: format!("session {conn_id} of the target"),
-            found: format!("it belongs to the job's earlier owner, who used another account: {message}"),
+            found: format!("it belongs to the job's earlier owner, who used another account: {message}").into(),
             expected: "the right to end it".into(),
             fix: format!("run `KILL {conn_id}` on the target, or grant the account CONNECTION_ADMIN"),
         }),

@@ -86,7 +86,7 @@ async fn check_table(
     let schemas = match read {
         Ok(schemas) => schemas,
         Err(error) if error.disposition() == Disposition::Fatal => {
-            return Ok(refused(ErrorCode::TargetTable, &object, &error, &error.fix()));
+            return Ok(refused(ErrorCode::TargetTable, &object, &error, error.fix()));
         }
         Err(error) => return Err(error),
     };

@@ -10,6 +10,7 @@ use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{SourceFacts, TableFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::JobSpec;
+use crate::core::redactable::redactable;
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::table::definition;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -95,11 +96,14 @@ fn findings_of(answers: &Answers, schemas: &[TableSchema], tables: usize) -> Vec
 
 fn refusal(refused: &Refused, name: &TableName) -> Finding {
     let (mut found, fix) = match &refused.error {
-        Error::Server { code, message, .. } => (format!("error {code}: {message}"), way_out(*code, message, Some(name))),
-        other => (other.to_string(), other.fix()),
+        Error::Server { code, message, .. } => (
+            redactable!("error {code}: {}", message),
+            message.map(|message| way_out(*code, message, Some(name))),
+        ),
+        other => (other.message(), other.fix()),
     };
     if refused.others > 0 {
-        found.push_str(&format!(" (and {} tables like it)", refused.others));
+        found = found.map(|found| format!("{found} (and {} tables like it)", refused.others));
     }
     let object = format!("table {name}, made empty on the target");
     Finding::bad(
@@ -115,7 +119,7 @@ fn refusal(refused: &Refused, name: &TableName) -> Finding {
 fn not_tried(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
     let schema = shadow_schema(spec.sink.meta_schema());
     let fix = match error {
-        Error::Server { .. } => grant(SCRATCH_PRIVILEGES, &grants.scope(&schema), grants),
+        Error::Server { .. } => grant(SCRATCH_PRIVILEGES, &grants.scope(&schema), grants).into(),
         other => other.fix(),
     };
     let expected = "an empty table of each definition, made there and dropped: else the job may fail on one when it starts";
@@ -123,7 +127,7 @@ fn not_tried(error: &Error, spec: &JobSpec, grants: &Grants) -> Finding {
         Severity::Warn,
         ErrorCode::DefinitionsNotTried,
         OBJECT,
-        format!("not tried: {error}"),
+        redactable!("not tried: {}", error.message()),
         expected,
         fix,
     )

@@ -401,7 +401,8 @@ impl ApplySession {
                 "a row that takes {} bytes as SQL, max_allowed_packet {}",
                 packet.bytes(),
                 self.packet_bytes_max
-            ),
+            )
+            .into(),
             expected: "a row that fits one packet".into(),
             fix: "SET GLOBAL max_allowed_packet = 1073741824 on the target, then `peer restart`".into(),
         })

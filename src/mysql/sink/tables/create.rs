@@ -143,7 +143,7 @@ async fn require_foreign_keys(session: &mut Session, table: &TableSchema) -> Res
     };
     Err(Error::Unsuitable {
         object: format!("table {name} of the target"),
-        found: format!("no foreign key as `{constraint}` of the source, whose cascades the source does not log"),
+        found: format!("no foreign key as `{constraint}` of the source, whose cascades the source does not log").into(),
         expected: format!("the same: {key}"),
         fix: format!(
             "ALTER TABLE {} ADD CONSTRAINT {} {key} on the target, then `peer restart`",
@@ -183,7 +183,7 @@ pub(crate) fn check_pair(source_uuid: &str, target_uuid: &str) -> Result<(), Err
         object: finding.object,
         found: finding.found,
         expected: finding.expected,
-        fix: finding.fix,
+        fix: finding.fix.to_string(),
     })
 }
 
@@ -260,7 +260,8 @@ pub(crate) fn create_statement(table: &TableSchema, name: &TableName) -> Result<
             found: format!(
                 "a definition that begins `{}`",
                 table.create_sql.chars().take(60).collect::<String>()
-            ),
+            )
+            .into(),
             expected: format!("`{head} (…`"),
             fix: "this is a bug: report it with the definition".into(),
         });
@@ -275,7 +276,7 @@ async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error
     }
     Err(Error::Unsuitable {
         object: format!("table {} of the target", table.name),
-        found: mismatches.join(", "),
+        found: mismatches.join(", ").into(),
         expected: "the columns and the key of the source's table, or wider ones".into(),
         fix: "drop the table on the target so that it is made anew, or alter it to the source's definition".into(),
     })

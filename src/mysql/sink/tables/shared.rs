@@ -5,6 +5,7 @@
 //! `merge = true`.
 
 use crate::core::ids::JobId;
+use crate::core::redactable::redactable;
 use crate::core::scope::merge::{Rows, may_clash};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -102,7 +103,7 @@ pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result
     };
     Err(Error::Unsuitable {
         object: format!("table {} of the target", target.name),
-        found: format!("{} goes into it too", other.who),
+        found: format!("{} goes into it too", other.who).into(),
         expected: format!("nothing but table {}: keys could clash", table.name),
         fix: "give the table another name with `to`, bound its key by `where` in both jobs, or write merge = true in its [[tables]] when \
               you know that no key is in both"
@@ -115,7 +116,7 @@ pub(crate) fn whole_table(ddl: &Ddl, table: &TableSchema, other: &str) -> Error 
     let target = table.on_target().name.clone();
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
-        found: format!("`{}`, while {other} into {target} too", ddl.excerpt()),
+        found: redactable!("`{}`, while {other} into {target} too", ddl.excerpt()),
         expected: "a table of its own for what is dropped, emptied, renamed or replaced as a whole".into(),
         fix: format!(
             "delete the rows of {} from {target} by hand and pass the statement over with on_ddl = {{ {} = \"skip\" }}, where that is possible; \
@@ -130,7 +131,7 @@ pub(crate) fn whole_table(ddl: &Ddl, table: &TableSchema, other: &str) -> Error 
 pub(crate) fn whole_table_of_two_sites(ddl: &Ddl, table: &TableSchema) -> Error {
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
-        found: format!("`{}`, while {} has rows that the source does not send", ddl.excerpt(), table.on_target().name),
+        found: ddl.excerpt().map(|statement| format!("`{statement}`, while {} has rows that the source does not send", table.on_target().name)),
         expected: "a table without `where` and `merge` for what is dropped, emptied, renamed or replaced as a whole".into(),
         fix: "leave a DROP or TRUNCATE out with `peer skip`; else purge all jobs of the ring, and set it up again (docs/two-way.md)".into(),
     }
@@ -154,7 +155,8 @@ pub(crate) fn no_reset(table: &TableSchema, other: &str) -> Error {
         found: format!(
             "rows of others, {other} into it too, while the copy of {} must begin anew",
             table.name
-        ),
+        )
+        .into(),
         expected: "a table of its own, or a copy that need not begin anew: a table without a key is copied in one go".into(),
         fix: format!(
             "go back to the version before with `peer revert` if an update or `peer resync` asked for it; else delete the rows of {} from {target} \

@@ -140,7 +140,7 @@ fn refused(table: &TableName, triggers: &[Trigger]) -> Error {
     let quoted: Vec<String> = own.iter().map(|trigger| trigger.quoted()).collect();
     Error::Unsuitable {
         object: format!("table {table} of the target"),
-        found: format!("triggers: {}", names.join(", ")),
+        found: format!("triggers: {}", names.join(", ")).into(),
         expected: "none: the rows that the source's triggers write come from the source".into(),
         fix: format!(
             "DROP TRIGGER {} on the target, then `peer restart`; or write drop_triggers = true in [sink]",

@@ -12,6 +12,7 @@ use mysql_common::binlog::events::Event;
 
 use crate::core::ddl::scope::Touch;
 use crate::core::ids::JobName;
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::row::change::{Change, memory_bytes};
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::origin::Origin;
@@ -336,7 +337,7 @@ impl Assembler {
     fn query(&mut self, query: Result<Query<'_>, Damaged>, seconds: u32, end: u64) -> Assembled {
         let query = &query.map_err(|error| self.damaged(error))?;
         let Some(open) = &mut self.open else {
-            return Err(self.broken(format!("a statement outside of a transaction: `{}`", query.excerpt())));
+            return Err(self.broken(redactable!("a statement outside of a transaction: `{}`", query.excerpt())));
         };
         let has_changes = open.has_changes && !self.is_observing;
         match Verb::of(query.text) {
@@ -349,7 +350,7 @@ impl Assembler {
             Verb::RollbackTo if !has_changes => Ok(None),
             Verb::Savepoint => Ok(None),
             Verb::Rollback | Verb::RollbackTo => Err(self.refused(
-                format!("`{}` after changes of replicated tables", query.excerpt()),
+                redactable!("`{}` after changes of replicated tables", query.excerpt()),
                 "a transaction of transactional tables only",
                 "convert the tables this transaction wrote to InnoDB, then copy the replicated tables again",
             )),
@@ -417,7 +418,7 @@ impl Assembler {
                 None => self.commit(end),
             },
             None => Err(self.refused(
-                format!("`{}`", query.excerpt()),
+                redactable!("`{}`", query.excerpt()),
                 "XA START, END, COMMIT or ROLLBACK as the server writes them",
                 "report the version of the source",
             )),
@@ -559,7 +560,7 @@ impl Assembler {
     }
 
     /// The stream cannot be what the server wrote.
-    pub(crate) fn broken(&self, reason: impl Into<String>) -> Error {
+    pub(crate) fn broken(&self, reason: impl Into<Redactable>) -> Error {
         Error::BrokenStream {
             address: self.address.clone(),
             gtid: self.transaction(),
@@ -567,7 +568,7 @@ impl Assembler {
         }
     }
 
-    fn refused(&self, found: impl Into<String>, expected: impl Into<String>, fix: &str) -> Error {
+    fn refused(&self, found: impl Into<Redactable>, expected: impl Into<String>, fix: &str) -> Error {
         Error::NotReplicable {
             gtid: self.transaction(),
             found: found.into(),
@@ -592,7 +593,7 @@ impl Assembler {
             ),
         };
         let (text, schema) = statement.shown();
-        let found = format!("{what}, `{text}` in schema `{schema}`");
+        let found = redactable!("{what}, `{}` in schema `{schema}`", text);
         self.refused(found, "row changes, and definition changes that can be carried out", fix)
     }
 }
@@ -742,7 +743,7 @@ mod tests {
             ("FROBNICATE", "not understood"),
         ] {
             let error = refusal(&[gtid(7), query("", statement)]);
-            let text = error.to_string();
+            let text = error.message().reveal().to_owned();
             assert!(
                 text.contains(word) && text.contains(":7") && text.contains(statement),
                 "{text}"

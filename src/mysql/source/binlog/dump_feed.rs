@@ -36,7 +36,7 @@ const HEAD_BYTES: usize = 1 + BinlogEventHeader::LEN;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FeedError {
     /// The server refuses the dump.
-    #[error("error {code}: {message}")]
+    #[error("error {code}")]
     Server {
         /// Its number.
         code: u16,

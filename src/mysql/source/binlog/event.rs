@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use mysql_common::binlog::consts::BinlogChecksumAlg;
 use mysql_common::binlog::events::{Event, GtidEvent};
 
+use crate::core::redactable::Redactable;
 use crate::core::stream::gtid_set::{Gtid, SourceId};
 
 /// Type numbers of binlog events (mysql: `libs/mysql/binlog/event/binlog_event.h`).
@@ -143,15 +144,15 @@ impl<'a> Query<'a> {
     }
 
     /// The text for an error: at most 200 characters.
-    pub(crate) fn excerpt(&self) -> String {
+    pub(crate) fn excerpt(&self) -> Redactable {
         excerpt(self.text)
     }
 }
 
 /// The first 200 characters of a statement, for errors.
-pub(crate) fn excerpt(statement: &[u8]) -> String {
+pub(crate) fn excerpt(statement: &[u8]) -> Redactable {
     let text = String::from_utf8_lossy(&statement[..statement.len().min(800)]);
-    text.chars().take(200).collect()
+    Redactable::sensitive(text.chars().take(200).collect::<String>())
 }
 
 /// Statements that frame a transaction; the server writes them in this form.

@@ -19,6 +19,7 @@ use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::schema_change::Ddl;
 use crate::mysql::error::Error;
+use crate::mysql::server_message;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::client_charset;
@@ -309,9 +310,9 @@ pub(in crate::mysql::source) fn explain(error: Error) -> Error {
             code: SERVER_ENDED_DUMP,
             message,
             ..
-        } if message.contains("same server_uuid/server_id") => Error::Lost {
+        } if server_message::is_duplicate_replica(&message) => Error::Lost {
             address,
-            reason: message,
+            reason: message.to_string(),
         },
         other => other,
     }

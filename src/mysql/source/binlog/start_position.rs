@@ -154,7 +154,7 @@ impl Walk {
 fn unsuitable(session: &Session, start: &BinlogPosition, found: String) -> Error {
     Error::Unsuitable {
         object: format!("position {}:{} of {}", start.file, start.offset, session.address()),
-        found,
+        found: found.into(),
         expected: "the beginning of a transaction".into(),
         fix: format!("choose one from SHOW BINLOG EVENTS IN '{}'", start.file),
     }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use crate::core::ddl::rewrite;
 use crate::core::ddl::scope::Touch;
 use crate::core::ddl::table_history::{TableEvent, TableHistory};
+use crate::core::redactable::Redactable;
 use crate::core::sql::client_charset::is_to_be_written_anew;
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::stream::origin::Origin;
@@ -69,7 +70,7 @@ impl<'a> Statement<'a> {
     }
 
     /// The statement as an error shows it: at most 200 characters, and its default schema.
-    pub(crate) fn shown(&self) -> (String, &str) {
+    pub(crate) fn shown(&self) -> (Redactable, &str) {
         (excerpt(&self.text), &self.session.default_schema)
     }
 

@@ -108,7 +108,8 @@ fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
         found: format!(
             "foreign key `{}` to {}, whose cascades this server does not log, and {why}",
             cascade.constraint, cascade.parent
-        ),
+        )
+        .into(),
         expected:
             "both tables in the job with all rows and columns, under their names, no kind skipped: then the target cascades by \
                    itself; or a foreign key with RESTRICT; or a server from 9.6 on, which logs what it cascades"

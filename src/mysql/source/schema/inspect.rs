@@ -210,13 +210,13 @@ fn check_engine(name: &TableName, catalogue: &Catalogue) -> Result<(), Error> {
         Some(engine) if kind == "BASE TABLE" && engine.eq_ignore_ascii_case("InnoDB") => Ok(()),
         Some(engine) if kind == "BASE TABLE" => Err(Error::Unsuitable {
             object: name.to_string(),
-            found: format!("engine {engine}"),
+            found: format!("engine {engine}").into(),
             expected: "engine InnoDB".into(),
             fix: format!("ALTER TABLE {} ENGINE = InnoDB", quote::table(name)),
         }),
         _ => Err(Error::Unsuitable {
             object: name.to_string(),
-            found: kind.to_lowercase(),
+            found: kind.to_lowercase().into(),
             expected: "a base table".into(),
             fix: "name a table in the job, not a view".into(),
         }),
@@ -230,7 +230,7 @@ fn check_spelling(name: &TableName, found: &TableName) -> Result<(), Error> {
     }
     Err(Error::Unsuitable {
         object: name.to_string(),
-        found: format!("the server spells it {found}"),
+        found: format!("the server spells it {found}").into(),
         expected: "the server's own spelling".into(),
         fix: format!("write {found} in the job"),
     })
@@ -340,7 +340,7 @@ fn column(table: &TableName, row: &mut mysql_async::Row) -> Result<Column, Error
     let name: String = take(row, 0);
     let kind = kind(&described).ok_or_else(|| Error::Unsuitable {
         object: format!("{table}.{name}"),
-        found: format!("type {}", described.column_type),
+        found: format!("type {}", described.column_type).into(),
         expected: "a type of MySQL 8.0 to 9.7".into(),
         fix: "leave the table out of the job".into(),
     })?;
@@ -361,7 +361,7 @@ fn word_of_server(table: &TableName, name: Option<String>) -> Result<Option<Stri
         Some(name) if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') => {
             Err(Error::Unsuitable {
                 object: format!("table {table}"),
-                found: format!("`{}` as the name of a character set", name.escape_debug()),
+                found: format!("`{}` as the name of a character set", name.escape_debug()).into(),
                 expected: "letters, digits and _".into(),
                 fix: "find out who answers at the address of this server: MySQL has no such name".into(),
             })
