@@ -39,7 +39,6 @@ use crate::telemetry::metrics::Metrics;
 use crate::telemetry::terminal;
 use crate::transport::error::own_revocation;
 
-/// How a peer is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// `peer start`: makes a key in data_dir when there is none.
@@ -51,12 +50,9 @@ pub(crate) enum Mode {
     },
 }
 
-/// The options of the command line for the peer to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeOptions {
-    /// Start or join.
     pub mode: Mode,
-    /// What was typed.
     pub flags: NodeFlags,
 }
 
@@ -181,7 +177,6 @@ fn write_run_file(config: &Config, run_file: &RunFile) -> Result<(), CommandErro
         .map_err(|error| CommandError::failed(error.fault()))
 }
 
-/// How a peer ends.
 enum End {
     /// Give the tasks away; they may take this long to move.
     HandOver(Duration, Leaving),

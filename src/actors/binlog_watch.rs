@@ -64,7 +64,6 @@ fn published_lag_ms(record: &JobRecord, view: &ClusterView) -> Option<u64> {
     view.sinks(&record.name).find_map(|(_, brief)| brief.lag_ms)
 }
 
-/// Watches this peer's jobs until `stop`.
 pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
     let mut watched: BTreeMap<JobId, (SourceSpec, AbortOnDropHandle<()>)> = BTreeMap::new();
     while stop.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {

@@ -15,17 +15,14 @@ use crate::gossip::view::PeerFacts;
 /// Peers asked about a job that nobody owns. Trades a complete list of errors against requests in a large cluster; a guess.
 const ASKED_MAX: usize = 32;
 
-/// The roster and the facts that go with it.
 #[derive(Clone, Debug)]
 pub struct ClusterView {
     /// Members, this peer first.
     pub roster: Arc<Roster>,
-    /// What each of them publishes.
     pub facts: Arc<Vec<PeerFacts>>,
 }
 
 impl ClusterView {
-    /// What gossip shows now.
     #[must_use]
     pub fn of(membership: &Membership) -> Self {
         Self {
@@ -34,7 +31,6 @@ impl ClusterView {
         }
     }
 
-    /// The peer is alive as far as gossip knows.
     #[must_use]
     pub fn is_live(&self, id: &NodeId) -> bool {
         self.facts.iter().any(|peer| peer.id == *id && peer.is_live())

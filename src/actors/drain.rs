@@ -51,9 +51,6 @@ impl Drain {
 
     /// Publishes the drain state that an earlier process stored, and waits until the roster shows it. No task may start before
     /// that.
-    ///
-    /// # Errors
-    /// The store is not readable.
     pub async fn restore(&self) -> Result<(), StoreError> {
         if !self.store.is_draining()? {
             return Ok(());

@@ -35,7 +35,6 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
 /// How often a leaving peer checks whether its tasks are gone.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What `peer` has started when it makes a [`PeerHandle`].
 pub(super) struct PeerHandleArgs {
     pub(super) me: PeerContext,
     pub(super) jobs: JobTable,
@@ -48,7 +47,6 @@ pub(super) struct PeerHandleArgs {
     pub(super) supervisor: Supervisor,
 }
 
-/// A running peer.
 #[derive(Clone)]
 pub struct PeerHandle {
     me: PeerContext,
@@ -87,19 +85,16 @@ impl PeerHandle {
         }
     }
 
-    /// Returns who this peer is and what it reaches.
     #[must_use]
     pub fn me(&self) -> &PeerContext {
         &self.me
     }
 
-    /// Returns the identity of this peer.
     #[must_use]
     pub fn node(&self) -> &NodeId {
         self.me.node()
     }
 
-    /// Returns the name by which operators know this peer.
     #[must_use]
     pub fn name(&self) -> &str {
         self.me.name()
@@ -129,7 +124,6 @@ impl PeerHandle {
         &self.jobs
     }
 
-    /// Returns what peers know of running jobs.
     #[must_use]
     pub fn reports(&self) -> &JobReports {
         &self.reports
@@ -148,19 +142,16 @@ impl PeerHandle {
         HealthContext::new(table.alert_policy(), table.incidents(), self.me.clock().now(), self.wall_ms())
     }
 
-    /// Returns the comparisons of jobs whose sinks run here.
     #[must_use]
     pub fn verifications(&self) -> &Verifications {
         &self.verifications
     }
 
-    /// Returns the part that decides whether this peer gives its tasks away.
     #[must_use]
     pub fn drain(&self) -> &Drain {
         &self.drain
     }
 
-    /// Returns the elections for the programs of users.
     #[must_use]
     pub fn elections(&self) -> &Elections {
         &self.elections
@@ -172,7 +163,6 @@ impl PeerHandle {
         &self.health
     }
 
-    /// Returns the tokens, the revocations and the audit.
     #[must_use]
     pub fn access(&self) -> &SharedAccess {
         &self.access
@@ -187,13 +177,11 @@ impl PeerHandle {
         readiness
     }
 
-    /// Returns the actor that runs the tasks.
     #[must_use]
     pub(super) fn tasks(&self) -> &ActorRef<TasksMsg> {
         &self.tasks
     }
 
-    /// Returns all peers and what they publish, as seen from here.
     #[must_use]
     pub fn view(&self) -> ClusterView {
         self.me.view()
@@ -227,7 +215,6 @@ impl PeerHandle {
         self.ports.random_hex(32)
     }
 
-    /// Returns an id for a job that is submitted anew.
     #[must_use]
     pub fn new_instance(&self) -> JobInstanceId {
         JobInstanceId(self.new_id())

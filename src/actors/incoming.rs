@@ -43,7 +43,6 @@ const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 /// Control streams without a request for this long are closed.
 const CONTROL_IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// Hands streams on until `stop`.
 pub(crate) async fn run(incoming: &mut IncomingStreams, own: PeerHandle, stop: CancellationToken) {
     let own = Arc::new(own);
     let served = TaskTracker::new();

@@ -33,7 +33,6 @@ const WINDOW_SHARE: u64 = 8;
 /// The windows of all jobs together may grow by `limits.memory` divided by this, on links that hold more (`core::link::window`).
 const GROWTH_SHARE: u64 = 4;
 
-/// What `node` opens and starts before it makes a [`PeerContext`].
 pub struct PeerContextArgs {
     /// The identity that the store holds.
     pub node: NodeId,
@@ -41,21 +40,16 @@ pub struct PeerContextArgs {
     pub generation: Generation,
     /// The digest of the cluster's CA.
     pub cluster_id: ClusterId,
-    /// The QUIC endpoint.
     pub endpoint: Endpoint,
-    /// The running gossip.
     pub membership: Membership,
     /// Whether this process has synchronised its job table with the cluster since it started.
     pub first_sync: watch::Receiver<FirstSync>,
     /// The folder for rows that wait longer than memory should hold them.
     pub spill: SpillFolder,
-    /// The folder of the jobs' relay logs.
     pub relays: RelayFolder,
-    /// The clock.
     pub clock: Clock,
 }
 
-/// This peer.
 #[derive(Clone)]
 pub struct PeerContext {
     node: NodeId,
@@ -99,19 +93,16 @@ impl PeerContext {
         }
     }
 
-    /// Returns the identity of this peer.
     #[must_use]
     pub fn node(&self) -> &NodeId {
         &self.node
     }
 
-    /// Returns whether `peer` is this peer.
     #[must_use]
     pub fn is_self(&self, peer: &NodeId) -> bool {
         *peer == self.node
     }
 
-    /// Returns the name by which operators know this peer.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
@@ -123,7 +114,6 @@ impl PeerContext {
         self.generation
     }
 
-    /// Returns the name of the cluster.
     #[must_use]
     pub fn cluster_name(&self) -> &str {
         &self.cluster_name
@@ -147,13 +137,11 @@ impl PeerContext {
         &self.link_rates
     }
 
-    /// Returns the QUIC endpoint.
     #[must_use]
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    /// Returns the running gossip.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.membership
@@ -165,7 +153,6 @@ impl PeerContext {
         &self.spill
     }
 
-    /// Returns the folder of the jobs' relay logs.
     #[must_use]
     pub fn relays(&self) -> &RelayFolder {
         &self.relays
@@ -177,7 +164,6 @@ impl PeerContext {
         &self.verify_feeds
     }
 
-    /// Returns the clock.
     #[must_use]
     pub fn clock(&self) -> &Clock {
         &self.clock
@@ -201,7 +187,6 @@ impl PeerContext {
         *self.first_sync.borrow()
     }
 
-    /// Returns a receiver that follows [`Self::first_sync`].
     #[must_use]
     pub fn watch_first_sync(&self) -> watch::Receiver<FirstSync> {
         self.first_sync.clone()
@@ -217,7 +202,6 @@ impl PeerContext {
         Ok(())
     }
 
-    /// Returns all peers and what they publish, as seen from here.
     #[must_use]
     pub fn view(&self) -> ClusterView {
         ClusterView::of(&self.membership)
@@ -244,7 +228,6 @@ impl PeerContext {
             .ok()
     }
 
-    /// Returns whether a peer answers a ping. The caller sets the time limit.
     pub async fn ping(&self, peer: &NodeId) -> bool {
         let pong = async {
             let mut stream = self.endpoint.open(self.address_of(peer)?, StreamKind::Control).await.ok()?;
@@ -269,7 +252,6 @@ impl PeerContext {
         }
     }
 
-    /// Withdraws the published state of a sink.
     pub fn withdraw_sink(&self, job: &JobName) {
         if let Err(error) = self.membership.clear_task(job, Task::Sink) {
             warn!(%error, "fact was not taken back");

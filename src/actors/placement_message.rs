@@ -11,7 +11,6 @@ use crate::core::job::task_report::RetryReport;
 use crate::core::placement::explanation::Explanation;
 use crate::core::redactable::Redactable;
 
-/// Messages of placement.
 pub enum PlacementMsg {
     /// From itself: time passes.
     Tick,
@@ -19,37 +18,30 @@ pub enum PlacementMsg {
     Review,
     /// From `tasks`: the fence was won.
     Acquired {
-        /// The job.
         job: JobId,
         /// The epoch now held.
         epoch: Epoch,
     },
     /// From `tasks`: the sink ended; `None` if in good order.
     Ended {
-        /// The job.
         job: JobId,
-        /// What it means.
         disposition: Option<Disposition>,
         /// The error as operators see it.
         report: Option<ErrorReport>,
     },
     /// From `owner_search`: the job has a live owner.
     OwnerAnswered {
-        /// The job.
         job: JobId,
         /// How much longer that owner counts as alive.
         lasts: Duration,
     },
     /// From `handle`: why the job does or does not run here. Answered at once.
     Report {
-        /// The job.
         job: JobName,
-        /// Receives the report.
         reply: RpcReplyPort<PlacementReport>,
     },
 }
 
-/// What the placement of one peer reports about a job.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PlacementReport {
     /// Name of the owner that announced a restart and is expected back.

@@ -63,10 +63,8 @@ impl Clock {
     }
 }
 
-/// Randomness and the clock together.
 #[derive(Clone)]
 pub struct Ports {
-    /// Time.
     pub clock: Clock,
     /// 64 random bits.
     pub random: Arc<dyn Fn() -> u64 + Send + Sync>,

@@ -80,7 +80,6 @@ pub(crate) async fn writers(question: &CheckQuestion) -> Result<CheckReport, Err
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TargetOwnership<'a>(pub &'a SinkSpec);
 
-/// Calls the method of the target's own store.
 macro_rules! of_kind {
     ($self:ident.$method:ident($argument:ident)) => {
         match $self.0 {

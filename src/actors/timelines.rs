@@ -29,7 +29,6 @@ impl Timelines {
         self.lock().get(&id_of(record)).cloned().unwrap_or_default()
     }
 
-    /// Judges a job with its timeline.
     #[must_use]
     pub fn judge(&self, job: &JobSummary<'_>, context: &HealthContext) -> JobHealth {
         let timelines = self.lock();

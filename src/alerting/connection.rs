@@ -40,7 +40,6 @@ pub(super) enum DeliveryError {
     Exit(ExitStatus),
 }
 
-/// A connection in clear or with TLS.
 pub(super) type ReceiverStream = Either<TcpStream, TlsStream<TcpStream>>;
 
 /// Connects, with TLS if that begins with the connection.

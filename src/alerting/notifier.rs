@@ -31,7 +31,6 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Notifications in one round. After them, new mutes and the other peers are looked at again.
 const ROUND_MAX: usize = 20;
 
-/// The sender for one receiver of this peer.
 pub(crate) struct AlertNotifier {
     peer: PeerHandle,
     receiver: ReceiverConfig,

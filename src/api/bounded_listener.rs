@@ -32,7 +32,6 @@ pub struct BoundedListener {
     places: Arc<Places>,
 }
 
-/// The connections of one listener.
 struct Places {
     count_max: usize,
     wait_max: Duration,
@@ -45,12 +44,10 @@ struct Taken {
     by_number: BTreeMap<u64, Standing>,
 }
 
-/// What is known of one connection.
 struct Standing {
     client: ClientKey,
     /// Since when it is waited for; `None` while it is served.
     waited_since: Option<Instant>,
-    /// How long it may be waited for.
     wait_max: Duration,
     evicted: CancellationToken,
 }
@@ -235,7 +232,6 @@ impl Connection {
         &self.place
     }
 
-    /// Where it comes from.
     #[must_use]
     pub fn origin(&self) -> &ConnectionOrigin {
         &self.origin
@@ -260,7 +256,6 @@ impl Connection {
 }
 
 impl BoundedStream {
-    /// What there is to know of the connection.
     #[must_use]
     pub fn connection(&self) -> Connection {
         self.connection.clone()

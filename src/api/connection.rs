@@ -20,29 +20,22 @@ use tokio_rustls::{Accept, TlsAcceptor};
 
 use crate::api::socket_owner::OwnSocket;
 
-/// A bound socket on which connections are accepted.
 pub enum ListenSocket {
     /// TCP in clear, for loopback only.
     Tcp(TcpListener),
-    /// TCP with TLS.
     Tls(TcpListener, Arc<ServerConfig>),
     /// The socket in `data_dir`.
     Unix(UnixListener),
 }
 
-/// Where a connection comes from, as the kernel says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConnectionOrigin {
-    /// The Unix socket.
     Socket {
-        /// The user who connected.
         uid: u32,
     },
-    /// TCP.
     Tcp {
         /// This end of it, which knows the other one.
         socket: OwnSocket,
-        /// TLS is spoken.
         is_tls: bool,
     },
 }
@@ -50,7 +43,6 @@ pub enum ConnectionOrigin {
 /// Who shares a limit with whom: one user on the socket, one machine on TCP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ClientKey {
-    /// A user of this machine.
     User(u32),
     /// An address. All of loopback is one, and so is a /64 of IPv6, of which a machine may use every address.
     Address(IpAddr),
@@ -66,7 +58,6 @@ impl ConnectionOrigin {
         }
     }
 
-    /// Whether TLS is spoken.
     #[must_use]
     pub fn is_tls(&self) -> bool {
         matches!(self, Self::Tcp { is_tls: true, .. })
@@ -148,13 +139,9 @@ impl ListenSocket {
 
 /// The bytes of a connection.
 pub enum Wire {
-    /// TCP in clear.
     Tcp(TcpStream),
-    /// The Unix socket.
     Unix(UnixStream),
-    /// TLS that is being agreed on.
     Handshake(Box<Accept<TcpStream>>),
-    /// TLS.
     Tls(Box<TlsStream<TcpStream>>),
     /// The handshake failed.
     Closed,
@@ -182,7 +169,6 @@ impl Wire {
     }
 }
 
-/// What can be read and written.
 trait Duplex: AsyncRead + AsyncWrite {}
 
 impl<T: AsyncRead + AsyncWrite> Duplex for T {}

@@ -78,7 +78,6 @@ const PATH_CHARS_MAX: usize = 200;
 /// How long requests in hand may take once the listener closes; a turn has 5 s.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
 
-/// What every handler needs.
 #[derive(Clone)]
 struct Served {
     runner: Arc<dyn CommandRunner>,
@@ -331,7 +330,6 @@ async fn no_such_method(request: Request) -> Response {
     (StatusCode::METHOD_NOT_ALLOWED, Json(error)).into_response()
 }
 
-/// Fallback for unknown job and peer actions.
 async fn no_such_action(request: Request) -> Response {
     let path: String = request.uri().path().chars().take(PATH_CHARS_MAX).collect();
     let prefix = if path.starts_with("/v1/jobs") {

@@ -56,7 +56,6 @@ impl LocalCallers {
         }
     }
 
-    /// Says who is at the other end.
     pub async fn caller(&self, origin: &ConnectionOrigin) -> Caller {
         let is_tcp = matches!(origin, ConnectionOrigin::Tcp { .. });
         if is_tcp && !(self.is_tcp_asked && origin.is_local()) {

@@ -40,7 +40,6 @@ static FILES: LazyLock<BTreeMap<String, PageFile>> = LazyLock::new(|| {
     SOURCES.iter().map(file).collect()
 });
 
-/// The routes of the page.
 pub(crate) fn routes() -> Router {
     Router::new().route("/", get(serve)).route("/ui/{*file}", get(serve))
 }

@@ -47,14 +47,10 @@ const WRITE_MAX: Duration = Duration::from_secs(30);
 /// How long commands in hand may take once the listener closes; a turn has 5 s.
 const CLOSE_MAX: Duration = Duration::from_secs(5);
 
-/// What a session needs of the peer that it is with.
 #[derive(Clone)]
 pub struct ShellPeer {
-    /// Runs the commands.
     pub runner: Arc<dyn CommandRunner>,
-    /// Knows the users of this machine.
     pub callers: LocalCallers,
-    /// Ends the session.
     pub stop: CancellationToken,
 }
 
@@ -144,7 +140,6 @@ struct Session<R, W> {
     word: Option<String>,
 }
 
-/// What the next line is.
 #[derive(Debug, PartialEq, Eq)]
 enum Input {
     Line(String),

@@ -45,7 +45,6 @@ impl OwnSocket {
         Ok(Self { own, other, inode })
     }
 
-    /// The address of the other end.
     #[must_use]
     pub fn other(&self) -> SocketAddr {
         self.other

@@ -9,24 +9,18 @@ use crate::node::flags::NodeFlags;
 
 /// The HTTP port when an address names none.
 const PORT_DEFAULT: u16 = 7422;
-/// Where an installed package keeps a peer's data.
 pub(crate) const PACKAGE_FOLDER: &str = "/var/lib/peer";
 
-/// Where a peer is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerAddress {
-    /// A Unix socket.
     Socket {
-        /// Its path.
         path: PathBuf,
         /// Somebody chose its folder. The owner of one that was only found here may be anybody.
         is_named: bool,
     },
-    /// TCP.
     Tcp {
         /// A name or an address, in brackets for IPv6.
         host: String,
-        /// The port.
         port: u16,
         /// HTTPS.
         is_tls: bool,
@@ -86,13 +80,11 @@ impl PeerAddress {
         matches!(self, Self::Tcp { host, is_tls: false, .. } if !is_loopback(host))
     }
 
-    /// Whether plain HTTP over TCP is spoken there.
     #[must_use]
     pub fn is_in_clear(&self) -> bool {
         matches!(self, Self::Tcp { is_tls: false, .. })
     }
 
-    /// What an HTTP request names as its host.
     #[must_use]
     pub fn host(&self) -> String {
         match self {

@@ -129,7 +129,6 @@ impl Client {
         connect(address, &trust).await
     }
 
-    /// What it shows to a peer; `None` if nothing.
     #[must_use]
     pub fn token(&self) -> Option<&str> {
         self.token.as_deref()

@@ -31,7 +31,6 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// How long a peer may take to accept, which is when its user is known.
 const ACCEPT_MAX: Duration = Duration::from_secs(1);
 
-/// What can be read and written.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
@@ -187,7 +186,6 @@ fn unproven(address: &PeerAddress, error: &io::Error, proof: &Proof) -> CommandE
     CommandError::failed(fault)
 }
 
-/// The error when nobody answers.
 pub(crate) fn no_peer(address: &PeerAddress, found: &str) -> CommandError {
     let fix = "start one with `peer start`, or name another with --address or PEER_ADDRESS";
     let what = format!("peer at {address}");

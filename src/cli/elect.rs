@@ -135,7 +135,6 @@ struct Election<'a> {
     silence: SilenceWatch,
     /// The candidates that were silent for too long at the last answer.
     expired: Vec<ElectionCandidate>,
-    /// The last step failed, and that was said.
     is_disconnected: bool,
 }
 

@@ -21,11 +21,8 @@ const NAME_CHARS_MAX: usize = 32;
 /// Between two lines when nobody watches live.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
-/// One way of showing.
 pub(crate) enum ProgressDisplay {
-    /// On a terminal.
     Bars(Box<Bars>),
-    /// In a log.
     Lines(Lines),
 }
 
@@ -40,7 +37,6 @@ impl ProgressDisplay {
         }
     }
 
-    /// Shows the newest status.
     pub(crate) fn show(&mut self, view: &StatusView) {
         match self {
             Self::Bars(bars) => bars.show(view),
@@ -71,7 +67,6 @@ impl Default for ProgressDisplay {
     }
 }
 
-/// Bars on a terminal.
 pub(crate) struct Bars {
     all: MultiProgress,
     total: ProgressBar,

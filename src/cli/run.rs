@@ -30,7 +30,6 @@ const LOCAL_GROUPS: &[(&str, &[&str])] = &[
     ("Look", &["watch", "completions", "help"]),
 ];
 
-/// What `help` prints above the commands.
 const HELP_FIRST: &str = "\
 peer replicates MySQL. To begin: `peer start`, `peer submit orders.toml --wait`.
 ";
@@ -40,7 +39,6 @@ const HELP_MORE: &str = "\
 Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 no peer answered.
 ";
 
-/// Reads the arguments, runs the command, prints what failed.
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = Cli::command().override_help(overview()).try_get_matches();
@@ -68,7 +66,6 @@ fn failed(error: &CommandError, is_json: bool) -> ExitCode {
     ExitCode::from(error.kind.exit_code())
 }
 
-/// Runs a command and returns the exit code.
 fn run(cli: &Cli) -> Result<u8, CommandError> {
     match &cli.command {
         CliCommand::Peer(Command::Version(_)) => print_view(&VersionView::of_this_program(), cli.json),

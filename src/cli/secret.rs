@@ -16,7 +16,6 @@ use crate::node;
 use crate::node::flags::NodeFlags;
 use crate::telemetry::terminal;
 
-/// Most bytes read as a password.
 const PASSWORD_BYTES_MAX: u64 = 4 << 10;
 
 /// What can be done with secrets.

@@ -115,7 +115,6 @@ fn text_end(end: Option<String>, line: &str) -> Option<String> {
     }
 }
 
-/// The connection to a peer's shell.
 struct Peer {
     runtime: Runtime,
     stream: Box<dyn Duplex>,

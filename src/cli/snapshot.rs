@@ -21,7 +21,6 @@ use crate::telemetry::terminal;
 
 /// The agent's files are named after the second in which they were taken.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// The longest wait for a peer that did not answer; a guess.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 /// Runs a subcommand. The agent returns only with an error that waiting does not mend.

@@ -24,15 +24,12 @@ use crate::core::ids::JobName;
 use crate::core::redactable::redactable;
 use crate::telemetry::terminal;
 
-/// Between two questions. Smooth for the eye, nothing for the peer.
 const POLL: Duration = Duration::from_millis(200);
 /// A peer that does not answer for so long is taken for gone: longer than a restart of it takes.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// How a wait ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// Not yet.
     GoesOn,
     /// Streaming, or done.
     Arrived,
@@ -72,7 +69,6 @@ pub(crate) fn follow(client: &Client, submitted: &SubmitView, limit: Duration, i
     Ok(0)
 }
 
-/// A status as a peer answered it.
 struct HeardStatus {
     json: String,
     view: StatusView,

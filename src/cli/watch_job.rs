@@ -21,7 +21,6 @@ use crate::core::ids::JobName;
 use crate::core::job::status::TableProgress;
 use crate::telemetry::terminal::{self, LiveScreen};
 
-/// Between two questions.
 const POLL: Duration = Duration::from_secs(1);
 /// Between two lines when nobody watches live.
 const LINE_EVERY: Duration = Duration::from_secs(5);

@@ -16,9 +16,7 @@ use crate::core::fault::Fault;
 use crate::core::verify::report::Repair;
 use crate::telemetry::terminal;
 
-/// Between two questions.
 const POLL: Duration = Duration::from_millis(300);
-/// Between two lines about it.
 const LINE_EVERY: Duration = Duration::from_secs(2);
 /// How long the job may be without a sink: longer than a takeover takes.
 const AWAY_MAX: Duration = Duration::from_secs(60);

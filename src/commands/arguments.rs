@@ -113,7 +113,6 @@ impl JobText {
         }
     }
 
-    /// A text that was read.
     #[must_use]
     pub fn of(text: String) -> Self {
         Self { text, ..Self::default() }
@@ -153,7 +152,6 @@ impl JobText {
         Ok(spec)
     }
 
-    /// The error about a text that cannot be one.
     #[must_use]
     pub fn unfit(what: &str, found: String) -> CommandError {
         let expected = format!("a job.toml of at most {JOB_TEXT_BYTES_MAX} bytes");
@@ -167,7 +165,6 @@ impl JobText {
     }
 }
 
-/// Parses the value of an option such as `--timeout`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     parse_time(text).ok_or_else(|| format!("`{text}` is not a time, expected one like `30 s` or `10m`"))
 }

@@ -22,20 +22,16 @@ enum Effect {
     Changes,
 }
 
-/// What a command is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessScope<'a> {
-    /// This job.
     Job(&'a JobName),
     /// The job of its text, which is looked at before it runs.
     Text,
     /// Any jobs: the command leaves out those that its caller may not see.
     Jobs,
-    /// The peers and the cluster.
     Cluster,
 }
 
-/// What a command needs of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Access<'a> {
     role: Role,
@@ -59,14 +55,12 @@ impl<'a> Access<'a> {
         Self { role, effect, scope }
     }
 
-    /// For a command that changes something.
     #[must_use]
     pub fn to_change(role: Role, scope: AccessScope<'a>) -> Self {
         let effect = Effect::Changes;
         Self { role, effect, scope }
     }
 
-    /// See [`Access::to_view`].
     #[must_use]
     pub fn only_views(&self) -> bool {
         self.effect == Effect::Views
@@ -78,13 +72,11 @@ impl<'a> Access<'a> {
         self.effect == Effect::Changes
     }
 
-    /// Whether the job is the one of its text.
     #[must_use]
     pub fn is_about_text(&self) -> bool {
         self.scope == AccessScope::Text
     }
 
-    /// The job that it names.
     #[must_use]
     pub fn job(&self) -> Option<&'a JobName> {
         match self.scope {
@@ -113,9 +105,6 @@ impl<'a> Access<'a> {
 }
 
 /// Refuses a job that is not the caller's.
-///
-/// # Errors
-/// See above.
 pub(crate) fn check_job(caller: &Caller, job: &JobName) -> Result<(), CommandError> {
     if caller.covers(job) {
         return Ok(());
@@ -153,7 +142,6 @@ fn without_role(caller: &Caller, command: &str, role: Role) -> CommandError {
     CommandError::new(CommandErrorKind::Unauthenticated, fault)
 }
 
-/// The error for a token that is not taken.
 #[must_use]
 pub(crate) fn bad_token(refusal: &TokenRefusal) -> CommandError {
     let found = match refusal {

@@ -12,16 +12,11 @@ use crate::core::fault::{Fault, Faults};
 use crate::core::nearest_name::nearest;
 use crate::core::redactable::{Audience, redactable, rendered};
 
-/// What kind of error a command ended with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CommandErrorKind {
-    /// The command is not written as it should be.
     Usage,
-    /// What was sent has faults.
     Invalid,
-    /// Nobody knows who asks.
     Unauthenticated,
-    /// Who asks may not do it.
     Forbidden,
     /// There is no such job or peer.
     Unknown,
@@ -39,7 +34,6 @@ pub enum CommandErrorKind {
 }
 
 impl CommandErrorKind {
-    /// The HTTP status.
     #[must_use]
     pub fn status(self) -> u16 {
         match self {
@@ -94,7 +88,6 @@ impl CommandErrorKind {
 /// Why a command was not done. Nothing was changed, unless a fault says that this is not known. Its JSON has no kind: the HTTP status tells it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommandError {
-    /// What kind of error it is.
     #[serde(skip)]
     pub kind: CommandErrorKind,
     /// Everything that is wrong, the most important first.
@@ -103,7 +96,6 @@ pub struct CommandError {
 }
 
 impl CommandError {
-    /// An error of this kind for one fault or many.
     pub fn new(kind: CommandErrorKind, faults: impl Into<Faults>) -> Self {
         Self {
             kind,
@@ -111,7 +103,6 @@ impl CommandError {
         }
     }
 
-    /// What was sent has these faults.
     pub fn invalid(faults: impl Into<Faults>) -> Self {
         Self::new(CommandErrorKind::Invalid, faults)
     }
@@ -121,12 +112,10 @@ impl CommandError {
         Self::new(CommandErrorKind::Exists, faults)
     }
 
-    /// This process could not do it.
     pub fn failed(faults: impl Into<Faults>) -> Self {
         Self::new(CommandErrorKind::Failed, faults)
     }
 
-    /// The command names a job nobody knows.
     #[must_use]
     pub fn unknown_job(name: &str) -> Self {
         let fix = "see `peer jobs` for the names; a job submitted elsewhere may still be on its way to this peer";
@@ -140,7 +129,6 @@ impl CommandError {
         Self::new(CommandErrorKind::Unknown, fault)
     }
 
-    /// The command names a peer nobody knows.
     #[must_use]
     pub fn unknown_peer(name: &str) -> Self {
         let fix = "see `peer members` for the names and, with --json, the ids";
@@ -172,7 +160,6 @@ impl CommandError {
         self
     }
 
-    /// This peer cannot answer now.
     #[must_use]
     pub fn not_ready(what: &str, found: &str) -> Self {
         let fix = "try again in a few seconds, or ask another peer with --address";
@@ -180,7 +167,6 @@ impl CommandError {
         Self::new(CommandErrorKind::NotReady, fault)
     }
 
-    /// The command is not written as it should be.
     #[must_use]
     pub fn usage(what: &str, found: &str, expected: &str, fix: &str) -> Self {
         Self::new(

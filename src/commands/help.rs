@@ -15,7 +15,6 @@ const FORM_WIDTH: usize = 20;
 /// Columns in front of a title in the margin.
 const TITLE_COLUMN: usize = 72;
 
-/// Where the overview puts the title of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HelpTitles {
     /// On a line of its own.

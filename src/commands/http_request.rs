@@ -97,7 +97,6 @@ impl Route {
         self
     }
 
-    /// The body is this field, as JSON.
     pub(crate) const fn json_body(mut self, field: &'static str) -> Self {
         self.body = BodyUse::Json(field);
         self
@@ -200,7 +199,6 @@ pub struct HttpRequest {
     pub route: Route,
     /// The parameter of the path; empty if the path has none.
     pub name: String,
-    /// What follows `?`.
     pub query: String,
     pub body: Vec<u8>,
 }

@@ -102,7 +102,6 @@ pub async fn change_job(
     })
 }
 
-/// Why the job table did not take a change.
 #[must_use]
 pub fn table_error(name: &JobName, error: JobTableError) -> CommandError {
     match error {
@@ -133,14 +132,10 @@ pub fn table_error(name: &JobName, error: JobTableError) -> CommandError {
     }
 }
 
-/// Answer of `pause`, `resume`, `stop`, `restart`, `purge` and `skip`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeView {
-    /// The job's name.
     pub name: String,
-    /// Incarnation of its name.
     pub incarnation: u64,
-    /// The command.
     pub action: String,
     /// What the job is meant to do now; `None` if the command does not change that, or the job is gone.
     pub desired: Option<Desired>,

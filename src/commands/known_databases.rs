@@ -34,9 +34,6 @@ pub(crate) async fn check_text(peer: &PeerHandle, text: &mut JobText, is_change:
 }
 
 /// The same for a job that was read already. Returns it with the passwords that are known.
-///
-/// # Errors
-/// See above.
 pub(crate) async fn check_spec(peer: &PeerHandle, spec: JobSpec, is_change: bool) -> Result<JobSpec, CommandError> {
     let caller = peer.caller();
     check_job(caller, &spec.name)?;

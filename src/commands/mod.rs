@@ -50,19 +50,16 @@ pub const CHECKED_ANSWER_TIME_MAX: Duration = Duration::from_secs(CHECK_TIME_MAX
 
 /// One command that a peer runs. Its fields are the arguments, and their comments are what `help` prints.
 pub trait PeerCommand: Args + Serialize + DeserializeOwned + Send {
-    /// What it answers.
     type Answer: AnswerText + Serialize + DeserializeOwned;
 
     /// The HTTP requests that stand for it. The command line sends the first that fits the arguments.
     const ROUTES: &'static [Route];
 
-    /// How long it may take.
     const TIME_MAX: Duration = ANSWER_TIME_MAX;
 
     /// Who may run it, on what, and whether it changes anything.
     fn access(&self) -> Access<'_>;
 
-    /// Runs it on the peer that was asked.
     fn run(self, peer: &PeerHandle) -> impl Future<Output = Result<Self::Answer, CommandError>> + Send;
 
     /// What was typed beside its name and its job, for the audit; `None` if its request tells that well enough.
@@ -96,13 +93,11 @@ pub trait AnswerText {
     }
 }
 
-/// The future of one answer.
 pub type Answering<'a> = Pin<Box<dyn Future<Output = Result<CommandAnswer, CommandError>> + Send + 'a>>;
 
 /// What a caller asks for: who he is, and what he says about why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asking {
-    /// Who.
     pub caller: Caller,
     /// `--reason`; empty if he gives none.
     pub reason: String,

@@ -17,7 +17,6 @@ use crate::core::placement::summary::{Placed, VerdictTotals, why};
 pub struct PlacementView {
     /// `source` or `sink`.
     pub task: String,
-    /// Name of the peer.
     pub peer: String,
     /// `owner`, `eligible` or a short reason why not.
     pub verdict: String,
@@ -40,28 +39,21 @@ pub struct PlacementSummaryView {
     pub task: String,
     /// The best peer; `None` if no peer may run it.
     pub chosen: Option<String>,
-    /// Its score.
     pub score: Option<f64>,
     /// The peer that runs it now.
     pub running: Option<String>,
     /// Why it is this one, or why the running one stays.
     pub why: String,
-    /// How many peers have each verdict.
     pub totals: PlacementTotalsView,
 }
 
-/// How many peers have each verdict for one task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementTotalsView {
-    /// May run it.
     pub eligible: u64,
     /// Kept out by a rule.
     pub excluded: u64,
-    /// Dead or gone.
     pub dead: u64,
-    /// Draining.
     pub draining: u64,
-    /// At their capacity.
     pub full: u64,
 }
 
@@ -89,7 +81,6 @@ impl From<VerdictTotals> for PlacementTotalsView {
 pub struct ExplanationView {
     /// RFC 3339 UTC, by the clock of the peer that answers.
     pub at: String,
-    /// What changed.
     pub text: String,
 }
 

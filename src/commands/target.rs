@@ -14,7 +14,6 @@ use crate::core::job::record::JobRecord;
 use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::redactable::redactable;
 
-/// What was done in a job's target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TargetView {
     /// `host:port`.
@@ -28,7 +27,6 @@ pub struct TargetView {
 }
 
 impl TargetView {
-    /// One line.
     pub(super) fn text(&self) -> String {
         let what = match (self.forgot, self.ended_epoch) {
             (true, _) => "the job's progress is forgotten; its tables stay there with all their rows".to_owned(),

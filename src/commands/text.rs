@@ -9,14 +9,11 @@ use comfy_table::{ContentArrangement, Table};
 
 /// Columns that every terminal has.
 pub(crate) const WIDTH_DEFAULT: u16 = 80;
-/// Width of the labels on the left.
 pub(crate) const LABEL_WIDTH: usize = 10;
 /// Lines of one kind that are shown; the rest is in the JSON.
 pub(crate) const LIST_MAX: usize = 10;
-/// What stands for something unknown.
 pub(crate) const UNKNOWN: &str = "-";
 
-/// Returns the text, or what stands for an unknown one.
 #[must_use]
 pub(crate) fn or_unknown(text: Option<&str>) -> String {
     match text {
@@ -25,7 +22,6 @@ pub(crate) fn or_unknown(text: Option<&str>) -> String {
     }
 }
 
-/// Adds a line with a label.
 pub(crate) fn put(text: &mut String, label: &str, words: &str) {
     let _ = writeln!(text, "{label:<LABEL_WIDTH$}{words}");
 }

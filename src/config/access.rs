@@ -12,7 +12,6 @@ pub(crate) const SOCKET_NAME: &str = "peer.sock";
 pub struct AccessConfig {
     /// Members of this group of the system may use the peer; `None` if only root and its own user may.
     pub group: Option<String>,
-    /// What they may do.
     pub group_role: Role,
     /// Who comes over TCP on loopback is known as a user of this machine, too, and needs no token.
     pub is_loopback_trusted: bool,

@@ -35,13 +35,10 @@ pub struct Config {
     pub cluster_name: String,
     /// `HOST:PORT` each, contacted for ever.
     pub seeds: Vec<String>,
-    /// Where `cluster.key` is.
     pub key_file: PathBuf,
     /// Nobody named the key file: `start` may make it.
     pub is_key_file_default: bool,
-    /// Label of this peer.
     pub name: String,
-    /// Its site.
     pub datacenter: String,
     /// Free word; empty: none.
     pub class: String,
@@ -49,7 +46,6 @@ pub struct Config {
     pub meta: BTreeMap<String, String>,
     /// Identity, job table, spill.
     pub data_dir: PathBuf,
-    /// Most tasks it takes.
     pub capacity: u32,
     /// UDP address of the QUIC endpoint.
     pub listen_peer: SocketAddr,
@@ -61,18 +57,14 @@ pub struct Config {
     pub advertise_peer: Option<SocketAddr>,
     /// Bytes of changes in flight in this process.
     pub memory_bytes: u64,
-    /// How it sends to other datacenters.
     pub links: LinkLimits,
-    /// Where the passwords of databases are.
     pub secrets: SecretStore,
     /// Who may use it from its own machine, and what it shows to others.
     pub access: AccessConfig,
-    /// Where it sends alerts.
     pub receivers: Vec<ReceiverConfig>,
 }
 
 impl Config {
-    /// The Unix socket on which the peer listens.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.data_dir.join(SOCKET_NAME)

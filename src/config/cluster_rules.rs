@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 
 /// Most bytes of all tags together. A gossip value over 8 KiB blocks a peer's whole key space.
 pub(crate) const META_BYTES_MAX: usize = 4 << 10;
-/// Port of a seed that names none.
 const SEED_PORT: u16 = 7420;
 /// What a name must look like; the `expected` of a fault.
 pub(crate) const LABEL_FORM: &str = "1 to 64 letters, digits, ., _ and -, beginning with a letter or digit";
@@ -20,7 +19,6 @@ pub(crate) fn is_label(text: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'))
 }
 
-/// True for the key of a tag.
 pub(crate) fn is_meta_key(key: &str) -> bool {
     !key.is_empty() && key.len() <= 64 && key.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'))
 }

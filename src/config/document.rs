@@ -33,7 +33,6 @@ pub(crate) struct Found<T> {
     pub at: usize,
 }
 
-/// One table of the document, being read.
 pub(crate) struct Section<'t, 'a> {
     path: String,
     at: Option<usize>,
@@ -116,17 +115,14 @@ impl<'t, 'a> Section<'t, 'a> {
         Self::open(path, Some(node.span().start), table, known, faults)
     }
 
-    /// True when the table is written.
     pub(crate) fn is_present(&self) -> bool {
         self.at.is_some()
     }
 
-    /// The table's own place.
     pub(crate) fn place(&self) -> (String, Option<usize>) {
         (self.path.clone(), self.at)
     }
 
-    /// Full name of a key of this table.
     pub(crate) fn full(&self, key: &str) -> String {
         if self.path.is_empty() {
             key.to_owned()
@@ -135,7 +131,6 @@ impl<'t, 'a> Section<'t, 'a> {
         }
     }
 
-    /// The node of a key.
     pub(crate) fn node(&self, key: &str) -> Option<&'t Node<'a>> {
         self.table?.get(key)
     }
@@ -254,7 +249,6 @@ impl<'t, 'a> Section<'t, 'a> {
             .map(|(_, meaning)| *meaning)
     }
 
-    /// Reads true or false.
     pub(crate) fn flag(&self, key: &str, faults: &mut FaultList) -> Option<Found<bool>> {
         let node = self.node(key)?;
         match node.get_ref().as_bool() {
@@ -285,7 +279,6 @@ impl<'t, 'a> Section<'t, 'a> {
         Some(texts)
     }
 
-    /// Reads a table of texts.
     pub(crate) fn text_map(&self, key: &str, example: &str, faults: &mut FaultList) -> Option<BTreeMap<String, Found<String>>> {
         let node = self.node(key)?;
         let fix = format!("{key} = {example}");

@@ -10,7 +10,6 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::nearest_name::nearest;
 
-/// The codes of one kind of file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Codes {
     pub syntax: ErrorCode,
@@ -31,7 +30,6 @@ pub(crate) const CLUSTER: Codes = Codes {
     later: ErrorCode::ClusterFileUnsupportedOption,
 };
 
-/// Codes of job.toml.
 pub(crate) const JOB: Codes = Codes {
     syntax: ErrorCode::JobFileSyntax,
     unknown: ErrorCode::JobFileUnknownKey,
@@ -70,7 +68,6 @@ impl FaultList {
         }
     }
 
-    /// The text is not TOML here.
     pub(crate) fn syntax(&mut self, at: usize, message: &str) {
         // One slip often makes several errors in its line; the first says it.
         let (line, column) = self.line_and_column(at);
@@ -80,7 +77,6 @@ impl FaultList {
         }
     }
 
-    /// Nobody knows this key.
     pub(crate) fn unknown(&mut self, key: &str, at: usize, known: &[&str]) {
         let last = key.rsplit('.').next().unwrap_or(key);
         let fix = match nearest(last, known.iter().copied()) {

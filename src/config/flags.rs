@@ -6,36 +6,25 @@
 /// Texts that replace what the file says; None leaves it. Lists are added to the file's.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overrides {
-    /// `--name`, PEER_NAME.
     pub name: Option<Override>,
-    /// `--datacenter`, PEER_DATACENTER.
     pub datacenter: Option<Override>,
-    /// `--class`, PEER_CLASS.
     pub class: Option<Override>,
     /// `--meta k=v`, repeatable; PEER_META separates them by commas. Same key: this one wins.
     pub meta: Vec<Override>,
-    /// `--data-dir`, PEER_DATA_DIR.
     pub data_dir: Option<Override>,
-    /// `--listen`, PEER_LISTEN.
     pub listen: Option<Override>,
-    /// `--advertise`, PEER_ADVERTISE.
     pub advertise: Option<Override>,
-    /// `--admin`, PEER_ADMIN.
     pub admin: Option<Override>,
-    /// `--http`, PEER_HTTP.
     pub http: Option<Override>,
-    /// `--key-file`, PEER_KEY_FILE.
     pub key_file: Option<Override>,
     /// `--seed`, repeatable; PEER_SEED separates them by commas.
     pub seeds: Vec<Override>,
 }
 
-/// A text and who says it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Override {
     /// `--name` or `PEER_NAME`, named in a fault.
     pub origin: String,
-    /// The text.
     pub text: String,
 }
 

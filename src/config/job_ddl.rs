@@ -14,7 +14,6 @@ const ACTIONS: [(&str, DdlAction); 3] = [
 ];
 const EXAMPLE: &str = "{ drop-column = \"pause\" }";
 
-/// Reads `on_ddl`.
 pub(crate) fn on_ddl(sink: &Section<'_, '_>, faults: &mut FaultList) -> DdlPolicy {
     let mut policy = DdlPolicy::default();
     let Some(node) = sink.node("on_ddl") else { return policy };

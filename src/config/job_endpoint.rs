@@ -31,7 +31,6 @@ pub(crate) const ENDPOINT_KEYS: [&str; 12] = [
 /// The most servers in `hosts`: as many as a MySQL replication group can have.
 const HOSTS_MAX: usize = 9;
 
-/// What begins each certificate in PEM text.
 pub(crate) const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
 pub(crate) const CA_EXAMPLE: &str = "-----BEGIN CERTIFICATE-----…";
 const CERTIFICATE_EXAMPLE: &str = "sha256:3f1c…";
@@ -248,7 +247,6 @@ pub(crate) fn ca_fix() -> String {
     format!("ca = \"\"\"\n{PEM_BEGIN}\n…the text of the CA's file…\n-----END CERTIFICATE-----\"\"\"")
 }
 
-/// Reads `start`.
 pub(crate) fn start(section: &Section<'_, '_>, faults: &mut FaultList) -> StartPoint {
     const WORDS: [&str; 3] = ["snapshot", "now", "snapshot-only"];
     let Some(node) = section.node("start") else {

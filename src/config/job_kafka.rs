@@ -57,7 +57,6 @@ const TIMEOUT_MS_DEFAULT: u64 = 60_000;
 /// The longest name of a topic in Kafka.
 const NAME_BYTES_MAX: usize = 249;
 
-/// Whether `[sink]` says `kind = "kafka"`.
 pub(crate) fn is_kafka(root: &Section<'_, '_>) -> bool {
     root.node("sink")
         .and_then(|sink| sink.get_ref().as_table()?.get("kind")?.get_ref().as_str())

@@ -43,7 +43,6 @@ pub(crate) fn constraints(section: &Section<'_, '_>, faults: &mut FaultList) -> 
     list
 }
 
-/// Reads the affinities and spreads of one level.
 pub(crate) fn preferences(section: &Section<'_, '_>, faults: &mut FaultList) -> Preferences {
     let mut wishes = Preferences::default();
     let affinities = section.sections("affinity", &keys(&["weight"]), faults);

@@ -21,7 +21,6 @@ const INTERVAL: (Duration, Duration) = (Duration::from_secs(10), Duration::from_
 /// Bounds of both delays: a tenth of a second spares the database, an hour is longer than anybody waits. Guesses.
 const DELAY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(3600));
 
-/// Reads `[restart]`.
 pub(crate) fn restart(root: &Section<'_, '_>, faults: &mut FaultList) -> RestartPolicy {
     let section = root.section("restart", &["attempts", "interval", "delay", "max_delay"], faults);
     let default = RestartPolicy::default();
@@ -64,7 +63,6 @@ pub(crate) fn restart(root: &Section<'_, '_>, faults: &mut FaultList) -> Restart
     policy
 }
 
-/// Reads `[reschedule]`.
 pub(crate) fn reschedule(root: &Section<'_, '_>, faults: &mut FaultList) -> ReschedulePolicy {
     let section = root.section("reschedule", &["unlimited", "attempts", "interval"], faults);
     let unlimited = section.flag("unlimited", faults);

@@ -21,7 +21,6 @@ const KEYS: [&str; 7] = [
     "sink.on_conflict",
 ];
 
-/// Reads settings, each `KEY=VALUE`, or says everything that is wrong with them.
 pub fn parse_settings(words: &[String]) -> Result<Vec<Setting>, Faults> {
     let mut faults = FaultList::new("", JOB);
     let mut settings = Vec::new();

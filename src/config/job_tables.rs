@@ -17,10 +17,8 @@ use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::mapping::RowKind;
 use crate::core::table::schema::TableName;
 
-/// Most characters of a MySQL identifier.
 const IDENTIFIER_CHARS_MAX: usize = 64;
 
-/// What one name of a rule may be.
 const NAME_FORM: &str = "a MySQL name of 1 to 64 characters, not ending in a space";
 
 /// Reads which tables the job replicates; nothing written: every table of the source.

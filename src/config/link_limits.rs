@@ -9,7 +9,6 @@ use crate::config::document::{Found, Section};
 use crate::config::fault_list::FaultList;
 use crate::core::size::{RATE_FORM, parse_rate};
 
-/// What holds for one link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkLimit {
     /// Bytes per second, all jobs together; 0: no limit.
@@ -26,17 +25,14 @@ impl LinkLimit {
     }
 }
 
-/// What holds for all links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LinkLimits {
     /// For datacenters that are not named.
     pub others: LinkLimit,
-    /// For those that are.
     pub named: BTreeMap<String, LinkLimit>,
 }
 
 impl LinkLimits {
-    /// What holds on the way to another datacenter.
     #[must_use]
     pub fn to(&self, datacenter: &str) -> LinkLimit {
         self.named.get(datacenter).copied().unwrap_or(self.others)

@@ -37,14 +37,11 @@ const SCHEMES: [(&str, u16, ReceiverTls); 5] = [
     ("smtp", 25, ReceiverTls::None),
 ];
 
-/// One receiver.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ReceiverConfig {
     /// Peers that have a receiver of the same name stand in for each other.
     pub name: String,
-    /// What it wants.
     pub filter: AlertFilter,
-    /// How it is reached.
     pub channel: ReceiverChannel,
 }
 
@@ -56,25 +53,20 @@ impl fmt::Debug for ReceiverConfig {
     }
 }
 
-/// How a receiver is reached.
 #[derive(Clone, PartialEq, Eq)]
 pub enum ReceiverChannel {
     /// A program is run with these arguments.
     Command(String, Vec<String>),
     /// JSON is posted.
     Http(ReceiverServer, WebhookConfig),
-    /// A mail is sent.
     Mail(ReceiverServer, MailConfig),
 }
 
-/// A web or mail server.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ReceiverServer {
     /// Its name or address.
     pub host: String,
-    /// Its port.
     pub port: u16,
-    /// When TLS begins.
     pub tls: ReceiverTls,
     /// The CAs that prove it; `None` if the public ones do.
     pub ca: Option<PathBuf>,
@@ -82,10 +74,8 @@ pub struct ReceiverServer {
     pub secret_file: Option<PathBuf>,
 }
 
-/// When TLS begins.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum ReceiverTls {
-    /// It never does.
     None,
     /// It begins with the connection.
     Implicit,
@@ -93,14 +83,12 @@ pub enum ReceiverTls {
     StartTls,
 }
 
-/// The request for a web server.
 #[derive(Clone, PartialEq, Eq)]
 pub struct WebhookConfig {
     /// The value of the `Host` header.
     pub authority: String,
     /// The path and the query.
     pub target: String,
-    /// More headers.
     pub headers: Vec<(String, String)>,
     /// The template of the body; `None` if all fields are sent.
     pub body: Option<String>,
@@ -109,7 +97,6 @@ pub struct WebhookConfig {
 /// The envelope of a mail.
 #[derive(Clone, PartialEq, Eq)]
 pub struct MailConfig {
-    /// The sender's address.
     pub from: String,
     /// At least one recipient.
     pub to: Vec<String>,

@@ -16,14 +16,11 @@ use thiserror::Error;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 
-/// What the files of secrets end with.
 const SUFFIX: &str = ".toml";
 /// Most bytes of a secret's file and of a password file: a password has at most a few hundred.
 const FILE_BYTES_MAX: u64 = 64 << 10;
-/// What the name of a secret must look like.
 pub(crate) const NAME_FORM: &str = "1 to 64 letters, digits, _ and -, beginning with a letter or digit";
 
-/// Where this machine keeps its secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecretStore {
     folder: PathBuf,
@@ -33,7 +30,6 @@ pub struct SecretStore {
 /// A password, and the servers that may hear it as it is.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KnownPassword {
-    /// The password.
     pub text: String,
     /// SHA-256 of their certificates, in hex. A job's text proves nothing here: whoever wrote it need not know the password.
     pub certificates: Vec<String>,
@@ -48,36 +44,24 @@ impl std::fmt::Debug for KnownPassword {
 /// Why a secret is not given out. No variant holds a password.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum SecretError {
-    /// Neither file nor variables of this name are on this machine.
     #[error("there is no secret `{name}` on this machine: neither the file `{}` nor the variable `{variable}`", .file.display())]
     Missing {
-        /// Its name.
         name: String,
         /// Where its file would be.
         file: PathBuf,
         /// The variable that could hold it.
         variable: String,
-        /// For which endpoint it was asked.
         endpoint: String,
     },
-    /// The secret is there, but for other databases.
     #[error("the secret `{name}` of this machine is not for `{endpoint}`")]
     NotFor {
-        /// Its name.
         name: String,
         /// Who would have got it.
         endpoint: String,
     },
     /// A file or folder that others can read or change, or that is not what it should be.
     #[error("`{}` is not used: {reason}", .path.display())]
-    Unusable {
-        /// The file or folder.
-        path: PathBuf,
-        /// What is wrong with it.
-        reason: String,
-        /// What to do.
-        fix: String,
-    },
+    Unusable { path: PathBuf, reason: String, fix: String },
 }
 
 impl SecretError {
@@ -91,7 +75,6 @@ impl SecretError {
         }
     }
 
-    /// What an operator can do.
     #[must_use]
     pub fn fix(&self) -> String {
         match self {
@@ -105,7 +88,6 @@ impl SecretError {
         }
     }
 
-    /// The error as an operator reads it.
     #[must_use]
     pub fn fault(&self, object: impl Into<String>) -> Fault {
         let expected = match self {
@@ -116,10 +98,8 @@ impl SecretError {
     }
 }
 
-/// Where the password of a new secret is.
 #[derive(Clone, PartialEq, Eq)]
 pub enum NewPassword {
-    /// The password itself.
     Text(String),
     /// A file that something else on this machine keeps up to date.
     File(PathBuf),
@@ -134,7 +114,6 @@ impl std::fmt::Debug for NewPassword {
 /// What may be shown of a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ListedSecret {
-    /// Its name.
     pub name: String,
     /// The databases that may have it.
     pub endpoints: Vec<String>,
@@ -146,7 +125,6 @@ pub struct ListedSecret {
     pub problem: Option<String>,
 }
 
-/// A secret's file as it is written.
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct SecretFile {
@@ -166,7 +144,6 @@ impl SecretStore {
         Self { folder, variables }
     }
 
-    /// Where the files are.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
@@ -248,7 +225,6 @@ impl SecretStore {
         self.put(name, &secret)
     }
 
-    /// The databases that a secret's file is for.
     pub fn endpoints(&self, name: &str) -> Result<Vec<String>, SecretError> {
         Ok(self.read(&self.file_of(name)?)?.endpoints)
     }
@@ -488,7 +464,6 @@ fn is_for(endpoints: &[String], endpoint: &str) -> bool {
     endpoints.iter().any(|one| parse_endpoint(one).as_deref() == Some(endpoint))
 }
 
-/// True for what may name a secret.
 #[must_use]
 pub(crate) fn is_name(name: &str) -> bool {
     name.len() <= 64

@@ -4,7 +4,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The four classes of failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Disposition {
@@ -19,7 +18,6 @@ pub enum Disposition {
 }
 
 impl Disposition {
-    /// The name, as in JSON.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {

@@ -11,22 +11,18 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::core::error_code::ErrorCode;
 use crate::core::redactable::Redactable;
 
-/// One refusal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
     pub code: ErrorCode,
     /// What is refused: a key with line and column, a table, a peer, a server.
     pub object: String,
-    /// What was found there.
     pub found: Redactable,
-    /// What would have been right.
     pub expected: String,
     /// What to do, with a value or a statement that works.
     pub fix: Redactable,
 }
 
 impl Fault {
-    /// Returns a fault of these parts.
     #[must_use]
     pub fn new(
         code: ErrorCode,
@@ -64,12 +60,10 @@ impl std::error::Error for Fault {}
 pub struct Faults(pub Vec<Fault>);
 
 impl Faults {
-    /// Adds one.
     pub fn push(&mut self, fault: Fault) {
         self.0.push(fault);
     }
 
-    /// True when nothing is wrong.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -29,9 +29,7 @@ pub struct Incarnation(pub u64);
 /// Which job it is: the name, and the incarnation of that name. The key of every row in `peer_meta`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct JobId {
-    /// The job's name.
     pub name: JobName,
-    /// Its incarnation.
     pub incarnation: Incarnation,
 }
 
@@ -51,7 +49,6 @@ pub struct SourceEpoch(pub u64);
 pub struct Seq(pub u64);
 
 impl Seq {
-    /// The number after this one.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)

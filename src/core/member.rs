@@ -21,30 +21,24 @@ pub enum MemberState {
     Alive,
     /// Silent, not yet long enough to act on.
     Suspect,
-    /// Silent for too long.
     Dead,
     /// It announced that it leaves.
     Left,
 }
 
-/// Running tasks of a peer by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskCounts {
-    /// Source tasks.
     pub source: u32,
-    /// Sink tasks.
     pub sink: u32,
 }
 
 impl TaskCounts {
-    /// Both together.
     #[must_use]
     pub fn total(self) -> u32 {
         self.source.saturating_add(self.sink)
     }
 }
 
-/// One peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// Identity; the certificate proves it.
@@ -53,7 +47,6 @@ pub struct Member {
     pub name: String,
     /// Which start of its store this is.
     pub generation: Generation,
-    /// Site.
     pub datacenter: String,
     /// Free word.
     pub class: String,
@@ -61,13 +54,10 @@ pub struct Member {
     pub meta: BTreeMap<String, String>,
     /// Fingerprinted facts, without the `attr.` before them.
     pub attributes: BTreeMap<String, String>,
-    /// Version of its program.
     pub version: String,
     /// Where its QUIC endpoint is reached.
     pub peer_addr: String,
-    /// Its admin shell.
     pub admin_addr: String,
-    /// Its HTTP listener.
     pub http_addr: String,
     /// Most tasks it takes.
     pub capacity: u32,
@@ -75,9 +65,7 @@ pub struct Member {
     pub is_draining: bool,
     /// Whether the peer is alive, as seen from here.
     pub state: MemberState,
-    /// What it runs.
     pub tasks: TaskCounts,
-    /// This peer itself.
     pub is_self: bool,
 }
 
@@ -120,13 +108,11 @@ impl Member {
 /// What one peer sees of the whole cluster, itself included, in the order of ids.
 pub type Roster = Vec<Member>;
 
-/// Returns the member with this id.
 #[must_use]
 pub fn find<'a>(roster: &'a [Member], id: &NodeId) -> Option<&'a Member> {
     roster.iter().find(|member| member.id == *id)
 }
 
-/// Returns the name of a peer for people; its id when nobody knows a name.
 #[must_use]
 pub fn name_of(roster: &[Member], id: &NodeId) -> String {
     find(roster, id).map_or_else(|| id.0.clone(), |member| member.name.clone())

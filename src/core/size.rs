@@ -33,7 +33,6 @@ const TIME_UNITS: &[(&str, u64)] = &[
 pub(crate) const SIZE_FORM: &str = "a number and B, kB, MB, GB, KiB, MiB or GiB";
 /// What a rate must look like.
 pub(crate) const RATE_FORM: &str = "a size per second, such as `20 MB/s`, or 0 for no limit";
-/// What a time must look like.
 pub(crate) const TIME_FORM: &str = "a number and ms, s, m, h or d";
 
 /// Returns the bytes that `text` names. `None` if it names no size, or more bytes than fit.

@@ -24,7 +24,6 @@ pub(crate) const SNAPSHOT_BYTES_MAX: usize = 32 << 20;
 /// Begins the first line, which ends with the checksum of everything after it.
 const HEADER: &str = "peer-snapshot 1 sha256:";
 
-/// Where and when a snapshot was taken.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SnapshotOrigin {
     /// The targets know a job's position by this id.
@@ -138,7 +137,6 @@ impl ClusterSnapshot {
         Ok(())
     }
 
-    /// Returns where and when it was taken.
     #[must_use]
     pub(crate) fn origin(&self) -> &SnapshotOrigin {
         &self.origin
@@ -156,7 +154,6 @@ impl ClusterSnapshot {
         &self.tokens
     }
 
-    /// Returns the revoked peers.
     #[must_use]
     pub(crate) fn revocations(&self) -> &RevocationList {
         &self.revocations
@@ -169,7 +166,6 @@ impl ClusterSnapshot {
     }
 }
 
-/// What a restore did with one record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RestoreOutcome {

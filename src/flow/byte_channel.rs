@@ -54,7 +54,6 @@ pub struct Charge {
 pub struct Depth {
     /// Bytes charged; an item larger than the bound counts as the bound.
     pub bytes: usize,
-    /// Items waiting.
     pub items: usize,
 }
 
@@ -113,7 +112,6 @@ impl<T> ByteSender<T> {
             .map_err(|_| ChannelClosed)
     }
 
-    /// What is in the channel.
     #[must_use]
     pub fn depth(&self) -> Depth {
         Depth {
@@ -122,14 +120,12 @@ impl<T> ByteSender<T> {
         }
     }
 
-    /// The consumer is gone.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.sender.is_closed()
     }
 }
 
-/// The consuming end.
 #[derive(Debug)]
 pub struct ByteReceiver<T> {
     receiver: mpsc::Receiver<Weighed<T>>,
@@ -143,18 +139,15 @@ impl<T> ByteReceiver<T> {
         self.receiver.recv().await
     }
 
-    /// The next item when one waits.
     pub fn try_recv(&mut self) -> Option<Weighed<T>> {
         self.receiver.try_recv().ok()
     }
 
-    /// Nothing waits now.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.receiver.is_empty()
     }
 
-    /// What is in the channel.
     #[must_use]
     pub fn depth(&self) -> Depth {
         Depth {

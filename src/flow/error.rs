@@ -38,18 +38,10 @@ pub enum FlowError {
     Wire(#[from] WireError),
     /// The source task ended and reported why.
     #[error("{}", self.message())]
-    Reported {
-        /// Who ran it.
-        peer: NodeId,
-        /// Its report.
-        report: Box<ErrorReport>,
-    },
+    Reported { peer: NodeId, report: Box<ErrorReport> },
     /// No frame for too long on a stream that should carry one each second.
     #[error("nothing came from the other peer for {limit:?}, expected a frame each second")]
-    Silent {
-        /// How long it was waited for.
-        limit: Duration,
-    },
+    Silent { limit: Duration },
     /// The other peer closed the stream without a reason.
     #[error("the stream ended while {while_}")]
     Ended {
@@ -61,26 +53,15 @@ pub enum FlowError {
     StageEnded(#[from] ChannelClosed),
     /// No source peer is reached from here, but another peer reaches one and the target: the sink had better run there.
     #[error("no peer of the source is reached from here, `{peer}` reaches one and the target")]
-    Relocated {
-        /// The name of that peer.
-        peer: String,
-    },
+    Relocated { peer: String },
     /// An item stands where it must not. Nothing of it was applied.
     #[error("found {found} in the sequence, expected {expected}")]
-    OutOfOrder {
-        /// What came.
-        found: String,
-        /// What should have come.
-        expected: &'static str,
-    },
+    OutOfOrder { found: String, expected: &'static str },
     /// A row or a piece of the copy is larger than a frame of the link.
     #[error("{what} takes {bytes} bytes, expected at most {bytes_max}")]
     TooLarge {
-        /// What does not fit.
         what: &'static str,
-        /// Its size.
         bytes: usize,
-        /// The limit.
         bytes_max: usize,
     },
     /// Prepared XA transactions have more rows than may wait on disk; nothing of them was passed on.
@@ -105,16 +86,10 @@ pub enum FlowError {
     Completed,
     /// The flow did not come to its end in time after it was asked to stop; it was cancelled. Nothing is half committed.
     #[error("stopping took longer than {limit:?}")]
-    StopTimedOut {
-        /// The limit.
-        limit: Duration,
-    },
+    StopTimedOut { limit: Duration },
     /// The flow panicked or its actor died: a bug, or input it could not survive. Nothing is half committed.
     #[error("{}", self.message())]
-    Died {
-        /// What is known.
-        reason: Redactable,
-    },
+    Died { reason: Redactable },
 }
 
 /// What the flow needs to know about an error of a source or a target. Each kind of database converts its own errors to this.
@@ -150,7 +125,6 @@ impl From<FoldError> for FlowError {
 }
 
 impl FlowError {
-    /// An item stands where it must not.
     #[must_use]
     pub fn out_of_order(found: impl Into<String>, expected: &'static str) -> Self {
         Self::OutOfOrder {
@@ -191,7 +165,6 @@ impl FlowError {
         }
     }
 
-    /// What the task must do.
     #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {

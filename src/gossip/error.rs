@@ -12,13 +12,11 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::transport::error::TransportError;
 
-/// An error of gossip or of the table exchange.
 #[derive(Debug, Error)]
 pub enum GossipError {
     /// One value is too long to be gossiped: it would block every later key of this peer. Nothing was published.
     #[error("the value of `{key}` has {found} bytes, at most {expected} can be gossiped")]
     ValueTooLong {
-        /// The key.
         key: String,
         /// Bytes of the value.
         found: usize,
@@ -27,10 +25,7 @@ pub enum GossipError {
     },
     /// A key holds bytes that the gossip library cannot take. Nothing was published.
     #[error("gossip key `{key}` is not printable ASCII")]
-    BadKey {
-        /// The key.
-        key: String,
-    },
+    BadKey { key: String },
     /// All facts of this peer together are too long. Nothing was published.
     #[error("all facts of this peer would have {found} bytes, at most {expected} can be gossiped")]
     TotalTooLong {
@@ -41,22 +36,13 @@ pub enum GossipError {
     },
     /// A peer did not follow the exchange. What was merged before stays merged.
     #[error("table exchange: found {found}, expected {expected}")]
-    Protocol {
-        /// What came.
-        found: &'static str,
-        /// What should have come.
-        expected: &'static str,
-    },
+    Protocol { found: &'static str, expected: &'static str },
     /// A peer was silent during an exchange. What was merged before stays merged.
     #[error("table exchange: no answer within {after:?}")]
-    Silent {
-        /// How long it was waited for.
-        after: Duration,
-    },
+    Silent { after: Duration },
     /// A table, ours or the peer's, holds more jobs than an exchange takes. Nothing was exchanged.
     #[error("a job table of {found} records, at most {expected} can be exchanged")]
     TableTooLong {
-        /// Records.
         found: usize,
         /// Most records.
         expected: usize,
@@ -78,7 +64,6 @@ impl GossipError {
         }
     }
 
-    /// Returns the error for people.
     #[must_use]
     pub fn fault(&self) -> Fault {
         match self {

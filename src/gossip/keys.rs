@@ -61,9 +61,7 @@ pub const FORGOTTEN_MAX: usize = 64;
 /// Facts that stay as they are while a peer runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Profile {
-    /// Label.
     pub name: String,
-    /// Site.
     pub datacenter: String,
     /// A class that the operator chooses freely.
     pub class: String,
@@ -71,15 +69,11 @@ pub struct Profile {
     pub meta: BTreeMap<String, String>,
     /// Fingerprinted facts.
     pub attributes: BTreeMap<String, String>,
-    /// Version of its program.
     pub version: String,
-    /// Its admin shell.
     pub admin: String,
-    /// Its HTTP listener.
     pub http: String,
 }
 
-/// Why a peer will be gone soon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leaving {
     /// It does not come back by itself.
@@ -93,9 +87,7 @@ pub enum Leaving {
 /// One running task as its peer publishes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskFact {
-    /// The job.
     pub job: JobName,
-    /// Which task of it.
     pub kind: Task,
     /// The state of the task, which travels as JSON. `None` if another version wrote it in a form that this one cannot read.
     pub brief: Option<TaskBrief>,
@@ -122,9 +114,7 @@ pub enum Fact {
     Forgotten(ForgottenPeers),
     /// Hash of its tokens and of what it knows of the audit.
     AccessRoot(String),
-    /// How many tasks it runs.
     Tasks(TaskCounts),
-    /// One of them.
     Task(TaskFact),
 }
 
@@ -137,7 +127,6 @@ pub struct PublishedFacts {
     pub capacity: u32,
     /// It takes no new task.
     pub is_draining: bool,
-    /// It announced that it leaves.
     pub leaving: Option<Leaving>,
     /// Addresses of the databases it reached lately.
     pub reach: BTreeSet<String>,
@@ -151,14 +140,11 @@ pub struct PublishedFacts {
     pub forgotten: ForgottenPeers,
     /// Hash of its tokens and audit; `None` if it has not published one yet.
     pub access_root: Option<String>,
-    /// How many tasks it runs.
     pub counts: TaskCounts,
-    /// Each of them.
     pub tasks: Vec<TaskFact>,
 }
 
 impl Profile {
-    /// Returns the profile as keys and values.
     #[must_use]
     pub fn encode(&self) -> BTreeMap<String, String> {
         let json = |map: &BTreeMap<String, String>| serde_json::to_string(map).expect("a map of strings serializes");
@@ -176,7 +162,6 @@ impl Profile {
 }
 
 impl Fact {
-    /// Returns the fact as key and value.
     #[must_use]
     pub fn encode(&self) -> (String, String) {
         match self {

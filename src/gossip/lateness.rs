@@ -10,18 +10,15 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-/// How often it looks.
 const PERIOD: Duration = Duration::from_millis(500);
 /// The delay from which a tick counts as late. It is below the 2 s of docs/algorithms/ownership.md and above the delays of a busy
 /// machine (a guess).
 const LATE_MIN: Duration = Duration::from_secs(1);
 
-/// The last late tick.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Late {
     /// Late ticks since the start. The count lets a reader tell one late tick from the next.
     pub times: u64,
-    /// How late the last one was.
     pub late_ms: u64,
 }
 

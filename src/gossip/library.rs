@@ -41,7 +41,6 @@ const RESTART_MAX: Duration = Duration::from_secs(10);
 /// Longest wait for the library to end.
 const STOP_WITHIN: Duration = Duration::from_secs(1);
 
-/// The channels on which the state of the library is published.
 pub(super) struct Published {
     pub(super) roster: watch::Sender<Arc<Vec<Member>>>,
     pub(super) facts: watch::Sender<Arc<Vec<PeerFacts>>>,
@@ -49,7 +48,6 @@ pub(super) struct Published {
     pub(super) is_restarting: watch::Sender<bool>,
 }
 
-/// The task's state.
 pub(super) struct Library {
     config: MembershipConfig,
     id: NodeId,
@@ -62,7 +60,6 @@ pub(super) struct Library {
     calls: usize,
 }
 
-/// Why one run of the library is over.
 enum RunEnd {
     Cancelled,
     Failed(String),
@@ -119,7 +116,6 @@ impl Library {
         }
     }
 
-    /// One run of the library.
     async fn run(
         &mut self,
         restarts: u16,

@@ -47,7 +47,6 @@ pub struct MembershipConfig {
     pub generation: Generation,
     /// The published facts that do not change.
     pub profile: Profile,
-    /// Most tasks it takes.
     pub capacity: u32,
     /// `host:port` of peers to call; own address and unknown names do no harm.
     pub seeds: Vec<String>,
@@ -72,7 +71,6 @@ struct Shared {
     is_restarting: watch::Receiver<bool>,
     carrier: Carrier,
     cancel: CancellationToken,
-    /// Cancelled when any of `tasks` ends.
     ended: CancellationToken,
     tasks: TaskTracker,
 }
@@ -144,7 +142,6 @@ impl Membership {
         *self.shared.is_restarting.borrow()
     }
 
-    /// Hands over a stream of kind Gossip that another peer opened.
     pub fn feed(&self, incoming: IncomingStream) {
         self.shared.carrier.feed(incoming);
     }
@@ -205,7 +202,6 @@ impl Membership {
         self.set(&Fact::Forgotten(forgotten))
     }
 
-    /// Withdraws what was published about a task.
     pub fn clear_task(&self, job: &JobName, kind: Task) -> Result<(), GossipError> {
         self.shared.own.edit(|pairs| {
             pairs.remove(&keys::task_key(job, kind));
@@ -258,7 +254,6 @@ impl OwnFacts {
         Ok(())
     }
 
-    /// Returns all facts.
     pub(super) fn pairs(&self) -> BTreeMap<String, String> {
         self.lock().clone()
     }

@@ -13,12 +13,10 @@ use tokio_util::sync::CancellationToken;
 
 /// Time between two lookups of all names.
 const RESOLVE_PERIOD: Duration = Duration::from_secs(10);
-/// Longest wait for one name.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(5);
 /// Addresses taken of one name: a name for a whole site has a few.
 const PER_NAME_MAX: usize = 16;
 
-/// Returns the seeds that are addresses and those that are names.
 #[must_use]
 pub(crate) fn parse(seeds: &[String]) -> (Vec<SocketAddr>, Vec<String>) {
     let mut addresses = Vec::new();

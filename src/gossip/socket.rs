@@ -61,7 +61,6 @@ struct Shared {
     tasks: TaskTracker,
 }
 
-/// The outbound queue for one address.
 struct OutboundQueue {
     queue: mpsc::Sender<Packet>,
     /// When the last packet came from that address, in milliseconds since the carrier started.
@@ -74,7 +73,6 @@ struct Packet {
 }
 
 impl Carrier {
-    /// Returns a carrier over `endpoint` whose tasks end with `cancel`.
     #[must_use]
     pub(crate) fn new(endpoint: Endpoint, cancel: CancellationToken) -> Self {
         let (inbound, received) = mpsc::channel(INBOUND_PACKETS_MAX);
@@ -205,7 +203,6 @@ impl Shared {
     }
 }
 
-/// The task that sends the packets of one outbound queue.
 struct OutboundTask {
     shared: Arc<Shared>,
     to: SocketAddr,
@@ -213,7 +210,6 @@ struct OutboundTask {
     received_ms: Arc<AtomicU64>,
 }
 
-/// Why a stream is no longer used.
 enum StreamEnd {
     Idle,
     Lost,

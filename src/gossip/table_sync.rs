@@ -43,9 +43,7 @@ const _: () = assert!(MESSAGE_BYTES + RECORD_BYTES_MAX < crate::wire::frame::DAT
 
 /// The job table, as an exchange sees it. Implemented by its owner.
 pub trait SharedJobTable: Send + Sync {
-    /// Hash of the whole table.
     fn root_hash(&self) -> String;
-    /// Name and hash of every record.
     fn hashes(&self) -> Vec<(JobName, String)>;
     /// The records of these names, as bytes; names that it does not have are skipped.
     fn records(&self, names: &[JobName]) -> Vec<Vec<u8>>;
@@ -58,7 +56,6 @@ pub trait SharedJobTable: Send + Sync {
 pub struct BadRecord {
     /// The job, when that much could be read.
     pub name: Option<JobName>,
-    /// What was wrong.
     pub reason: String,
 }
 
@@ -71,14 +68,11 @@ impl fmt::Display for BadRecord {
     }
 }
 
-/// What an exchange did here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Synced {
     /// Records merged into this table.
     pub received: usize,
-    /// Records sent.
     pub sent: usize,
-    /// Records refused here.
     pub refused: Vec<BadRecord>,
 }
 
@@ -210,7 +204,6 @@ async fn send_named(stream: &mut Stream, table: &dyn SharedJobTable, names: &[Jo
     Ok(sent)
 }
 
-/// Logs what a peer sent and was refused, once, where it ends.
 pub(super) fn report(peer: &NodeId, synced: &Synced) {
     for bad in &synced.refused {
         tracing::warn!(%peer, error = %bad, "job record of another peer refused");

@@ -25,14 +25,11 @@ const ENTRIES_MAX: usize = 1_000;
 
 const _: () = assert!(SUSPECT_INTERVALS < DEAD_INTERVALS);
 
-/// One entry of the gossip library at one look.
 #[derive(Clone, Debug)]
 pub(crate) struct GossipEntry {
-    /// The peer.
     pub id: NodeId,
     /// Its generation, see [`library_generation`].
     pub generation: u64,
-    /// Where it takes gossip.
     pub address: SocketAddr,
     /// Grows while it lives.
     pub heartbeat: u64,
@@ -45,21 +42,14 @@ pub(crate) struct GossipEntry {
 /// What other peers need beside the roster, per peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerFacts {
-    /// The peer.
     pub id: NodeId,
-    /// Where its endpoint is.
     pub address: SocketAddr,
-    /// Whether the peer is alive, as in the roster.
     pub state: MemberState,
-    /// It announced that it leaves.
     pub leaving: Option<Leaving>,
-    /// Hash of its job table.
     pub table_root: Option<String>,
     /// Hash of its tokens and audit.
     pub access_root: Option<String>,
-    /// Its running tasks.
     pub tasks: Vec<TaskFact>,
-    /// This peer itself.
     pub is_self: bool,
 }
 
@@ -177,7 +167,6 @@ impl Tracker {
         self.forgotten.retain(|id, _| entries.keys().any(|(known, _)| known == id));
     }
 
-    /// Returns the view at time `now`.
     #[must_use]
     pub(crate) fn view(&self, now: Duration) -> View {
         let mut newest: BTreeMap<&NodeId, (u64, &Entry)> = BTreeMap::new();

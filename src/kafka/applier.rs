@@ -42,7 +42,6 @@ const PART_BYTES: u64 = 64 << 20;
 /// Rows of a chunk that are encoded at once. With schemas a record may have a hundred times the bytes of its row.
 const ROWS_AT_ONCE: usize = 128;
 
-/// Applies one stream.
 #[derive(Debug)]
 pub(super) struct KafkaApplier<'a> {
     client: &'a KafkaClient,
@@ -443,7 +442,6 @@ impl<'a> KafkaApplier<'a> {
         Ok(())
     }
 
-    /// Does what is due by the clock.
     async fn tick(&mut self, since_last: Duration) -> Result<(), KafkaError> {
         if self.unfinished.is_some() {
             self.group.age += since_last.min(self.sink.transaction_timeout() / 3);

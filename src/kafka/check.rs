@@ -22,7 +22,6 @@ use crate::kafka::meta_topic;
 use crate::kafka::topics::{self, NeededTopic};
 use crate::mysql::preflight::{check_secret, is_loopback};
 
-/// Returns all findings about the cluster.
 pub(crate) async fn check(sink: &KafkaSink, question: &CheckQuestion) -> Vec<Finding> {
     let mut check = ClusterCheck {
         sink,

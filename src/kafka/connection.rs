@@ -31,7 +31,6 @@ pub(crate) async fn connect(sink: &KafkaSink) -> Result<KafkaClient, KafkaError>
     Ok(KafkaClient::connect(settings).await?)
 }
 
-/// Returns the settings of the job's producer.
 pub(super) fn producer_settings(sink: &KafkaSink) -> ProducerSettings {
     ProducerSettings {
         transactional_id: sink.transactional_id(),

@@ -17,10 +17,8 @@ use crate::flow::error::{BUG_ADVICE, DatabaseFailure, FlowError};
 use crate::kafka::client::error::ClientError;
 use crate::mysql;
 
-/// An error of the Kafka sink.
 #[derive(Debug, thiserror::Error)]
 pub enum KafkaError {
-    /// A request to the cluster failed.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// An error that every kind of target has: of a secret, or of the fence.
@@ -32,9 +30,7 @@ pub enum KafkaError {
     /// A topic is missing or unfit. Nothing was written to it.
     #[error("{found}")]
     Topic {
-        /// Its name.
         name: String,
-        /// What is wrong.
         found: String,
         /// The command or setting that mends it.
         fix: String,
@@ -45,25 +41,13 @@ pub enum KafkaError {
     /// The job's next marker in this partition would decide an earlier transaction too, perhaps wrongly.
     #[error("an ended transaction of the job is still open in it, and Kafka no longer knows whether it was committed")]
     Hanging(HangingTransaction),
-    /// A table cannot be written in the job's format.
     #[error(transparent)]
     Format(#[from] FormatError),
-    /// A row of this source transaction cannot.
     #[error("{error}")]
-    Row {
-        /// The transaction.
-        gtid: String,
-        /// Why.
-        error: FormatError,
-    },
+    Row { gtid: String, error: FormatError },
     /// Something that cannot be committed in parts takes longer than a transaction may.
     #[error("it was not written within the transaction timeout of {}", show_time(*.limit))]
-    TooLong {
-        /// What it is.
-        what: String,
-        /// The timeout.
-        limit: Duration,
-    },
+    TooLong { what: String, limit: Duration },
     /// The job stands before a schema change whose result the source no longer shows.
     #[error(
         "{table} was changed again before the job had read this, or the source has purged this binlog, so the columns of its next rows are not known"
@@ -71,16 +55,13 @@ pub enum KafkaError {
     UnknownDefinition {
         /// The transaction of the schema change.
         gtid: String,
-        /// The table.
         table: TableName,
     },
-    /// The source task sent this item where it must not stand.
     #[error("{0} came out of order")]
     OutOfOrder(&'static str),
 }
 
 impl KafkaError {
-    /// Returns the error as an operator reads it.
     #[must_use]
     pub fn fault(&self) -> Fault {
         let fault = |code, object: &str, expected: &str, fix: &str| Fault::new(code, object, self.to_string(), expected, fix);
@@ -151,7 +132,6 @@ impl KafkaError {
         }
     }
 
-    /// Returns what the task must do.
     #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {

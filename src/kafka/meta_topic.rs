@@ -71,7 +71,6 @@ impl MetaWriter {
         })
     }
 
-    /// Returns what is committed.
     pub(crate) fn content(&self) -> &MetaContent {
         &self.content
     }

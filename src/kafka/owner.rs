@@ -62,7 +62,6 @@ impl KafkaOwner {
         &self.fence
     }
 
-    /// Returns what is committed.
     pub(crate) fn progress(&self) -> &Progress {
         &self.progress
     }

@@ -24,7 +24,6 @@ pub(crate) struct KafkaOwnership {
 }
 
 impl KafkaOwnership {
-    /// The meta topic of this sink.
     #[must_use]
     pub(crate) fn of(sink: &KafkaSink) -> Self {
         Self {

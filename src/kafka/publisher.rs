@@ -53,7 +53,6 @@ impl Publisher {
         })
     }
 
-    /// Returns the partition count of each topic.
     pub(crate) fn partitions(&self) -> BTreeMap<String, u32> {
         self.topics
             .iter()
@@ -69,7 +68,6 @@ impl Publisher {
         encode(&mut self.encoder, &mut self.records)
     }
 
-    /// Forgets the records that wait.
     pub(crate) fn discard(&mut self) {
         self.records.clear();
     }

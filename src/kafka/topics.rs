@@ -23,7 +23,6 @@ const META_CONFIG: [(&str, &str); 5] = [
     ("delete.retention.ms", "600000"),
 ];
 
-/// One topic of a job.
 #[derive(Debug)]
 pub(super) struct NeededTopic<'a> {
     sink: &'a KafkaSink,
@@ -32,12 +31,10 @@ pub(super) struct NeededTopic<'a> {
 }
 
 impl<'a> NeededTopic<'a> {
-    /// The job's meta topic.
     pub(crate) fn meta(sink: &'a KafkaSink) -> Self {
         Self { sink, used: None }
     }
 
-    /// The topics that the format writes to.
     pub(crate) fn of_format(sink: &'a KafkaSink, topics: &'a [TopicUse]) -> Vec<Self> {
         topics.iter().map(|used| Self { sink, used: Some(used) }).collect()
     }

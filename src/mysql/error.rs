@@ -19,7 +19,6 @@ use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
 use crate::flow::error::{DatabaseFailure, FlowError};
 
-/// An error of one database.
 #[derive(Debug, Error)]
 pub enum Error {
     /// No connection could be made; another peer may reach it.
@@ -27,7 +26,6 @@ pub enum Error {
     Unreachable {
         /// `host:port`.
         address: String,
-        /// What the system said.
         reason: String,
     },
     /// The connection broke; what was in flight has an unknown outcome, the session is useless.
@@ -35,7 +33,6 @@ pub enum Error {
     Lost {
         /// `host:port`.
         address: String,
-        /// What the driver said.
         reason: String,
     },
     /// No answer in time; what was in flight has an unknown outcome, the session is useless.
@@ -43,21 +40,16 @@ pub enum Error {
     TimedOut {
         /// `host:port`.
         address: String,
-        /// What was asked.
         operation: &'static str,
-        /// How long it was waited for.
         limit: Duration,
     },
-    /// The server refused a statement.
     #[error("{}", self.message())]
     Server {
         /// `host:port`.
         address: String,
         /// The table it was about; `None` if it was about none, or several.
         table: Option<Box<TableName>>,
-        /// What was asked.
         operation: &'static str,
-        /// The server's error number.
         code: u16,
         /// The server's text.
         message: Redactable,
@@ -67,20 +59,15 @@ pub enum Error {
     Secret {
         /// `host:port`.
         address: String,
-        /// The account.
         user: String,
-        /// What is wrong with the secret.
         reason: Box<SecretError>,
     },
-    /// TLS as configured is not possible.
     #[error("no TLS to `{address}` as configured: {reason}")]
     Tls {
         /// `host:port`.
         address: String,
-        /// What failed.
         reason: String,
     },
-    /// The job asks for TLS and the server has none.
     #[error("no TLS to `{address}` as configured: the server offers none")]
     TlsNotOffered {
         /// `host:port`.
@@ -99,27 +86,22 @@ pub enum Error {
     UnprovenServer {
         /// `host:port`.
         address: String,
-        /// The account.
         user: String,
         /// SHA-256 of the certificate that it showed; `None` without TLS.
         certificate: Option<String>,
         /// The secret that would have to know this certificate; `None` if the job would.
         secret: Option<String>,
     },
-    /// A value the server sent does not have the form it must have.
     #[error("{}", self.message())]
     Unexpected {
         /// `host:port`.
         address: String,
-        /// What came.
         found: Redactable,
-        /// What should have come.
         expected: String,
     },
     /// The fence row names a newer epoch: somebody else owns the job. Nothing was committed.
     #[error("{}", LostFence { held: *.held, found: *.found })]
     FenceLost {
-        /// The epoch this task held.
         held: Epoch,
         /// The row's epoch; None when it is gone (the job was purged).
         found: Option<Epoch>,
@@ -127,7 +109,6 @@ pub enum Error {
     /// `stop --fence` ended the job in the target, and this peer has not heard of it. Nothing was changed.
     #[error("the fence was shut at epoch {epoch} by `{by}`, which this peer has not heard of")]
     FencedOut {
-        /// The row's epoch.
         epoch: Epoch,
         /// Where it was asked.
         by: String,
@@ -143,7 +124,6 @@ pub enum Error {
     /// before it is. It is recorded in the target.
     #[error("{}", self.message())]
     RowMismatch {
-        /// The row.
         row: Box<MismatchedRow>,
         /// The transaction on the source; empty: a row of the copy.
         gtid: String,
@@ -152,22 +132,13 @@ pub enum Error {
     },
     /// The target refused a row. Nothing of its transaction is on the target; what was before it is.
     #[error("{}", self.message())]
-    InTransaction {
-        /// The transaction.
-        gtid: String,
-        /// What the server said.
-        error: Box<Self>,
-    },
+    InTransaction { gtid: String, error: Box<Self> },
     /// The target does not have the form that the job needs.
     #[error("{}", self.message())]
     Unsuitable {
-        /// What it is about.
         object: String,
-        /// What is there.
         found: Redactable,
-        /// What is needed.
         expected: String,
-        /// What to do.
         fix: String,
     },
     /// The target holds progress of another job of this name.
@@ -183,19 +154,14 @@ pub enum Error {
         gtid: String,
         /// What is there, with the statement's text.
         found: Redactable,
-        /// What can be applied.
         expected: String,
-        /// What to do.
         fix: String,
     },
     /// Nobody can tell whether a schema change was run before its owner died; nothing was done since. An operator acts.
     #[error("{}", self.message())]
     DdlUnclear {
-        /// The transaction.
         gtid: String,
-        /// Its text.
         statement: Redactable,
-        /// The table.
         table: String,
         /// Its definition on the target.
         found: String,
@@ -205,9 +171,7 @@ pub enum Error {
     /// The target refused a schema change that the source made. Its other steps may be done; an operator acts.
     #[error("{}", self.message())]
     DdlFailed {
-        /// The transaction.
         gtid: String,
-        /// Its text.
         statement: Redactable,
         /// What the target says.
         reason: Redactable,
@@ -215,9 +179,7 @@ pub enum Error {
     /// `on_ddl` says that an operator decides about this change. Nothing of it is done.
     #[error("{}", self.message())]
     DdlWaits {
-        /// The transaction.
         gtid: String,
-        /// Its text.
         statement: Redactable,
         /// What `on_ddl` calls it.
         kind: &'static str,
@@ -225,9 +187,7 @@ pub enum Error {
     /// An operator skipped a schema change without which the rows behind it cannot be applied. Nothing of it is done.
     #[error("{}", self.message())]
     NotSkippable {
-        /// The transaction.
         gtid: String,
-        /// Its text.
         statement: Redactable,
         /// What would be wrong behind it.
         reason: Redactable,
@@ -235,13 +195,10 @@ pub enum Error {
     /// Somebody else's work must end before this job can go on; nothing is wrong with the job. It is looked at again until then.
     #[error("waiting for the end of {found}; expected {expected}; to do: {fix}")]
     Waiting {
-        /// What is not as it must be.
         object: String,
-        /// What is waited for.
         found: String,
         /// When it goes on.
         expected: String,
-        /// What an operator can do.
         fix: String,
     },
     /// The job cannot go on with the server of `hosts` that it has read, or would read. It chooses again until it can.
@@ -249,7 +206,6 @@ pub enum Error {
     Failover {
         /// What the servers answered.
         found: String,
-        /// What an operator can do.
         fix: String,
     },
     /// The binlog stream is damaged or lacks events. Nothing of the transaction was committed; read it again.
@@ -259,7 +215,6 @@ pub enum Error {
         address: String,
         /// The open transaction, `none` between two.
         gtid: String,
-        /// What is wrong.
         reason: Redactable,
     },
     /// A row or a table's definition cannot be read: a bug, or a row image that is not FULL.
@@ -267,17 +222,14 @@ pub enum Error {
     BadRow {
         /// `schema.table`.
         table: String,
-        /// What is wrong with it.
         reason: String,
     },
 }
 
-/// A row of the target that does not fit a change of the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MismatchedRow {
     /// `schema.table`.
     pub table: String,
-    /// How it does not fit.
     pub kind: ConflictKind,
     /// What the source did: `insert`, `update` or `delete`.
     pub operation: String,
@@ -412,7 +364,6 @@ impl Error {
         }
     }
 
-    /// What the task must do.
     #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {
@@ -443,7 +394,6 @@ impl Error {
         }
     }
 
-    /// The server refused it for want of a privilege.
     #[must_use]
     pub fn is_missing_right(&self) -> bool {
         self.server_code().is_some_and(|code| RIGHTS.contains(&code))
@@ -471,7 +421,6 @@ impl Error {
         }
     }
 
-    /// The server's error number, when the server answered.
     #[must_use]
     pub fn server_code(&self) -> Option<u16> {
         match self {
@@ -534,7 +483,6 @@ impl Error {
         }
     }
 
-    /// The error as an operator reads it.
     #[must_use]
     pub fn fault(&self) -> Fault {
         let object = match self {

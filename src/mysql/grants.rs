@@ -29,9 +29,6 @@ pub(crate) struct Grants {
 
 impl Grants {
     /// Asks the server.
-    ///
-    /// # Errors
-    /// The query failed.
     pub(crate) async fn read(session: &mut Session) -> Result<Self, Error> {
         let who = session
             .first::<(String, String)>("SELECT CURRENT_ROLE(), CURRENT_USER()")
@@ -66,7 +63,6 @@ impl Grants {
         &self.account
     }
 
-    /// The privilege is granted on everything.
     #[must_use]
     pub(crate) fn has_global(&self, privilege: &str) -> bool {
         self.grants(privilege, |object| object == "*.*")
@@ -110,7 +106,6 @@ impl Grants {
         entries.max_by_key(|entry| exactness(entry))
     }
 
-    /// The privilege is granted on this table.
     #[must_use]
     pub(crate) fn has_on_table(&self, privilege: &str, table: &TableName) -> bool {
         let name = format!("{}.{}", quoted_name(&table.schema), quoted_name(&table.table));

@@ -25,7 +25,6 @@ use crate::mysql::tls;
 const COLLATION: u8 = 45;
 /// When an idle connection is probed.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// Longest wait for a certificate.
 const INSPECTION_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Whether the server is known to be the one that the job means.
@@ -42,13 +41,11 @@ pub enum Identity {
     },
 }
 
-/// What the client of the connection understands.
 pub(super) struct ClientTerms {
     pub(super) capabilities: CapabilityFlags,
     pub(super) packet_bytes_max: u32,
 }
 
-/// A server that has introduced itself.
 pub(super) struct Greeted<'a> {
     spec: &'a DatabaseSpec,
     packets: PacketSocket,

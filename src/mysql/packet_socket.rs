@@ -17,11 +17,9 @@ use crate::mysql::source::binlog::dump_feed::{FeedError, server_error};
 /// The longest packet that is read here: a login has a few hundred bytes, the text of an error may have some more.
 const PACKET_BYTES_MAX: usize = 1 << 20;
 
-/// Whatever carries the bytes.
 pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
-/// A connection that speaks in packets.
 pub(super) struct PacketSocket {
     socket: Box<dyn Socket>,
     address: String,
@@ -64,13 +62,11 @@ impl PacketSocket {
         Ok(certificate)
     }
 
-    /// Begins a command.
     pub(super) async fn command(&mut self, body: &[u8]) -> Result<(), Error> {
         self.sequence = 0;
         self.write(body).await
     }
 
-    /// Sends the next packet.
     pub(super) async fn write(&mut self, body: &[u8]) -> Result<(), Error> {
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes();
         if length[3] != 0 {

@@ -45,7 +45,6 @@ pub(super) fn is_supported(version: &str) -> bool {
     major.is_some_and(|major| major >= 8) && !version.to_lowercase().contains("mariadb")
 }
 
-/// A live connection.
 pub struct Session {
     conn: Conn,
     /// Carries the driver's bytes.
@@ -134,7 +133,6 @@ impl Session {
         self.origin = origin;
     }
 
-    /// What `set_origin` set.
     #[must_use]
     pub fn origin(&self) -> &Origin {
         &self.origin
@@ -243,12 +241,10 @@ impl Session {
         }
     }
 
-    /// The server answers.
     pub async fn ping(&mut self) -> Result<(), Error> {
         self.ping_within(CONNECT_LIMIT).await
     }
 
-    /// The server answers within `limit`.
     pub async fn ping_within(&mut self, limit: Duration) -> Result<(), Error> {
         self.within(limit, "a ping", async |conn| conn.ping().await).await
     }
@@ -282,7 +278,6 @@ impl Session {
         self.passage.identity()
     }
 
-    /// The server's number of this connection.
     #[must_use]
     pub fn connection_id(&self) -> u32 {
         self.conn.id()
@@ -300,7 +295,6 @@ impl Session {
         drop(timeout(Duration::from_secs(1), disconnecting).await);
     }
 
-    /// Turns a driver error into ours.
     #[must_use]
     pub fn explain(&self, operation: &'static str, error: mysql_async::Error) -> Error {
         classify(&self.address, operation, error)
@@ -327,7 +321,6 @@ impl Session {
     }
 }
 
-/// What a row takes in memory.
 fn row_bytes(row: &mysql_async::Row) -> usize {
     let value = |at| match row.as_ref(at) {
         Some(Value::Bytes(bytes)) => bytes.len() + VALUE_BYTES,
@@ -371,7 +364,6 @@ fn no_answer(address: &str) -> Error {
     }
 }
 
-/// Turns a driver error into ours.
 fn classify(address: &str, operation: &'static str, error: mysql_async::Error) -> Error {
     let address = address.to_owned();
     match error {

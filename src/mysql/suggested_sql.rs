@@ -6,7 +6,6 @@
 use crate::core::table::schema::{Column, TableName};
 use crate::mysql::quote;
 
-/// Most characters of a name in MySQL.
 const NAME_CHARS_MAX: usize = 64;
 /// Behind the name of a schema into which tables are moved.
 const ASIDE: &str = "_before_peer";

@@ -42,7 +42,6 @@ pub(super) fn proves_identity(spec: &DatabaseSpec) -> bool {
     spec.tls_certificate.is_some() || matches!(spec.tls, TlsMode::VerifyCa | TlsMode::VerifyIdentity)
 }
 
-/// What a TLS connection to this database takes.
 pub(super) fn client(spec: &DatabaseSpec) -> Result<Arc<ClientConfig>, Error> {
     let impossible = |reason: String| Error::Tls {
         address: format!("{}:{}", spec.host, spec.port),
@@ -83,7 +82,6 @@ fn roots(pem: Option<&str>) -> Result<RootCertStore, String> {
     Ok(roots)
 }
 
-/// What a certificate must show.
 #[derive(Debug)]
 enum Proof {
     /// Nothing: the connection is encrypted, no more.

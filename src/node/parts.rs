@@ -239,7 +239,6 @@ fn make_data_dir(path: &Path) -> std::io::Result<()> {
     std::fs::DirBuilder::new().mode(0o700).create(path)
 }
 
-/// Everything that runs.
 pub(super) struct Parts {
     pub(super) me: PeerContext,
     handle: PeerHandle,

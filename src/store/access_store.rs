@@ -13,9 +13,7 @@ use crate::store::{Store, StoreError};
 
 /// Peer and number to JSON.
 const AUDIT: TableDefinition<'static, (&str, u64), &[u8]> = TableDefinition::new("audit");
-/// Key of the token table among the texts.
 const TOKENS: &str = "tokens";
-/// Key of the revocation list among the texts.
 const REVOCATIONS: &str = "revocations";
 /// Entries kept of what was done on each peer: years of what operators do, about 4 MB. A guess.
 const KEPT_MAX: u64 = 10_000;
@@ -31,7 +29,6 @@ pub struct AccessStore {
 }
 
 impl AccessStore {
-    /// That part of this store.
     #[must_use]
     pub fn of(store: &Store) -> Self {
         Self { store: store.clone() }

@@ -21,7 +21,6 @@ use crate::core::ids::{ClusterId, Generation, NodeId};
 use crate::store::error::StoreError;
 use crate::store::identity::{self, DotBlock};
 
-/// Name of the database in data_dir.
 pub const FILE_NAME: &str = "peer.redb";
 
 /// The only format that this program reads and writes. Grows when a table changes its meaning.
@@ -71,7 +70,6 @@ impl Store {
         })
     }
 
-    /// Returns this peer's identity and the number of this start.
     #[must_use]
     pub fn identity(&self) -> (NodeId, Generation) {
         (self.node_id.clone(), self.generation)
@@ -103,7 +101,6 @@ impl Store {
         self.read(identity::known_peers)
     }
 
-    /// Keeps the addresses of the other members.
     pub fn set_known_peers(&self, addresses: &[String]) -> Result<(), StoreError> {
         self.write(|txn| identity::set_known_peers(txn, addresses))
     }
@@ -225,7 +222,6 @@ pub(super) fn sync_folder(path: &Path) -> Result<(), StoreError> {
     synced.map_err(|error| failed("write", folder, &error))
 }
 
-/// Makes an error of a file operation.
 pub(super) fn failed(operation: &'static str, path: &Path, error: &io::Error) -> StoreError {
     StoreError::Io {
         operation,

@@ -16,47 +16,23 @@ use crate::core::fault::Fault;
 pub enum StoreError {
     /// A second process has the file open. Nothing was read or written.
     #[error("`{path}` is open in another process")]
-    InUse {
-        /// The database file.
-        path: PathBuf,
-    },
+    InUse { path: PathBuf },
     /// The file is not a database, or its checksums are wrong. It was not changed.
     #[error("`{path}` is damaged: {reason}")]
-    Damaged {
-        /// The database file.
-        path: PathBuf,
-        /// What the check found.
-        reason: String,
-    },
+    Damaged { path: PathBuf, reason: String },
     /// The file has another format. It was not changed.
     #[error("`{path}` has format {found}, but this version of peer reads format {expected}")]
-    UnknownFormat {
-        /// The database file.
-        path: PathBuf,
-        /// Format in the file.
-        found: u64,
-        /// The format that this program reads.
-        expected: u64,
-    },
-    /// The system refused to make, read or write a file.
+    UnknownFormat { path: PathBuf, found: u64, expected: u64 },
     #[error("cannot {operation} `{path}`: {reason}")]
     Io {
-        /// What was tried.
         operation: &'static str,
-        /// The file or folder.
         path: PathBuf,
-        /// What the system said.
         reason: String,
     },
     /// A write did not become durable; the old value holds. The disk may be full. The database takes no further write until
     /// it is opened again.
     #[error("cannot write to `{path}`: {reason}")]
-    Write {
-        /// The database file.
-        path: PathBuf,
-        /// What the database said.
-        reason: String,
-    },
+    Write { path: PathBuf, reason: String },
 }
 
 impl StoreError {
@@ -66,7 +42,6 @@ impl StoreError {
         Disposition::Fatal
     }
 
-    /// Returns the error as operators see it.
     #[must_use]
     pub fn fault(&self) -> Fault {
         match self {

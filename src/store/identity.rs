@@ -70,7 +70,6 @@ pub(super) fn known_peers(txn: &ReadTransaction) -> Result<Vec<String>, redb::Er
     Ok(known.map_or_else(Vec::new, |text| text.value().split_whitespace().map(str::to_owned).collect()))
 }
 
-/// Keeps them.
 pub(super) fn set_known_peers(txn: &WriteTransaction, addresses: &[String]) -> Result<(), redb::Error> {
     txn.open_table(TEXTS)?.insert("known_peers", addresses.join(" ").as_str())?;
     Ok(())

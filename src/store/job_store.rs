@@ -25,16 +25,13 @@ pub struct LoadedJobs<R> {
     pub quarantined: Vec<Quarantined>,
 }
 
-/// A record set aside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quarantined {
-    /// The job's name.
     pub name: JobName,
     /// The start that set it aside.
     pub generation: u64,
     /// Why: the decoder's text.
     pub reason: String,
-    /// What was stored.
     pub bytes: Vec<u8>,
 }
 

@@ -21,7 +21,6 @@ pub const FRAME_BYTES: usize = 256 << 10;
 /// Where the key is among the texts of the store.
 const KEY: &str = "relay_key";
 
-/// The relay logs of a peer.
 #[derive(Clone, Debug)]
 pub struct RelayFolder {
     path: PathBuf,
@@ -74,7 +73,6 @@ impl RelayFolder {
 pub struct RelaySegment {
     /// Later segments have greater numbers.
     pub number: u64,
-    /// The server that was read.
     pub server_uuid: String,
     /// The transactions that the dump left out.
     pub from: GtidSet,
@@ -105,7 +103,6 @@ impl RelayLog {
         segments
     }
 
-    /// Returns the bytes of all its files.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         files(&self.path)
@@ -122,7 +119,6 @@ impl RelayLog {
         Ok(file)
     }
 
-    /// Opens a segment for reading.
     pub fn open(&self, segment: &RelaySegment) -> Result<SegmentFile, StoreError> {
         self.file(segment, |path| File::open(path))
     }
@@ -133,7 +129,6 @@ impl RelayLog {
         drop((fs::remove_file(&path), fs::remove_file(path.with_extension("json"))));
     }
 
-    /// Deletes the whole log.
     pub fn destroy(&self) -> Result<(), StoreError> {
         fs::remove_dir_all(&self.path).map_err(|error| failed("remove", &self.path, &error))
     }
@@ -168,7 +163,6 @@ pub struct SegmentFile {
 }
 
 impl SegmentFile {
-    /// Appends bytes of the dump.
     pub fn append(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
         for piece in bytes.chunks(FRAME_BYTES) {
             let (nonce, mut sealed) = (rand::random::<[u8; NONCE_LEN]>(), piece.to_vec());

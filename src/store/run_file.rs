@@ -13,21 +13,16 @@ use serde::{Deserialize, Serialize};
 use crate::store::StoreError;
 use crate::store::database::{failed, sync_folder};
 
-/// Name of the file in data_dir.
 pub(crate) const RUN_FILE_NAME: &str = "run.json";
 
 /// A running peer and its addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunFile {
-    /// Process id.
     pub pid: u32,
-    /// The peer's name.
     pub name: String,
     /// Address of its QUIC endpoint.
     pub peer: String,
-    /// Address of its admin shell.
     pub admin: String,
-    /// Address of Its HTTP listener.
     pub http: String,
 }
 

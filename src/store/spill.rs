@@ -12,7 +12,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crate::store::StoreError;
 use crate::store::database::{failed, make_folder};
 
-/// Name of the folder in data_dir.
 pub const SPILL_FOLDER_NAME: &str = "spill";
 
 /// Where spilled files are made. Clones share it.
@@ -53,7 +52,6 @@ impl SpillFolder {
         Ok(file)
     }
 
-    /// Returns an error of a file of this folder as one of the store.
     #[must_use]
     pub fn explain(&self, operation: &'static str, error: &std::io::Error) -> StoreError {
         failed(operation, &self.path, error)

@@ -48,7 +48,6 @@ impl SpillMap {
             .map_err(|error| self.folder.explain("write", &std::io::Error::other(error)))
     }
 
-    /// Returns the value of a key; `None` if it has none.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let read = |database: &Database| -> Result<_, redb::Error> {
             Ok(database

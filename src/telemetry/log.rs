@@ -18,7 +18,6 @@ use crate::telemetry::log_output::LogOutput;
 /// What is logged when nothing is said: our own states, and only the troubles of the crates below.
 pub(crate) const FILTER_DEFAULT: &str = "warn,peer=info";
 
-/// The log of this process, once there is one.
 static LOG: OnceLock<Log> = OnceLock::new();
 
 struct Log {
@@ -29,10 +28,8 @@ struct Log {
 /// The log is as it was; the caller tells the operator.
 #[derive(Debug, Error)]
 pub(crate) enum LogError {
-    /// The text is not a filter.
     #[error("`{found}` is not a filter such as `info` or `peer=debug,quinn=warn`: {reason}")]
     Filter {
-        /// What it is.
         found: String,
         /// Where it breaks.
         reason: String,
@@ -40,10 +37,8 @@ pub(crate) enum LogError {
     /// The system gives no thread that writes it.
     #[error("the log has no thread of its own")]
     Thread(#[from] std::io::Error),
-    /// A log is set up already.
     #[error("a log is set up already in this process")]
     Twice,
-    /// No log was set up.
     #[error("this process has no log")]
     Absent,
 }

@@ -4,10 +4,8 @@ use std::borrow::Cow;
 
 use serde_json::{Value, json};
 
-/// The form of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
     #[default]
     Text,
     /// One JSON object per line.

@@ -14,7 +14,6 @@ use thiserror::Error;
 pub struct CounterSeries {
     /// Its name, ending in `_total`.
     pub name: &'static str,
-    /// Name of its one label.
     pub label: &'static str,
     /// When it moves, what it leaves out, its pair.
     pub help: &'static str,
@@ -23,16 +22,13 @@ pub struct CounterSeries {
 /// A series that goes up and down, one per value of its label.
 #[derive(Clone, Copy, Debug)]
 pub struct GaugeSeries {
-    /// Its name.
     pub name: &'static str,
-    /// Name of its one label.
     pub label: &'static str,
     /// When it moves, what it leaves out, its pair.
     pub help: &'static str,
 }
 
 impl CounterSeries {
-    /// The counter for this value of the label.
     pub fn of(&self, value: &str) -> Counter {
         counter!(self.name, self.label => value.to_owned())
     }
@@ -51,7 +47,6 @@ impl GaugeSeries {
 pub struct GaugeGuard(Gauge);
 
 impl GaugeGuard {
-    /// Sets it.
     pub fn set(&self, value: f64) {
         self.0.set(value);
     }
@@ -259,7 +254,6 @@ pub const APPLIER_LAG: GaugeSeries = GaugeSeries {
     help: "Age of the oldest change of the source that is not committed on the target; 0 when idle, growing when stuck, NaN when unknown. Set each second by the peer that runs the sink.",
 };
 
-/// Task restarts.
 pub const TASK_RESTARTS: CounterSeries = CounterSeries {
     name: "peer_task_restarts_total",
     label: "reason",
@@ -292,7 +286,6 @@ pub const JOB_TABLE_JOBS: GaugeSeries = GaugeSeries {
     help: "Jobs of the cluster by what they do, as this peer sees them; purged ones left out. Counted when /metrics is asked for.",
 };
 
-/// All counters.
 pub const COUNTERS: &[CounterSeries] = &[
     READER_TRANSACTIONS,
     READER_ROWS,
@@ -317,7 +310,6 @@ pub const COUNTERS: &[CounterSeries] = &[
     COMPONENT_FAILURES,
 ];
 
-/// All gauges.
 pub const GAUGES: &[GaugeSeries] = &[
     SENDER_QUEUE,
     APPLIER_QUEUE,

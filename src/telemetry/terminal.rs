@@ -9,7 +9,6 @@ use std::process;
 
 use crate::core::printable::printable;
 
-/// What a command ends with that failed.
 const EXIT_FAILED: i32 = 1;
 /// What a shell reports of a tool whose reader went away: 128 + SIGPIPE.
 const EXIT_PIPE: i32 = 141;
@@ -26,7 +25,6 @@ pub(crate) fn put(text: &str) {
     }
 }
 
-/// Prints a line.
 pub(crate) fn line(text: &str) {
     put(&format!("{text}\n"));
 }
@@ -69,7 +67,6 @@ pub(crate) fn talk(text: &str) {
     let _ = stderr.write_all(printable(text).as_bytes()).and_then(|()| stderr.flush());
 }
 
-/// Says a line.
 pub(crate) fn talk_line(text: &str) {
     talk(&format!("{text}\n"));
 }

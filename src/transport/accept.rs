@@ -38,14 +38,12 @@ const WELCOME_WITHIN: Duration = Duration::from_secs(5);
 /// How long one reason of refusal stays quiet after a line.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// Accepts connections and streams until stopped.
 #[derive(Clone)]
 pub struct Acceptor {
     endpoint: quinn::Endpoint,
     context: Arc<AcceptContext>,
 }
 
-/// What each connection's task needs.
 struct AcceptContext {
     local: Local,
     streams: mpsc::Sender<IncomingStream>,
@@ -56,7 +54,6 @@ struct AcceptContext {
 }
 
 impl Acceptor {
-    /// An acceptor that is not running yet.
     #[must_use]
     pub fn new(
         endpoint: quinn::Endpoint,
@@ -80,7 +77,6 @@ impl Acceptor {
         }
     }
 
-    /// Runs until stopped.
     pub async fn run(self) {
         let stop = self.context.stop.clone();
         // Reports a panic to `Endpoint::ended`.

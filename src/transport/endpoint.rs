@@ -45,16 +45,13 @@ const LEAVING: VarInt = VarInt::from_u32(0);
 
 const _: () = assert!(REUSED_WITHIN.as_millis() * 2 < OPEN_WITHIN.as_millis());
 
-/// What an endpoint is made from.
 #[derive(Clone, Debug)]
 pub struct EndpointConfig {
     /// UDP address; port 0 takes any.
     pub listen: SocketAddr,
     /// What others reach it by, when that differs.
     pub advertise: Option<SocketAddr>,
-    /// This peer.
     pub node_id: NodeId,
-    /// The cluster's key.
     pub key: ClusterKey,
     /// The cluster's name; others are refused.
     pub cluster_name: String,
@@ -116,9 +113,7 @@ struct Shared {
 pub struct IncomingStream {
     /// The other peer, as its certificate says.
     pub peer: NodeId,
-    /// Its address.
     pub addr: SocketAddr,
-    /// What the stream is for.
     pub kind: StreamKind,
     /// The stream, after the hello.
     pub stream: Stream,
@@ -215,7 +210,6 @@ impl Endpoint {
         self.shared.stop.clone().cancelled_owned()
     }
 
-    /// The address it is bound to.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.shared.local_addr
@@ -227,7 +221,6 @@ impl Endpoint {
         self.shared.advertise.unwrap_or(self.shared.local_addr)
     }
 
-    /// This peer's id.
     #[must_use]
     pub fn node_id(&self) -> &NodeId {
         &self.shared.local.node_id

@@ -32,22 +32,13 @@ pub enum TransportError {
     Key(#[from] KeyError),
     /// The endpoint could not be made. Nothing was started.
     #[error("cannot listen on udp {addr}: {reason}")]
-    Bind {
-        /// The address asked for.
-        addr: SocketAddr,
-        /// Why not.
-        reason: String,
-    },
+    Bind { addr: SocketAddr, reason: String },
     /// One side does not trust the other's certificate.
     #[error("the cluster key of {addr} does not match ours")]
-    KeyMismatch {
-        /// The other peer.
-        addr: SocketAddr,
-    },
+    KeyMismatch { addr: SocketAddr },
     /// The other peer, or this one for it, refused the stream.
     #[error("{addr} refused: {text}")]
     Refused {
-        /// The other peer.
         addr: SocketAddr,
         /// Its reason, `PEERnnnn`.
         code: ErrorCode,
@@ -56,55 +47,28 @@ pub enum TransportError {
     },
     /// The other peer is revoked. The connection to it is closed.
     #[error("the peer at {addr} is revoked")]
-    Revoked {
-        /// The other peer.
-        addr: SocketAddr,
-    },
+    Revoked { addr: SocketAddr },
     /// The certificate is ours but carries no node id.
     #[error("the certificate of {addr} names no peer")]
-    Nameless {
-        /// The other peer.
-        addr: SocketAddr,
-    },
+    Nameless { addr: SocketAddr },
     /// No answer in time. The next attempt makes a new connection.
     #[error("{addr} did not answer within {after:?}")]
-    TimedOut {
-        /// The other peer.
-        addr: SocketAddr,
-        /// How long was waited.
-        after: Duration,
-    },
+    TimedOut { addr: SocketAddr, after: Duration },
     /// The connection or stream ended.
     #[error("connection to {addr} was lost: {reason}")]
-    Lost {
-        /// The other peer.
-        addr: SocketAddr,
-        /// What ended it.
-        reason: String,
-    },
+    Lost { addr: SocketAddr, reason: String },
     /// The stream ended in good order where a message was expected.
     #[error("{addr} ended the stream, expected {expected}")]
-    Ended {
-        /// The other peer.
-        addr: SocketAddr,
-        /// The message that did not come.
-        expected: &'static str,
-    },
+    Ended { addr: SocketAddr, expected: &'static str },
     /// Bytes that do not hold what they should, or too many to send.
     #[error("cannot exchange bytes with {addr}")]
-    Wire {
-        /// The other peer.
-        addr: SocketAddr,
-        /// What is wrong with them.
-        source: WireError,
-    },
+    Wire { addr: SocketAddr, source: WireError },
     /// This endpoint is shut down.
     #[error("this peer is leaving")]
     ShutDown,
 }
 
 impl TransportError {
-    /// What the failure of a connection means.
     #[must_use]
     pub fn from_connection(addr: SocketAddr, error: &quinn::ConnectionError) -> Self {
         use quinn::ConnectionError as Cause;
@@ -139,7 +103,6 @@ impl TransportError {
         matches!(self, Self::TimedOut { .. } | Self::Lost { .. } | Self::Ended { .. })
     }
 
-    /// What it means for the task that met it.
     #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {
@@ -152,7 +115,6 @@ impl TransportError {
         }
     }
 
-    /// What an operator reads.
     #[must_use]
     pub fn fault(&self) -> Fault {
         let peer = |addr: &SocketAddr| format!("peer {addr}");

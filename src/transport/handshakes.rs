@@ -22,7 +22,6 @@ const KNOWN_MAX: usize = 1024;
 
 const _: () = assert!(UNPROVEN_MAX < STRANGERS_MAX && STRANGERS_OF_MACHINE_MAX < UNPROVEN_MAX);
 
-/// What to do with a first packet.
 #[derive(Debug)]
 pub enum Admission {
     /// Begin the handshake, and keep this until it has ended.

@@ -18,11 +18,8 @@ use crate::wire::message::{Hello, HelloAnswer, StreamKind};
 /// What this peer says of itself.
 #[derive(Clone, Debug)]
 pub struct Local {
-    /// Its id.
     pub node_id: NodeId,
-    /// Name of its cluster.
     pub cluster_name: String,
-    /// Version of its wire format.
     pub wire_version: u32,
     /// Bytes that a connection buffers at most until they are acknowledged.
     pub send_window_max: u64,

@@ -23,7 +23,6 @@ use crate::transport::tls::SERVER_NAME;
 /// What the listeners speak inside TLS.
 const PROTOCOL: &[u8] = b"http/1.1";
 
-/// Where the certificate comes from.
 #[derive(Debug)]
 enum Issuer {
     /// The cluster's CA signs one for these names and addresses.

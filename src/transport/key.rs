@@ -54,50 +54,29 @@ const NAME_BYTES_MAX: usize = 63;
 /// Why a key file cannot be used. Nothing was changed.
 #[derive(Debug, Error)]
 pub enum KeyError {
-    /// There is no such file.
     #[error("key file `{path}` does not exist")]
-    Missing {
-        /// Where it was looked for.
-        path: PathBuf,
-    },
+    Missing { path: PathBuf },
     /// The file is there but cannot be read or written.
     #[error("key file `{path}` cannot be used: {reason}")]
-    Unusable {
-        /// The file.
-        path: PathBuf,
-        /// What the system says.
-        reason: String,
-    },
+    Unusable { path: PathBuf, reason: String },
     /// Not a PEM file, or one without a CA certificate.
     #[error("key file `{path}` holds no CA certificate: {reason}")]
     NoCertificate {
-        /// The file.
         path: PathBuf,
         /// What it holds instead.
         reason: String,
     },
     /// Certificates only, or the private key of another certificate.
     #[error("key file `{path}` holds no private key of its first CA certificate")]
-    NoPrivateKey {
-        /// The file.
-        path: PathBuf,
-    },
+    NoPrivateKey { path: PathBuf },
     /// The line that keeps the cluster's id over rotations is damaged.
     #[error("key file `{path}` holds the cluster id `{found}`, expected 64 hexadecimal digits")]
-    BadClusterId {
-        /// The file.
-        path: PathBuf,
-        /// What stands there.
-        found: String,
-    },
+    BadClusterId { path: PathBuf, found: String },
     /// The key of another cluster than the one whose jobs this peer keeps. A running peer goes on with the key that it has.
     #[error("key file `{path}` is of cluster {found}, this peer belongs to cluster {own}")]
     OtherCluster {
-        /// The file.
         path: PathBuf,
-        /// Whose key it is.
         found: ClusterId,
-        /// The cluster of this peer.
         own: ClusterId,
     },
     /// A peer key was given where another key is needed.
@@ -105,23 +84,14 @@ pub enum KeyError {
     PeerKey {
         /// The peer that it was made for.
         name: String,
-        /// The key that is needed.
         expected: String,
     },
     /// Never overwritten: the old key may be the only copy.
     #[error("key file `{path}` exists already")]
-    Exists {
-        /// The file.
-        path: PathBuf,
-    },
+    Exists { path: PathBuf },
     /// A key or certificate could not be made.
     #[error("cannot make a {what}: {reason}")]
-    Make {
-        /// What was to be made.
-        what: &'static str,
-        /// Why not.
-        reason: String,
-    },
+    Make { what: &'static str, reason: String },
 }
 
 impl KeyError {
@@ -131,7 +101,6 @@ impl KeyError {
         Disposition::Fatal
     }
 
-    /// What an operator reads.
     #[must_use]
     pub fn fault(&self) -> Fault {
         let object = |path: &Path| format!("key_file {}", path.display());
@@ -273,7 +242,6 @@ pub struct Leaf {
     pub chain: Vec<CertificateDer<'static>>,
     /// The CA that the chain leads to.
     pub authority: CertificateDer<'static>,
-    /// Its private key.
     pub private_key: PrivateKeyDer<'static>,
 }
 
@@ -503,7 +471,6 @@ impl ClusterKey {
         self.inner.authorities.iter().map(certificate_pem).collect()
     }
 
-    /// The certificates to trust.
     #[must_use]
     pub fn authorities(&self) -> &[CertificateDer<'static>] {
         &self.inner.authorities

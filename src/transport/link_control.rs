@@ -14,7 +14,6 @@ use quinn_proto::RttEstimator;
 
 use crate::transport::rate_cap::RateCap;
 
-/// Makes the control of each connection of an endpoint.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LinkControls {
     /// The rate that connections begin with; 0: Cubic.

@@ -23,10 +23,8 @@ pub(crate) struct Links {
     handshakes: Handshakes,
 }
 
-/// A connection and whether it was there before.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// The connection.
     pub connection: Connection,
     /// It was made for an earlier stream, so it may be dead without anybody knowing.
     pub is_reused: bool,

@@ -80,9 +80,7 @@ impl Windows {
 
 /// A bound endpoint and what its connections out are made with.
 pub struct Bound {
-    /// Accepts and connects.
     pub endpoint: quinn::Endpoint,
-    /// For connections out.
     pub client: quinn::ClientConfig,
 }
 

@@ -21,7 +21,6 @@ const GROWTH: f64 = 1.02;
 /// Bytes in flight at least, and before the round trip is known: on a short link the product is smaller than a packet or two.
 const WINDOW_MIN: u64 = 64 * 1024;
 
-/// The state of one connection.
 #[derive(Clone, Debug)]
 pub(super) struct RateCap {
     gain: f64,
@@ -45,7 +44,6 @@ impl RateCap {
         }
     }
 
-    /// So many bytes arrived.
     pub(crate) fn on_ack(&mut self, now: Instant, bytes: u64, rtt: &RttEstimator) {
         self.round_trip = Some(rtt.min());
         self.acked += bytes;

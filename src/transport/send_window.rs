@@ -24,7 +24,6 @@ pub(super) struct SendWindow {
 }
 
 impl SendWindow {
-    /// Of a connection that may buffer so many bytes.
     pub(crate) fn new(connection: Connection, bytes_max: u64) -> Self {
         Self {
             connection,
@@ -34,7 +33,6 @@ impl SendWindow {
         }
     }
 
-    /// The connection.
     pub(crate) fn connection(&self) -> &Connection {
         &self.connection
     }

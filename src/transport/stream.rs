@@ -22,7 +22,6 @@ use crate::wire::message::Message;
 /// How long `finish` waits until the other side has everything: the time-out of an open.
 const FINISH_WITHIN: Duration = Duration::from_secs(5);
 
-/// Both directions of a stream.
 #[derive(Debug)]
 pub struct Stream {
     sender: FrameSender,
@@ -30,7 +29,6 @@ pub struct Stream {
     peer: NodeId,
 }
 
-/// The direction to the other peer.
 #[derive(Debug)]
 pub struct FrameSender {
     stream: SendStream,
@@ -42,7 +40,6 @@ pub struct FrameSender {
     _admitted: Arc<Connection>,
 }
 
-/// The direction from the other peer.
 #[derive(Debug)]
 pub struct FrameReceiver {
     stream: RecvStream,
@@ -100,40 +97,27 @@ impl Stream {
         &self.peer
     }
 
-    /// The other peer's address.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.sender.addr
     }
 
     /// See [`FrameSender::send`].
-    ///
-    /// # Errors
-    /// As there.
     pub async fn send<T: Message>(&mut self, message: &T) -> Result<(), TransportError> {
         self.sender.send(message).await
     }
 
     /// See [`FrameSender::send_frame`].
-    ///
-    /// # Errors
-    /// As there.
     pub async fn send_frame(&mut self, frame: Frame) -> Result<(), TransportError> {
         self.sender.send_frame(frame).await
     }
 
     /// See [`FrameReceiver::recv`].
-    ///
-    /// # Errors
-    /// As there.
     pub async fn recv<T: Message>(&mut self) -> Result<T, TransportError> {
         self.receiver.recv().await
     }
 
     /// See [`FrameReceiver::recv_frame`].
-    ///
-    /// # Errors
-    /// As there.
     pub async fn recv_frame(&mut self) -> Result<Option<Frame>, TransportError> {
         self.receiver.recv_frame().await
     }
@@ -150,14 +134,10 @@ impl Stream {
     }
 
     /// See [`FrameSender::finish`].
-    ///
-    /// # Errors
-    /// As there.
     pub async fn finish(&mut self) -> Result<(), TransportError> {
         self.sender.finish().await
     }
 
-    /// The two directions, for two tasks.
     #[must_use]
     pub fn split(self) -> (FrameSender, FrameReceiver) {
         (self.sender, self.receiver)

@@ -26,11 +26,8 @@ const PROTOCOL: &[u8] = b"peer/1";
 /// Name put into the client's handshake. Nobody looks at it: identity is in the certificate.
 pub(crate) const SERVER_NAME: &str = "cluster.peer";
 
-/// The two sides of TLS.
 pub(crate) struct TlsConfigs {
-    /// For connections out.
     pub client: rustls::ClientConfig,
-    /// For connections in.
     pub server: rustls::ServerConfig,
 }
 

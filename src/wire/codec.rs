@@ -23,7 +23,6 @@ const CODEC_ID: u8 = 1;
 /// Grows when a value changes its layout other than by an appended enum variant.
 const SCHEMA_VERSION: u8 = 1;
 
-/// Length of the prefix in bytes.
 pub(crate) const PREFIX_BYTES: usize = 2;
 
 const CONFIG: Configuration<LittleEndian, Varint, Limit<MEMORY_MAX>> = bincode::config::standard().with_limit::<MEMORY_MAX>();

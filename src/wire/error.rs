@@ -13,31 +13,22 @@ pub enum WireError {
     /// More bytes than the limit of their kind, found before anything was allocated. The sender must cut smaller.
     #[error("{what} has {found} bytes, expected at most {max}")]
     TooLong {
-        /// What is too long.
         what: &'static str,
         /// Its length in bytes.
         found: usize,
         /// The limit in bytes.
         max: usize,
     },
-    /// Fewer bytes than announced.
     #[error("{what} ended after {found} bytes, expected {expected}")]
     Truncated {
-        /// What ended early.
         what: &'static str,
-        /// Bytes there were.
         found: usize,
-        /// Bytes there should be.
         expected: usize,
     },
-    /// Bytes behind the end of a value.
     #[error("{what} ended after {consumed} bytes but {found} were sent")]
     Trailing {
-        /// What the bytes belong to.
         what: &'static str,
-        /// Bytes the value took.
         consumed: usize,
-        /// Bytes there were.
         found: usize,
     },
     /// The bytes changed on their way.
@@ -50,38 +41,15 @@ pub enum WireError {
     },
     /// A layout that this build does not know.
     #[error("{what} version is {found}, expected {expected}")]
-    Version {
-        /// Which layout.
-        what: &'static str,
-        /// The version that came.
-        found: u8,
-        /// The version this build speaks.
-        expected: u8,
-    },
+    Version { what: &'static str, found: u8, expected: u8 },
     /// A well-formed frame that does not belong here.
     #[error("frame kind is {found}, expected {expected} ({name})")]
-    Kind {
-        /// The kind that came.
-        found: u8,
-        /// The kind that was waited for.
-        expected: u8,
-        /// Name of the expected kind.
-        name: &'static str,
-    },
+    Kind { found: u8, expected: u8, name: &'static str },
     /// The compressed bytes do not give the announced original.
     #[error("compressed bytes are damaged: {reason}")]
-    Compressed {
-        /// What is wrong with them.
-        reason: String,
-    },
-    /// The bytes of a value cannot be read.
+    Compressed { reason: String },
     #[error("{what} cannot be read: {reason}")]
-    Malformed {
-        /// What was being read.
-        what: &'static str,
-        /// Why it cannot be.
-        reason: String,
-    },
+    Malformed { what: &'static str, reason: String },
 }
 
 impl WireError {

@@ -32,7 +32,6 @@ const CHECKED_BYTES: usize = 6;
 
 const _: () = assert!(CONTROL_BYTES_MAX < DATA_BYTES_MAX && DATA_BYTES_MAX < u32::MAX as usize);
 
-/// One frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frame {
     /// What the body is: [`DATA`] or the `KIND` of a message.
@@ -50,7 +49,6 @@ pub struct Header {
     checked: [u8; CHECKED_BYTES],
 }
 
-/// Most bytes a body of this kind may have.
 #[must_use]
 pub fn body_bytes_max(kind: u8) -> usize {
     if kind & DATA == 0 { CONTROL_BYTES_MAX } else { DATA_BYTES_MAX }

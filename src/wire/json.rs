@@ -16,12 +16,10 @@ use serde::de::DeserializeOwned;
 pub struct Json<T>(Box<T>);
 
 impl<T> Json<T> {
-    /// Wraps a value for sending.
     pub fn new(value: T) -> Self {
         Self(Box::new(value))
     }
 
-    /// Returns the value that came.
     #[must_use]
     pub fn into_inner(self) -> T {
         *self.0

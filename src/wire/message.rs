@@ -41,10 +41,8 @@ pub const WIRE_VERSION: u32 = 1;
 pub trait Message: Encode + Decode<()> + Send + Sync {
     /// The frame kind; never used for anything else.
     const KIND: u8;
-    /// The name in errors.
     const NAME: &'static str;
 
-    /// Packs the message into its frame.
     fn to_frame(&self) -> Frame {
         Frame {
             kind: Self::KIND,
@@ -95,15 +93,12 @@ messages! {
 pub struct Hello {
     /// The sender's [`WIRE_VERSION`]; first, so that it is found in every version.
     pub wire_version: u32,
-    /// Name of the sender's cluster.
     pub cluster_name: String,
     /// The sender; must be the id in its certificate.
     pub node_id: NodeId,
-    /// What the stream is for.
     pub kind: StreamKind,
 }
 
-/// What a stream is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub enum StreamKind {
     /// [`GossipPacket`] in both directions.
@@ -116,16 +111,13 @@ pub enum StreamKind {
     Control,
 }
 
-/// Answer to [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum HelloAnswer {
-    /// The stream may be used.
     Accepted,
     /// It may not; the stream ends here.
     Refused {
         /// `PEERnnnn` of the reason.
         code: String,
-        /// The reason, for people.
         text: String,
     },
 }
@@ -133,15 +125,12 @@ pub enum HelloAnswer {
 /// A sink task asks a source task's peer for the changes of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Subscribe {
-    /// The job.
     pub job: JobName,
-    /// Its incarnation.
     pub incarnation: Incarnation,
     /// The fence epoch of the sink.
     pub epoch: Epoch,
     /// Number of this source task among those the sink started.
     pub src_epoch: SourceEpoch,
-    /// The peer of the sink task.
     pub sink: NodeId,
     /// What the sink is to get.
     pub spec: Json<JobSpec>,
@@ -151,7 +140,6 @@ pub struct Subscribe {
     pub window_bytes: u64,
 }
 
-/// From the sink back to the source.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum SinkToSource {
     /// So many more bytes of batches may be sent.
@@ -177,10 +165,7 @@ pub enum SinkToSource {
         is_held: bool,
     },
     /// Of these tables the key and the changed columns are enough, of all others images are to be whole.
-    MinimalImages {
-        /// Numbers of the tables.
-        tables: Vec<u32>,
-    },
+    MinimalImages { tables: Vec<u32> },
     /// The job asks for other tables; sent when it changed.
     Scope {
         /// What it replicates from now on.
@@ -205,7 +190,6 @@ pub enum SourceToSink {
     },
     /// The source task ended; nothing follows.
     Failed {
-        /// Why.
         report: Json<ErrorReport>,
         /// What that means for the task; it counts more than the one in the report.
         disposition: Disposition,
@@ -220,23 +204,18 @@ pub enum SourceToSink {
 /// A question to another peer.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Request {
-    /// Is it there?
     Ping,
     /// What does it know of a job?
     Status {
-        /// The job.
         job: JobName,
     },
-    /// Which build is it?
     Version,
     /// Can a job without progress begin at its source, as seen from there? Changes nothing.
     ExamineSource {
-        /// The job.
         spec: Json<JobSpec>,
     },
     /// Give all tasks away and take none, or take tasks again.
     Drain {
-        /// Which of the two.
         is_draining: bool,
     },
     /// End soon, in good order.
@@ -246,12 +225,10 @@ pub enum Request {
     },
     /// Which tables does a job choose at its source, as seen from there? Changes nothing.
     PlanTables {
-        /// The job.
         spec: Json<JobSpec>,
     },
     /// Does it reach a job's target and a peer for its source? Changes nothing.
     CanServe {
-        /// The job.
         spec: Json<JobSpec>,
     },
     /// Its part of a check. Changes nothing.
@@ -261,25 +238,19 @@ pub enum Request {
     },
     /// What does a job's target hold of it, as read from there? Changes nothing.
     InspectTarget {
-        /// The job.
         job: JobName,
-        /// Its incarnation.
         incarnation: Incarnation,
-        /// The job.
         spec: Json<JobSpec>,
     },
     /// What are the digests of these rows of the job's source? Changes nothing.
     DigestRows {
-        /// The job.
         spec: Json<JobSpec>,
         /// The table, with its way to the target.
         table: Json<TableSchema>,
-        /// Which rows.
         rows: Json<RowsQuestion>,
     },
     /// Compare the two sides of a job whose sink runs there, or tell what the last comparison found.
     Verify {
-        /// The job.
         job: JobName,
         /// What to compare; `None` to be told only.
         order: Json<Option<VerifyOrder>>,
@@ -288,7 +259,6 @@ pub enum Request {
     ShareAccess {
         /// Those of the asking peer.
         tokens: Json<TokenTable>,
-        /// What it has of the audit.
         seen: Json<AuditSeen>,
     },
     /// Take up these revocations, and answer with all that are known there.
@@ -296,42 +266,31 @@ pub enum Request {
         /// Those of the asking peer.
         list: Json<RevocationList>,
     },
-    /// Carry out an order on a database server.
     OrderServer {
         /// The server, or several of which the primary is meant.
         servers: Json<Vec<DatabaseSpec>>,
-        /// What to do there.
         order: Json<ServerOrder>,
     },
-    /// Vote on the next state of an election.
     Vote {
-        /// Name of the election.
         election: String,
-        /// What to vote on.
         proposal: Json<Proposal>,
     },
     /// What does it know that alerts need?
     Health,
 }
 
-/// The answer to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
 pub enum Response {
     /// To `Ping`.
     Pong,
-    /// To `Status`.
     Status {
         /// What is known of it there.
         report: Json<TaskReport>,
     },
-    /// To `Version`.
     Version {
-        /// The build's version.
         version: String,
     },
-    /// It will not or cannot.
     Refused {
-        /// Why.
         fault: Json<Fault>,
     },
     /// To `ExamineSource`.
@@ -349,7 +308,6 @@ pub enum Response {
         /// Nobody had asked for it before.
         is_changed: bool,
     },
-    /// To `PlanTables`.
     TablesPlanned {
         /// Them, or why they are not known.
         plan: Json<TablesPlan>,
@@ -359,58 +317,43 @@ pub enum Response {
         /// It reaches both.
         is_able: bool,
     },
-    /// To `Check`.
     Checked {
-        /// What was found.
         report: Json<CheckReport>,
     },
-    /// To `InspectTarget`.
     TargetSeen {
-        /// What the target holds.
         inspection: Json<TargetInspection>,
     },
-    /// To `DigestRows`.
     RowsDigested {
-        /// The digests.
         answer: Json<RowsAnswer>,
     },
-    /// To `Verify`.
     Verified {
         /// What is known so far; `None` if nothing was ever compared.
         report: Json<Option<VerifyReport>>,
     },
-    /// To `ShareAccess`.
     AccessShared {
         /// Those of the asked peer, with what it took up.
         tokens: Json<TokenTable>,
         /// Entries that the asking peer lacks; there may be more.
         records: Json<Vec<AuditRecord>>,
     },
-    /// To `ShareRevocations`.
     RevocationsShared {
         /// Those of both peers.
         list: Json<RevocationList>,
     },
-    /// To `OrderServer`.
     ServerOrdered {
         /// The server after the order.
         answer: Json<ServerAnswer>,
     },
-    /// To `Vote`.
     Voted {
-        /// Who has voted.
         voter: NodeId,
         /// What the voter has on its disk now.
         acceptor: Json<PaxosAcceptor>,
     },
-    /// To `Health`.
     Health {
-        /// What it knows.
         health: Json<PeerHealth>,
     },
 }
 
-/// One datagram of the gossip protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct GossipPacket {
     /// The datagram, as the gossip library made it.
@@ -427,22 +370,17 @@ pub enum TableSync {
         /// The hash, hex.
         hash: String,
     },
-    /// Name and hash of each record.
     Hashes {
         /// In the order of the names.
         records: Vec<(JobName, String)>,
     },
-    /// These records are wanted.
     Want {
-        /// Their names.
         names: Vec<JobName>,
     },
-    /// Records to merge.
     Records {
         /// Each a `core::job::merge::JobRecord` as JSON.
         records: Vec<Vec<u8>>,
     },
-    /// Nothing more from this side.
     Done,
     /// Name and hash of some records of a long table; more follow, the last ones as [`TableSync::Hashes`].
     HashesPart {
@@ -451,7 +389,6 @@ pub enum TableSync {
     },
     /// Some of many records that are wanted; more follow, the last ones as [`TableSync::Want`].
     WantPart {
-        /// Their names.
         names: Vec<JobName>,
     },
 }

@@ -14,7 +14,6 @@ use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::wire::batch::ChangeHead;
 
-/// A GTID.
 #[derive(Debug, Encode, Decode)]
 pub(super) struct GtidHead {
     uuid: [u8; 16],
@@ -23,7 +22,6 @@ pub(super) struct GtidHead {
 }
 
 impl GtidHead {
-    /// The head of a GTID.
     pub(crate) fn of(gtid: &Gtid) -> Self {
         Self {
             uuid: gtid.source.uuid,
@@ -32,7 +30,6 @@ impl GtidHead {
         }
     }
 
-    /// The GTID of this head.
     pub(crate) fn into_gtid(self) -> Gtid {
         let source = SourceId {
             uuid: self.uuid,
@@ -60,7 +57,6 @@ pub(super) struct TxnHead {
 }
 
 impl TxnHead {
-    /// The head of a part whose changes have these heads.
     pub(crate) fn of(part: &TxnPart, changes: Vec<ChangeHead>) -> Self {
         Self {
             gtid: GtidHead::of(&part.gtid),
@@ -97,7 +93,6 @@ impl TxnHead {
     }
 }
 
-/// The [`LogDetails`] of a part.
 #[derive(Debug, Encode, Decode)]
 pub(super) struct DetailsHead {
     server_id: u32,
@@ -114,7 +109,6 @@ struct StatementHead {
 }
 
 impl DetailsHead {
-    /// The head of these details.
     pub(crate) fn of(details: &LogDetails) -> Self {
         let statement = |places: &[RowPlace]| StatementHead {
             query: places[0].query.as_deref().map(str::to_owned),
@@ -128,7 +122,6 @@ impl DetailsHead {
         }
     }
 
-    /// The details of this head.
     pub(crate) fn into_details(self) -> LogDetails {
         let places = self.statements.into_iter().flat_map(|statement| {
             let query: Option<Arc<str>> = statement.query.map(Arc::from);

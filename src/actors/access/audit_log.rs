@@ -35,13 +35,11 @@ pub struct AuditLog {
     refusals: Arc<Mutex<Refusals>>,
 }
 
-/// An entry, and who waits for it.
 struct Waiting {
     entry: AuditEntry,
     written: oneshot::Sender<()>,
 }
 
-/// Writes the entries; see [`AuditWriter::run`].
 pub struct AuditWriter {
     log: AuditLog,
     waiting: mpsc::Receiver<Waiting>,
@@ -49,9 +47,6 @@ pub struct AuditWriter {
 
 impl AuditLog {
     /// Reads how far the audit is. The writer is to be run.
-    ///
-    /// # Errors
-    /// The store is not readable.
     pub fn open(store: AccessStore) -> Result<(Self, AuditWriter), StoreError> {
         let (entries, waiting) = mpsc::channel(WAITING_MAX);
         let log = Self {
@@ -95,9 +90,6 @@ impl AuditLog {
     }
 
     /// Returns what somebody who has seen so much lacks, of at most `bytes_max`.
-    ///
-    /// # Errors
-    /// The store is not readable.
     pub async fn after(&self, seen: AuditSeen, bytes_max: usize) -> Result<Vec<AuditRecord>, StoreError> {
         let own = self.seen();
         self.with_store(move |store| store.audit_after(&seen, &own, bytes_max)).await
@@ -118,9 +110,6 @@ impl AuditLog {
     }
 
     /// Returns the newest entries that `is_wanted` takes, the oldest of them first. It searches the last `depth` entries of each peer.
-    ///
-    /// # Errors
-    /// The store is not readable.
     pub async fn newest(
         &self,
         (limit, depth): (usize, usize),
@@ -149,7 +138,6 @@ impl AuditLog {
 }
 
 impl AuditWriter {
-    /// Writes what comes until `stop`, then what is left.
     pub async fn run(&mut self, stop: CancellationToken) {
         let mut batch = Vec::new();
         loop {

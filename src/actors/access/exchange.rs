@@ -40,17 +40,13 @@ const RECORD_BYTES_MAX: usize = 256 * 1024;
 #[derive(Clone)]
 pub struct SharedAccess {
     me: PeerContext,
-    /// The tokens.
     pub tokens: Tokens,
-    /// The peers that are shut out.
     pub revocations: Revocations,
-    /// The audit.
     pub audit: AuditLog,
     /// Until when tokens are not taken; `None` once they were compared with another peer, or there is none.
     outdated_until: watch::Sender<Option<Instant>>,
 }
 
-/// What came of asking all peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reached {
     /// How many have the same now, this one included.
@@ -131,7 +127,6 @@ impl SharedAccess {
         }
     }
 
-    /// Answers another peer.
     pub async fn answer(&self, theirs: TokenTable, seen: &AuditSeen) -> Response {
         let answered = async {
             self.take_up(theirs).await;

@@ -9,13 +9,10 @@ use crate::core::access::token::{TokenError, TokenTable};
 use crate::store::access_store::AccessStore;
 use crate::store::error::StoreError;
 
-/// Why a change of the tokens was not made.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenChangeError {
-    /// The rules of `core::access` refused it.
     #[error(transparent)]
     Refused(#[from] TokenError),
-    /// The disk did not take it.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -30,10 +27,6 @@ pub struct Tokens {
 }
 
 impl Tokens {
-    /// Reads them.
-    ///
-    /// # Errors
-    /// The store is not readable.
     pub fn open(store: AccessStore) -> Result<Self, StoreError> {
         let table = watch::Sender::new(Arc::new(store.tokens()?));
         Ok(Self {

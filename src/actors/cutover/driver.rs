@@ -40,7 +40,6 @@ const QUIET: Duration = Duration::from_secs(2);
 /// How long a job may take to get a sink: longer than a takeover.
 const SINK_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Drives the cut-over of this record to its end.
 pub(super) async fn drive(peer: PeerHandle, record: Arc<JobRecord>) {
     let (Some(spec), Some(state)) = (record.job_spec(), Cutover::of(&record)) else {
         return;
@@ -422,7 +421,6 @@ impl Driver<'_> {
         JobInstanceId(hex256(self.terms.id.as_bytes())[..32].to_owned())
     }
 
-    /// Whether another job has the name of the way back.
     fn is_name_taken(&self, back: &JobName) -> bool {
         self.peer
             .jobs()

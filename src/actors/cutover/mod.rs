@@ -21,7 +21,6 @@ use crate::core::ownership::first_sync::FirstSync;
 /// Time between two looks for a driver that has died.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Drives this peer's cut-overs until `stop`.
 pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
     let (mut table, mut driving) = (peer.jobs().watch(), BTreeMap::new());
     while let Some(Ok(Ok(())) | Err(_)) = stop.run_until_cancelled(timeout(POLL_INTERVAL, table.changed())).await {

@@ -54,7 +54,6 @@ pub(super) async fn streaming(peer: &PeerHandle, job: &JobName) -> Option<SinkSt
     (sink.phase == SinkPhase::Streaming && sink.tables.iter().all(|table| table.state == "done")).then_some(sink)
 }
 
-/// Returns the way back of a cut-over.
 pub(super) fn way_back_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) -> JobSpec {
     let mut back = way_back(spec, start);
     let Some(sink) = back.sink.as_mysql_mut() else { return back };

@@ -13,7 +13,6 @@ use crate::core::job::merge::claim_order;
 use crate::core::job::record::Claim;
 use crate::core::redactable::Redactable;
 
-/// One thing to write.
 #[derive(Clone, Debug, PartialEq)]
 pub enum BackgroundWrite {
     /// This peer won the fence, chose a source, took up a new text or released.
@@ -24,7 +23,6 @@ pub enum BackgroundWrite {
     Failed {
         /// The error text.
         reason: Redactable,
-        /// What failed and how.
         cause: Box<Cause>,
         /// This peer's name.
         author: String,
@@ -33,7 +31,6 @@ pub enum BackgroundWrite {
     },
 }
 
-/// What waits to be written for one job.
 #[derive(Debug, Default)]
 struct OfJob {
     claim: Option<Box<Claim>>,
@@ -81,7 +78,6 @@ impl BackgroundWrites {
         all.into_iter().flat_map(in_order).collect()
     }
 
-    /// Nothing is to be written.
     #[must_use]
     pub(crate) fn is_empty(&self) -> bool {
         self.lock().is_empty()

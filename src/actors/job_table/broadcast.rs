@@ -27,9 +27,7 @@ const PUSHES_MAX: usize = 4;
 /// those for all others behind it; a guess, twice what a submit waits.
 const PUSH_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A job that changed here.
 pub struct ChangedJob {
-    /// Which.
     pub name: JobName,
     /// Gets how many peers have it now, this one included; `None` if nobody waits.
     pub reply: Option<oneshot::Sender<usize>>,

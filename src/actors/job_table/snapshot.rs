@@ -22,7 +22,6 @@ pub struct TableView {
     is_stale: bool,
 }
 
-/// A record and its digest.
 #[derive(Clone, Debug)]
 struct Entry {
     record: Arc<JobRecord>,
@@ -30,7 +29,6 @@ struct Entry {
 }
 
 impl TableView {
-    /// A table of these records.
     #[must_use]
     pub fn new(records: impl IntoIterator<Item = JobRecord>) -> Self {
         let mut view = Self::default();
@@ -46,7 +44,6 @@ impl TableView {
         self.records.get(name).map(|entry| &entry.record)
     }
 
-    /// Returns a record as it travels to other peers.
     #[must_use]
     pub fn record_bytes(&self, name: &JobName) -> Option<Vec<u8>> {
         let record = self.get(name)?;
@@ -80,7 +77,6 @@ impl TableView {
         self.records().filter_map(|record| Incident::of(record))
     }
 
-    /// Returns the thresholds and mutes of alerts.
     #[must_use]
     pub fn alert_policy(&self) -> AlertPolicy {
         AlertPolicy::of(self.records().map(AsRef::as_ref))
@@ -92,7 +88,6 @@ impl TableView {
         self.root.get_or_init(|| table_hash(self.hashes()))
     }
 
-    /// Returns (name, digest) of each record.
     pub fn hashes(&self) -> impl Iterator<Item = (&JobName, &str)> {
         self.records.iter().map(|(name, entry)| (name, &*entry.hash))
     }
@@ -107,7 +102,6 @@ impl TableView {
         self.is_stale = is_stale;
     }
 
-    /// Replaces one record.
     pub(crate) fn insert(&mut self, record: JobRecord) {
         let entry = Entry {
             hash: hash(&record).into(),

@@ -42,17 +42,13 @@ const MERGE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How often closing tries a full queue again; each order in it takes about a millisecond.
 const CLOSE_RETRY: Duration = Duration::from_millis(10);
 
-/// What the job table is started with.
 pub struct JobTableArgs {
-    /// This peer.
     pub node: NodeId,
     /// Its name, which becomes the author of changes.
     pub name: String,
-    /// The disk.
     pub store: Arc<Store>,
     /// What the disk held at start.
     pub records: Vec<JobRecord>,
-    /// The wall clock, for people.
     pub clock: Clock,
 }
 

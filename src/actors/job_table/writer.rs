@@ -35,18 +35,13 @@ use crate::store::error::StoreError;
 /// How often background writes that the disk refused are tried again.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// What an operator or this peer asks of one job.
 #[derive(Clone, Debug)]
 pub enum JobTableChange {
     /// Takes a job; `update` makes the next version of one that exists with another content.
     Submit {
-        /// The valid job as JSON.
         spec: serde_json::Value,
-        /// For a new incarnation.
         instance: JobInstanceId,
-        /// `--update`.
         update: bool,
-        /// `--expect-version`.
         expect_version: Option<u64>,
     },
     /// Makes the next version with other settings.
@@ -57,11 +52,9 @@ pub enum JobTableChange {
     Resync(Vec<TableName>),
     /// Makes the next version with the peer that an operator chose for a task, or without one.
     Prefer(Task, Option<ChosenPeer>),
-    /// Writes a register.
     Register(RegisterWrite),
     /// Makes a change only if the job still has this [`JobRecord::holds_digest`].
     IfHolds(String, Box<Self>),
-    /// Puts a hold.
     Hold(HoldKind, String),
     /// Stops the job after its cut-over, with this reason.
     Retire(String),
@@ -83,13 +76,11 @@ pub enum JobTableChange {
     Claim(Box<Claim>),
 }
 
-/// Why a change was not made. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum JobTableError {
     /// The rules of `core::job` refused it.
     #[error(transparent)]
     Refused(#[from] OperationError),
-    /// The disk did not take it.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The queue before the disk is full, or the writer has ended; ask again.
@@ -100,19 +91,15 @@ pub enum JobTableError {
 /// The answer to a change: the record as it is now, and whether it was changed.
 pub(crate) type Changed = Result<(Arc<JobRecord>, bool), JobTableError>;
 
-/// Orders of the writer.
 pub(crate) enum JobTableOrder {
     /// One change of one job, answered when durable.
     Change {
-        /// The job.
         name: JobName,
-        /// What to do.
         change: JobTableChange,
         /// Name of the peer that was asked.
         author: String,
         /// Wall clock for people, RFC 3339 UTC.
         at: String,
-        /// Gets the answer.
         reply: oneshot::Sender<Changed>,
     },
     /// Records of another peer.
@@ -122,7 +109,6 @@ pub(crate) enum JobTableOrder {
         /// Is notified when they are durable; dropped if the disk refused them.
         reply: oneshot::Sender<()>,
     },
-    /// There are background writes.
     WriteBackground,
     /// End when everything before this is done, and notify the sender then.
     Close(oneshot::Sender<()>),
@@ -132,11 +118,9 @@ pub(crate) enum JobTableOrder {
 /// the cost of a write, which is some milliseconds however much it holds.
 const ORDERS_AT_ONCE: usize = 64;
 
-/// The writer's state.
 pub(crate) struct JobTableWriter {
     /// This peer's id: the actor of its dots.
     pub node: NodeId,
-    /// The disk.
     pub store: Arc<Store>,
     /// Shows each durable state.
     pub view: watch::Sender<Arc<TableView>>,
@@ -148,7 +132,6 @@ pub(crate) struct JobTableWriter {
 
 /// Orders that become durable together, or none of them.
 struct Batch {
-    /// The table with their changes.
     view: Arc<TableView>,
     changed: BTreeSet<JobName>,
     to_push: Vec<ChangedJob>,
@@ -374,7 +357,6 @@ impl Batch {
         is_changed
     }
 
-    /// Joins records of another peer.
     fn merge(&mut self, records: Vec<JobRecord>) {
         for theirs in records {
             let joined = match self.view.get(&theirs.name) {

@@ -30,9 +30,7 @@ use crate::core::stable_hash::hash64;
 use crate::gossip::keys::Leaving;
 use crate::gossip::view::PeerFacts;
 
-/// One living job.
 pub(crate) struct JobNomination {
-    /// Nomination's state.
     pub state: Nomination,
     node: NodeId,
     record: Option<Arc<JobRecord>>,
@@ -57,7 +55,6 @@ pub(crate) struct JobNomination {
 }
 
 impl JobNomination {
-    /// A job of which nothing is known yet.
     #[must_use]
     pub(crate) fn new(node: NodeId) -> Self {
         let state = Nomination::new(node.clone());
@@ -79,7 +76,6 @@ impl JobNomination {
         }
     }
 
-    /// Takes the record as the table has it now.
     pub(crate) fn update(&mut self, record: &Arc<JobRecord>) {
         if self.record.as_ref().is_some_and(|known| Arc::ptr_eq(known, record)) {
             return;
@@ -247,7 +243,6 @@ impl JobNomination {
         Some((spec, dot.clone()))
     }
 
-    /// One step of nomination.
     pub(crate) fn step(&mut self, event: NominationEvent, now: Duration, random: u64) -> Vec<NominationEffect> {
         if matches!(event, NominationEvent::AcquireWon(_)) {
             self.reason = Redactable::default();
@@ -273,7 +268,6 @@ impl JobNomination {
         Some(NominationEvent::PolicySeen { policy, moves })
     }
 
-    /// Keeps why the sink ended, for people.
     pub(crate) fn remember(&mut self, failure: Option<ErrorReport>) {
         self.failure = failure.or(self.failure.take());
     }

@@ -18,9 +18,7 @@ use crate::flow::sink::OwnershipStore;
 /// Silence on the target after which its owner counts as gone: a heartbeat comes each 2 s and is read each second.
 const QUIET_MAX: Duration = Duration::from_secs(4);
 
-/// Whom to look for.
 pub(crate) struct Search {
-    /// The job.
     pub job: JobId,
     /// The last owner; `None` if it is not known.
     pub owner: Option<NodeId>,

@@ -28,19 +28,14 @@ use crate::core::ownership::first_sync::FirstSync;
 use crate::core::ownership::nomination::{NominationEffect, NominationEvent, TICK};
 use crate::core::redactable::{Redactable, redactable};
 
-/// What it is started with.
 pub(crate) struct PlacementArgs {
-    /// Who this peer is.
     pub me: PeerContext,
-    /// Time and randomness.
     pub ports: Ports,
     /// The job table, where failures are recorded too.
     pub jobs: JobTable,
-    /// Who runs tasks.
     pub tasks: ActorRef<TasksMsg>,
 }
 
-/// State of the actor.
 pub(crate) struct PlacementState {
     args: PlacementArgs,
     nominations: BTreeMap<JobId, JobNomination>,
@@ -52,7 +47,6 @@ pub(crate) struct PlacementState {
     stop: CancellationToken,
 }
 
-/// The actor.
 pub(crate) struct Placement;
 
 impl PlacementState {

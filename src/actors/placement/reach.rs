@@ -32,7 +32,6 @@ const SHOWN_MAX: Duration = Duration::from_secs(2);
 /// The databases that one job asks about, worked out once per change of its record.
 type Asked = BTreeMap<JobName, (Arc<JobRecord>, Vec<(String, ServerLogin)>)>;
 
-/// The work of one peer.
 pub(crate) struct Reaching {
     me: PeerContext,
     table: watch::Receiver<Arc<TableView>>,
@@ -79,7 +78,6 @@ impl Reaching {
         }
     }
 
-    /// Works until `stop`.
     pub(crate) async fn run(&mut self, stop: CancellationToken) {
         // A restart has cancelled the tries of the previous run.
         self.reach.abandon_tries();

@@ -37,7 +37,6 @@ const INSPECTION_TIME_MAX: Duration = Duration::from_secs(12);
 /// How long a check may take in all; commands wait a little longer.
 pub(crate) const CHECK_TIME_MAX: Duration = Duration::from_secs(REACH_TIME_MAX.as_secs() + 2 * INSPECTION_TIME_MAX.as_secs());
 
-/// Answers one part of a check from this peer.
 pub(crate) async fn answer(me: &PeerContext, question: CheckQuestion) -> CheckReport {
     let received_us = me.clock().wall_us();
     let clock = me.clock().clone();
@@ -136,7 +135,6 @@ fn replica_ids(peer: &PeerHandle, spec: &JobSpec) -> ReplicaIds {
     }
 }
 
-/// Who reaches what: every live peer tries both.
 async fn reached(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Reached {
     let live = roster.iter().filter(|member| member.is_live());
     let (own, others): (Vec<&Member>, Vec<&Member>) = live.partition(|member| member.is_self);
@@ -205,7 +203,6 @@ pub(super) async fn ask(
     Ok(PeerAnswer { report, clock })
 }
 
-/// One check under way.
 struct Round<'a> {
     peer: &'a PeerHandle,
     spec: &'a JobSpec,
@@ -263,7 +260,6 @@ pub(super) fn unbroken(answered: PeerAnswer) -> Result<PeerAnswer, String> {
     }
 }
 
-/// Which peers reach the two databases.
 #[derive(Default)]
 struct Reached {
     source: Vec<ReachAnswer>,

@@ -91,7 +91,6 @@ fn forget(peer: &PeerHandle, job: &JobId) -> bool {
     false
 }
 
-/// The comparison of one job.
 struct Continuous {
     peer: PeerHandle,
     job: JobId,

@@ -80,7 +80,6 @@ impl Elections {
         ))
     }
 
-    /// Answers a proposer.
     pub async fn answer(&self, election: String, proposal: Proposal) -> Response {
         self.round.fetch_max(proposal.ballot.0, Ordering::Relaxed);
         let store = Arc::clone(&self.store);

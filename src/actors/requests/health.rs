@@ -17,7 +17,6 @@ pub(crate) fn alerting_peers(roster: &[Member]) -> impl Iterator<Item = &Member>
     roster.iter().filter(|member| member.is_live())
 }
 
-/// Returns the health of this peer.
 #[must_use]
 pub(crate) fn own(peer: &PeerHandle) -> PeerHealth {
     PeerHealth {

@@ -63,13 +63,10 @@ pub(crate) async fn writers_of_cluster(jobs: &JobTable, spec: &JobSpec, own: &[O
     writers.await.expect("comparing names does not panic, and nobody cancels it")
 }
 
-/// How a job would be connected with the others of the job table.
 pub(super) struct Topology {
     /// The rings that it would close.
     pub rings: Vec<Ring>,
-    /// The names of the jobs with a loop guard.
     pub guarded: Vec<String>,
-    /// See [`circular::duplicate_path`].
     pub duplicate_path: Option<Finding>,
 }
 

@@ -22,7 +22,6 @@ use crate::wire::message::{Request, Response};
 /// How long the owner of a job may take to answer. After that the answer shows the status as unknown.
 const REPORT_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The reports of this peer and of those that it asks.
 #[derive(Clone)]
 pub struct JobReports {
     me: PeerContext,
@@ -32,7 +31,6 @@ pub struct JobReports {
 }
 
 impl JobReports {
-    /// Reports of what these two know.
     #[must_use]
     pub fn new(me: PeerContext, tasks: ActorRef<TasksMsg>, placement: ActorRef<PlacementMsg>) -> Self {
         Self {
@@ -79,7 +77,6 @@ impl JobReports {
         }
     }
 
-    /// Answers another peer.
     pub async fn answer(&self, job: &JobName) -> Response {
         match self.own(job).await {
             Some(report) => Response::Status {

@@ -26,7 +26,6 @@ const ORDER_TIME_MAX: Duration = Duration::from_secs(8);
 /// How long the peer that served last may take to show that it still lives.
 const PING_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A server and the way to it.
 pub(crate) struct RemoteServer<'a> {
     peer: &'a PeerHandle,
     spec: &'a JobSpec,

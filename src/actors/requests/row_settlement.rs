@@ -123,7 +123,6 @@ enum Tried {
     Unconfirmed,
 }
 
-/// Writes the rows that one comparison found.
 struct RepairWriter<'a> {
     rows: RowRepair,
     ask_source: AskSource,

@@ -59,7 +59,6 @@ async fn ask(me: &PeerContext, peer: &NodeId, spec: &JobSpec) -> Option<TablesPl
     }
 }
 
-/// Answers another peer.
 pub(crate) async fn answer(spec: &JobSpec) -> Response {
     Response::TablesPlanned {
         plan: Json::new(prerequisites::plan_tables(spec).await),

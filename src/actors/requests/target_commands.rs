@@ -23,7 +23,6 @@ use crate::mysql::error::Error;
 /// rolls back much takes longer, and then the order is given again.
 const TARGET_TIME_MAX: Duration = Duration::from_secs(6);
 
-/// Why an order was not carried out, or not known to be.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OrderError {
     /// The target refused, or is out of reach from here.

@@ -55,7 +55,6 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
     join_all(answers).await.into_iter().flatten().next().ok_or(own)
 }
 
-/// Answers another peer.
 pub(crate) async fn answer(job: JobName, incarnation: Incarnation, spec: &JobSpec) -> Response {
     match inspect_locally(spec, job, incarnation).await {
         Ok(inspection) => Response::TargetSeen {

@@ -55,7 +55,6 @@ pub struct Verifications {
     digesters: DigesterPool,
 }
 
-/// One comparison: what is known of it, and the way to end it.
 struct Comparison {
     report: watch::Receiver<VerifyReport>,
     stop: CancellationToken,
@@ -109,7 +108,6 @@ impl Verifications {
         }
     }
 
-    /// Answers another peer.
     pub async fn answer(&self, peer: &PeerHandle, job: &JobName, order: Option<VerifyOrder>) -> Response {
         let record = peer.jobs().view().get(job).cloned();
         let answered = match record {
@@ -124,7 +122,6 @@ impl Verifications {
         }
     }
 
-    /// Connections that digest rows.
     pub(super) fn digesters(&self) -> DigesterPool {
         self.digesters.clone()
     }

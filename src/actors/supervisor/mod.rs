@@ -14,7 +14,6 @@ use tokio::sync::watch;
 use crate::actors::supervisor::root::{Root, RootMsg, Supervised};
 use crate::core::supervision::{ComponentState, PeerStage, Readiness};
 
-/// A handle to the root actor.
 #[derive(Clone)]
 pub(crate) struct Supervisor {
     root: ActorRef<RootMsg>,

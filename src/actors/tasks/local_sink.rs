@@ -26,7 +26,6 @@ use crate::telemetry::metrics::TASK_RESTARTS;
 /// Capacity of the queue of a sink flow's events. A flow sends only a handful per start.
 const SINK_EVENTS_MAX: usize = 16;
 
-/// A sink of this peer.
 pub(crate) struct LocalSink {
     start: StartSink,
     /// `None` if it has ended; errors stay for `peer status`.
@@ -121,19 +120,16 @@ impl LocalSink {
         })
     }
 
-    /// The job with its incarnation.
     #[must_use]
     pub(crate) fn job(&self) -> &JobId {
         &self.start.job
     }
 
-    /// Its task has not ended.
     #[must_use]
     pub(crate) fn is_running(&self) -> bool {
         self.actor.is_some()
     }
 
-    /// This actor runs it.
     #[must_use]
     pub(crate) fn is_run_by(&self, cell: &ActorCell) -> bool {
         self.actor.as_ref().is_some_and(|actor| actor.get_id() == cell.get_id())
@@ -225,7 +221,6 @@ impl LocalSink {
         }
     }
 
-    /// Returns what is known of the sink.
     #[must_use]
     pub(crate) fn report(&self) -> TaskReport {
         TaskReport {

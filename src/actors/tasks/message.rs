@@ -22,22 +22,16 @@ use crate::mysql::stages::source_flow::SourceArgs;
 /// Which subscription a source task serves; a larger one of the same job replaces it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SubscriptionId {
-    /// Incarnation of the job.
     pub incarnation: Incarnation,
-    /// The sink's epoch.
     pub epoch: Epoch,
     /// Its count of source tasks.
     pub src_epoch: SourceEpoch,
-    /// The job.
     pub job: JobName,
 }
 
-/// A sink to be started.
 #[derive(Clone, Debug)]
 pub struct StartSink {
-    /// The job.
     pub job: JobId,
-    /// What it is to do.
     pub spec: JobSpec,
     /// Which version of the spec that is.
     pub dot: Dot,
@@ -49,7 +43,6 @@ pub struct StartSink {
     pub moves: u64,
     /// How far the job was when its last sink ended, as the job table has it.
     pub last: Option<Box<LastProgress>>,
-    /// How often an operator asked for a restart.
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
@@ -76,7 +69,6 @@ impl StartSink {
     }
 }
 
-/// Messages of the actor.
 pub enum TasksMsg {
     /// From `peer`, once: who decides.
     Placement(ActorRef<PlacementMsg>),
@@ -84,67 +76,47 @@ pub enum TasksMsg {
     StartSink(Box<StartSink>),
     /// From `placement`: the spec of a job that runs here has changed, and the task can apply all changes without a restart.
     ChangeSink {
-        /// The job.
         job: JobId,
-        /// The new spec.
         spec: Box<JobSpec>,
         /// Which version of it that is.
         dot: Dot,
     },
     /// From `placement`: stop owning it, in good order.
     StopSink {
-        /// The job.
         job: JobName,
-        /// For the log.
         reason: String,
     },
     /// From `placement`: others may take the job at once.
     ReleaseClaim {
-        /// The job.
         job: JobId,
         /// This peer's claim as the table holds it.
         claim: Option<Box<Claim>>,
     },
     /// From `placement`: a job that last ran here was purged, so its progress is to be deleted from the target.
     CleanTarget {
-        /// The job.
         job: JobId,
-        /// Its target.
         sink: Box<SinkSpec>,
     },
     /// From `incoming`: a sink of another peer (or this one) wants changes.
     Subscribe {
-        /// Which subscription.
         subscription: SubscriptionId,
-        /// For the flow.
         flow: Box<SourceArgs>,
-        /// The flow's status.
         status: watch::Receiver<SourceStatus>,
     },
-    /// From a sink task.
     SinkEvent {
-        /// The job.
         job: JobId,
-        /// What happened.
         event: SinkEvent,
     },
-    /// From a sink task: it ended.
     SinkEnded {
-        /// The job.
         job: JobId,
-        /// How.
         result: Result<(), FlowError>,
     },
-    /// From a source task: it ended.
     SourceEnded {
-        /// Which.
         subscription: SubscriptionId,
-        /// How.
         result: Result<(), FlowError>,
     },
     /// From `handle` and `incoming`: what is known of a job here. Answered at once.
     Report {
-        /// The job.
         job: JobName,
         /// Gets the report; `None` if no task of it ever ran here.
         reply: RpcReplyPort<Option<TaskReport>>,

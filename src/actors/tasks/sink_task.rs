@@ -13,7 +13,6 @@ use crate::core::ids::JobId;
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::{SinkArgs, SinkEvent};
 
-/// Messages of a sink task.
 pub(crate) enum SinkTaskMsg {
     /// From `tasks`: finish the commit in hand, release the fence, end.
     Stop,
@@ -21,11 +20,8 @@ pub(crate) enum SinkTaskMsg {
     Ended(Result<(), FlowError>),
 }
 
-/// What it is started with.
 pub(crate) struct SinkTaskArgs {
-    /// The job.
     pub job: JobId,
-    /// For the flow.
     pub flow: SinkArgs,
     /// Events of the flow while it runs; bounded by its maker.
     pub events: mpsc::Receiver<SinkEvent>,
@@ -33,14 +29,12 @@ pub(crate) struct SinkTaskArgs {
     pub tasks: ActorRef<TasksMsg>,
 }
 
-/// State of the actor.
 pub(crate) struct SinkTaskState {
     job: JobId,
     tasks: ActorRef<TasksMsg>,
     flow: FlowGuard,
 }
 
-/// The actor.
 pub(crate) struct SinkTask;
 
 impl Actor for SinkTask {

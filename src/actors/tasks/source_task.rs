@@ -10,7 +10,6 @@ use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
 use crate::flow::error::FlowError;
 use crate::mysql::stages::source_flow::{self, SourceArgs};
 
-/// Messages of a source task.
 pub(crate) enum SourceTaskMsg {
     /// From `tasks`: end.
     Stop,
@@ -18,24 +17,19 @@ pub(crate) enum SourceTaskMsg {
     Ended(Result<(), FlowError>),
 }
 
-/// What it is started with.
 pub(crate) struct SourceTaskArgs {
-    /// Which subscription it serves.
     pub subscription: SubscriptionId,
-    /// For the flow.
     pub flow: SourceArgs,
     /// Receives the end.
     pub tasks: ActorRef<TasksMsg>,
 }
 
-/// State of the actor.
 pub(crate) struct SourceTaskState {
     subscription: SubscriptionId,
     tasks: ActorRef<TasksMsg>,
     flow: FlowGuard,
 }
 
-/// The actor.
 pub(crate) struct SourceTask;
 
 impl Actor for SourceTask {

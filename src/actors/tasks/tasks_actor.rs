@@ -37,15 +37,12 @@ use crate::mysql::stages::source_flow::SourceArgs;
 /// How often changes of the tasks are published by gossip. Trades freshness of `peer jobs` on other peers against gossip bytes.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What it is started with.
 pub(crate) struct TasksArgs {
-    /// Who this peer is and what it reaches.
     pub me: PeerContext,
     /// Where claims go.
     pub jobs: JobTable,
 }
 
-/// State of the actor.
 pub(crate) struct TasksState {
     me: PeerContext,
     jobs: JobTable,
@@ -58,14 +55,12 @@ pub(crate) struct TasksState {
     cleaning: TaskTracker,
 }
 
-/// A source task that runs here.
 struct LocalSource {
     subscription: SubscriptionId,
     actor: ActorRef<SourceTaskMsg>,
     status: watch::Receiver<SourceStatus>,
 }
 
-/// The actor.
 pub(crate) struct Tasks;
 
 impl TasksState {

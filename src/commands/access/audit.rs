@@ -15,7 +15,6 @@ use crate::core::access::audit::AuditEntry;
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
 
-/// Entries that are shown unless another number is given.
 const LIMIT_DEFAULT: usize = 50;
 /// Most entries of one answer, some 500 KB. A guess.
 const LIMIT_MAX: usize = 1000;
@@ -65,7 +64,6 @@ impl PeerCommand for Audit {
     }
 }
 
-/// Answer of `audit`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditView {
     /// The newest last.

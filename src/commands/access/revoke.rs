@@ -116,10 +116,8 @@ impl RevokePeer {
     }
 }
 
-/// Answer of `revoke`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevocationView {
-    /// The peer's name.
     pub name: String,
     /// False after `--undo`.
     pub revoked: bool,

@@ -221,7 +221,6 @@ fn refused(name: &str, error: TokenChangeError) -> CommandError {
     )
 }
 
-/// Answer of `token`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokensView {
     /// All of them for `list`, the new one for `add`.
@@ -229,7 +228,6 @@ pub struct TokensView {
     /// The new token itself. It is told this once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// Name of the one that was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removed: Option<String>,
     /// Peers that did not answer; they learn of the change when they are back.
@@ -237,20 +235,15 @@ pub struct TokensView {
     pub silent: Vec<String>,
 }
 
-/// One token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenView {
-    /// Its name.
     pub name: String,
-    /// What it allows.
     pub role: Role,
     /// For which jobs; `*` for all.
     pub jobs: String,
     /// Seconds until it ends, 0 if it has; `None` if it stays.
     pub ends_in_s: Option<u64>,
-    /// Who made it.
     pub by: String,
-    /// When.
     pub at: String,
 }
 

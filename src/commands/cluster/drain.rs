@@ -142,12 +142,9 @@ fn named_peer(peer: &PeerHandle, name: &str) -> Result<Member, CommandError> {
     }
 }
 
-/// Answer of `drain`, `undrain`, `leave` and `forget`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerChangeView {
-    /// The peer's name.
     pub name: String,
-    /// Its node id.
     pub id: String,
     /// What was asked: `drain`, `undrain`, `leave`, `leave_for_restart` or `forget`.
     pub action: String,
@@ -156,7 +153,6 @@ pub struct PeerChangeView {
 }
 
 impl PeerChangeView {
-    /// What was asked of a peer, and whether that changed anything.
     #[must_use]
     pub fn new(name: String, id: NodeId, action: &str, changed: bool) -> Self {
         Self {

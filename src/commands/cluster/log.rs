@@ -51,7 +51,6 @@ impl PeerCommand for LogLevel {
     }
 }
 
-/// Answer of `log`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LogLevelView {
     peer: String,

@@ -213,16 +213,13 @@ impl RestoreSnapshot {
     }
 }
 
-/// Answer of `snapshot`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum SnapshotAnswer {
-    /// A snapshot was taken.
     Saved {
         /// The text of its file.
         snapshot: String,
     },
-    /// A snapshot was restored.
     Restored(RestoreView),
 }
 
@@ -235,7 +232,6 @@ impl AnswerText for SnapshotAnswer {
     }
 }
 
-/// What a restore did.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RestoreView {
     records: BTreeMap<JobName, RestoreOutcome>,

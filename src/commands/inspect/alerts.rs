@@ -270,7 +270,6 @@ async fn open_test(peer: &PeerHandle) -> Result<(), CommandError> {
         .map_err(|error| table_error(&incident.record_name(), error))
 }
 
-/// Answer of `alerts` and `mute`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertsView {
     now_ms: u64,

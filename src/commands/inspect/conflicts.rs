@@ -66,12 +66,9 @@ pub(crate) async fn inspect_target(peer: &PeerHandle, record: &JobRecord) -> Res
     seen.map_err(|fault| CommandError::new(CommandErrorKind::NotReady, fault))
 }
 
-/// Answer of `conflicts`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ConflictsView {
-    /// The job's name.
     pub name: String,
-    /// Incarnation of its name.
     pub incarnation: u64,
     /// `total`, `pruned` and `conflicts`, newest first.
     #[serde(flatten)]

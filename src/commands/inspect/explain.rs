@@ -36,7 +36,6 @@ impl PeerCommand for Explain {
     }
 }
 
-/// Answer of `explain`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExplainView {
     /// The code, `PEERnnnn`.

@@ -56,12 +56,9 @@ impl PeerCommand for History {
     }
 }
 
-/// Answer of `history`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobHistoryView {
-    /// The job's name.
     pub name: String,
-    /// Incarnation of its name.
     pub incarnation: u64,
     /// Version of its text; `None` if the job is purged.
     pub version: Option<u64>,
@@ -72,14 +69,11 @@ pub struct JobHistoryView {
     pub errors: Vec<ErrorReport>,
 }
 
-/// One thing that happened to a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventView {
     /// Version of the job's text when it happened, or that it made.
     pub version: u64,
-    /// When.
     pub at: Option<String>,
-    /// Who asked.
     pub by: Option<String>,
     /// `submit`, `edit`, `set`, `revert`, `stop`, `pause`, `failed`, `resume`, `restart`, `purge`.
     pub what: String,
@@ -98,9 +92,7 @@ pub struct EventView {
 pub struct ConcurrentView {
     /// Its number; two may have the same.
     pub version: u64,
-    /// When it was written.
     pub at: Option<String>,
-    /// Who wrote it.
     pub by: Option<String>,
     /// It is the one in force until an edit decides.
     pub in_force: bool,
@@ -109,7 +101,6 @@ pub struct ConcurrentView {
 }
 
 impl JobHistoryView {
-    /// Reads the record.
     #[must_use]
     pub fn of(record: &JobRecord) -> Self {
         let event = |explained: ExplainedEvent<'_>| EventView {

@@ -45,29 +45,20 @@ impl PeerCommand for Jobs {
     }
 }
 
-/// Answer of `jobs`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct JobsView {
     /// Every job, by name.
     pub jobs: Vec<JobLine>,
 }
 
-/// One job in one line.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct JobLine {
-    /// Its name.
     pub name: String,
-    /// What it does now.
     pub state: JobPhase,
-    /// What operators asked for.
     pub desired: Desired,
-    /// Incarnation of its name.
     pub incarnation: u64,
-    /// Version of its text.
     pub version: u64,
-    /// Owner of the source task.
     pub source: OwnerView,
-    /// Owner of the sink task.
     pub sink: OwnerView,
     /// How far behind the target is; it grows while the job stands.
     pub lag_ms: Option<u64>,
@@ -82,7 +73,6 @@ pub struct JobLine {
     pub health: JobHealth,
 }
 
-/// Who runs a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnerView {
     /// Name of the peer; `None` if nobody does.

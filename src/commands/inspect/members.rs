@@ -38,10 +38,8 @@ impl PeerCommand for Members {
     }
 }
 
-/// Answer of `members`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembersView {
-    /// The cluster's name.
     pub cluster: String,
     /// Name of the peer whose view this is.
     pub as_seen_by: String,
@@ -52,22 +50,16 @@ pub struct MembersView {
     pub revoked: BTreeSet<String>,
 }
 
-/// One peer, as another sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Its name.
     pub name: String,
-    /// Its node id.
     pub id: String,
-    /// Its standing.
     pub state: MemberStanding,
-    /// Its datacenter.
     pub datacenter: String,
     /// Its class; empty when none was given.
     pub class: String,
     /// Its free tags.
     pub meta: BTreeMap<String, String>,
-    /// Version of peer it runs.
     pub version: Option<String>,
     /// Fingerprint of the cluster key that it uses: equal for all once a rotation has reached everybody.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -79,11 +71,8 @@ pub struct MemberView {
     pub address: Option<String>,
     /// Address of its TCP shell.
     pub admin: Option<String>,
-    /// Its address for HTTP.
     pub http: Option<String>,
-    /// Tasks it runs.
     pub tasks: TaskCountsView,
-    /// It is the peer that answers.
     #[serde(rename = "self")]
     pub is_self: bool,
 }
@@ -117,9 +106,7 @@ impl From<&Member> for MemberView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberStanding {
-    /// It answers.
     Alive,
-    /// Late.
     Suspect,
     /// Silent for longer than the detector allows.
     Dead,
@@ -130,7 +117,6 @@ pub enum MemberStanding {
 }
 
 impl MemberStanding {
-    /// Every standing.
     pub const ALL: [Self; 5] = [Self::Alive, Self::Suspect, Self::Dead, Self::Left, Self::Draining];
 
     /// Draining shows only on a peer that is alive: what a silent one meant to do no longer matters.
@@ -145,7 +131,6 @@ impl MemberStanding {
         }
     }
 
-    /// The name, as in JSON.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -158,12 +143,9 @@ impl MemberStanding {
     }
 }
 
-/// How many tasks of each kind a peer runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskCountsView {
-    /// Source tasks.
     pub source: u64,
-    /// Sink tasks.
     pub sink: u64,
 }
 

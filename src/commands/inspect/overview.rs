@@ -104,7 +104,6 @@ impl AnswerText for OverviewAnswer {
     }
 }
 
-/// The cluster at this moment.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OverviewView {
     /// The peer's wall clock, in milliseconds since 1970.

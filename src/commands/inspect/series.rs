@@ -22,7 +22,6 @@ const MINUTES_PER_LINE: usize = 3;
 pub struct SeriesView {
     /// The peer's wall clock. The newest sample is less than a step old.
     now_ms: u64,
-    /// Time between two samples.
     step_ms: u64,
     /// How far behind the target was.
     lag_ms: Vec<Option<u64>>,
@@ -55,7 +54,6 @@ impl AnswerText for SeriesView {
     }
 }
 
-/// Answer of `overview --lags`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LagsView {
     /// For each job the peak of each minute, oldest first, 60 at most.

@@ -88,31 +88,21 @@ impl PeerCommand for Status {
     }
 }
 
-/// Answer of `status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StatusView {
     /// What it does, since when, why, and what to do, in a sentence or two.
     #[serde(default)]
     pub headline: Redactable,
-    /// The job's name.
     pub name: String,
-    /// What it does.
     pub state: JobPhase,
-    /// What operators asked for.
     pub desired: Desired,
-    /// Incarnation of its name.
     pub incarnation: u64,
-    /// Version of its text.
     pub version: u64,
     /// Why it is in this state.
     pub reason: Option<Redactable>,
-    /// The source task.
     pub source: SourceView,
-    /// The sink task.
     pub sink: SinkView,
-    /// Where it stands.
     pub position: PositionView,
-    /// How far behind the target is.
     pub lag_ms: Option<u64>,
     #[serde(flatten)]
     pub health: JobHealth,
@@ -146,9 +136,7 @@ pub struct StatusView {
     /// `host:port` of the new primary; absent until a switch has committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switched_to: Option<String>,
-    /// The copy.
     pub copy: CopyView,
-    /// Counters.
     pub totals: TotalsView,
     /// Tries of the sink after failures, the next one first; absent while nothing waits to be tried again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -161,7 +149,6 @@ pub struct StatusView {
     /// Errors of the job's tasks after which it runs again, newest first; absent without.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub solved_errors: Vec<ErrorReport>,
-    /// Every peer's verdict, per task.
     pub placement: Vec<PlacementView>,
     /// How many peers have each verdict, and the choice, per task.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -341,7 +328,6 @@ pub struct RowByRowView {
     pub reason: Reason,
     /// The same as text, with what ends it.
     pub why: String,
-    /// Row changes.
     pub rows: u64,
     /// Time since the last of them.
     pub last_ago_ms: u64,
@@ -360,28 +346,24 @@ impl RowByRowView {
     }
 }
 
-/// The source task of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceView {
     /// Name of its owner; `None` if it has none.
     pub peer: Option<String>,
     /// `host:port` of the database.
     pub endpoint: Option<String>,
-    /// What the task does.
     pub state: Option<String>,
     /// The same in words, with how far it is; absent if its peer does not tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub now: Option<String>,
 }
 
-/// The sink task of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SinkView {
     /// Name of its owner; `None` if it has none.
     pub peer: Option<String>,
     /// `host:port` of the database.
     pub endpoint: Option<String>,
-    /// What the task does.
     pub state: Option<String>,
     /// Epoch of the fence it holds.
     pub epoch: Option<u64>,
@@ -401,20 +383,16 @@ pub struct SinkView {
 pub struct PositionView {
     /// Source's executed set at the last heartbeat.
     pub read: Option<String>,
-    /// Received by the sink.
     pub received: Option<String>,
     /// Committed on the target.
     pub applied: Option<String>,
     /// Binlog file of the last applied transaction.
     pub binlog_file: Option<String>,
-    /// And the offset in it.
     pub binlog_pos: Option<u64>,
 }
 
-/// How far the copy is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyView {
-    /// Tables that are complete.
     pub tables_done: Option<u64>,
     /// Tables in all; 0: the job copies none.
     pub tables: Option<u64>,
@@ -427,7 +405,6 @@ pub struct CopyView {
     /// Why nothing more is read now; absent while it is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<CopyHeld>,
-    /// Per table.
     pub tables_detail: Vec<TableProgress>,
 }
 
@@ -470,7 +447,6 @@ pub struct TotalsView {
     pub rows: Option<u64>,
     /// Bytes before compression.
     pub bytes_raw: Option<u64>,
-    /// Bytes on the link.
     pub bytes_wire: Option<u64>,
     /// Target transactions.
     pub groups: Option<u64>,
@@ -493,7 +469,6 @@ impl TotalsView {
     }
 }
 
-/// One thing that keeps a job from running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HoldView {
     /// `pause`, `stop`, `conflict`, …
@@ -502,21 +477,17 @@ pub struct HoldView {
     pub by: Option<String>,
     /// RFC 3339 UTC.
     pub at: Option<String>,
-    /// Why.
     pub reason: Option<Redactable>,
     /// An operator put it, not the job itself.
     #[serde(default)]
     pub is_manual: bool,
 }
 
-/// One thing that happened to a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryView {
     /// RFC 3339 UTC.
     pub at: Option<String>,
-    /// Peer it happened on.
     pub peer: Option<String>,
-    /// What happened.
     pub event: Redactable,
 }
 
@@ -525,14 +496,11 @@ pub struct HistoryView {
 pub struct FailureView {
     /// Which incarnation of the job's name failed.
     pub incarnation: u64,
-    /// Which version of its text.
     pub version: u64,
-    /// The peer it failed on.
     pub peer: String,
     /// The error, with everything that gets the job going as its fix. `fatal` if no try could mend it, else the job moved as often as it may.
     #[serde(flatten)]
     pub error: ErrorReport,
-    /// Moves that had been made.
     pub moves: u32,
 }
 

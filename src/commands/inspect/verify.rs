@@ -30,7 +30,6 @@ use crate::core::verify::report::{
 };
 use crate::core::verify::suspects::DifferenceKind;
 
-/// What `help verify` says beyond the flags.
 const HELP: &str = "\
 Both servers work out digests of the same rows, and only digests travel. What
 differs is looked at again once the target has applied what the source showed,
@@ -97,7 +96,6 @@ impl Verify {
         }
     }
 
-    /// The order to end it.
     #[must_use]
     pub fn stopped(&self) -> Self {
         Self {
@@ -175,17 +173,14 @@ fn require_way_back(peer: &PeerHandle, record: &JobRecord) -> Result<(), Command
     )))
 }
 
-/// Answer of `verify`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct VerifyView {
-    /// The job's name.
     pub name: String,
     /// What is known so far. `None` if nothing was ever compared.
     pub report: Option<VerifyReport>,
 }
 
 impl VerifyView {
-    /// It goes on, and will know more.
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.report

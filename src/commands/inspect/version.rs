@@ -34,16 +34,12 @@ impl PeerCommand for Version {
     }
 }
 
-/// Answer of `version`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionView {
-    /// Version of this program.
     pub version: String,
     /// Name of the peer that answers; `None` if no peer was asked.
     pub name: Option<String>,
-    /// Its node id.
     pub id: Option<String>,
-    /// Its cluster.
     pub cluster: Option<String>,
 }
 

@@ -92,16 +92,13 @@ impl PeerCommand for WaitForGtids {
     }
 }
 
-/// Answer of `wait`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitView {
-    /// The job's name.
     pub name: String,
     /// The target has the transactions, and all tables are copied.
     pub reached: bool,
     /// The GTIDs that the target is not known to have; empty if there are none.
     pub missing: String,
-    /// What the job does.
     pub state: JobPhase,
     /// The same as a sentence.
     pub headline: Redactable,

@@ -28,7 +28,6 @@ use crate::core::fault::Faults;
 use crate::core::job::record::JobRecord;
 use crate::core::job::update_plan::Recheck;
 
-/// What `help check` says beyond the flags.
 const HELP: &str = "\
 Example: peer check orders.toml
 
@@ -93,11 +92,9 @@ impl PeerCommand for Check {
 /// Answer of `check`: every prerequisite of the job, as one peer had it looked at. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckView {
-    /// The job's name.
     pub name: String,
     /// Name of the peer that asked the others.
     pub as_seen_by: String,
-    /// Nothing fails.
     pub ok: bool,
     /// Every check, those of the source first.
     pub checks: Vec<CheckLine>,
@@ -112,7 +109,6 @@ fn is_false(flag: &bool) -> bool {
 }
 
 impl CheckView {
-    /// The view of a report.
     #[must_use]
     pub fn of(name: &str, as_seen_by: &str, checks: Checks) -> Self {
         Self {

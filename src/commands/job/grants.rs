@@ -18,7 +18,6 @@ use crate::core::check::grants::{AccountGrants, GrantNeed, JobGrants};
 use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
 
-/// What `help grants` says beyond the flags.
 const HELP: &str = "\
 Examples: peer grants orders        peer grants orders.toml
 
@@ -45,10 +44,8 @@ pub struct PrintGrants {
 /// A job of the job table, or a text that need not be there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum JobOrText {
-    /// Its name.
     #[serde(rename = "job")]
     Name(JobName),
-    /// The text of a job.toml.
     #[serde(rename = "text")]
     Text(JobText),
 }
@@ -105,7 +102,6 @@ impl PeerCommand for PrintGrants {
 /// Answer of `grants`: the SQL that makes a job's two accounts. It holds no password.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantsView {
-    /// The job's name.
     pub name: String,
     /// `source` and `target`.
     #[serde(flatten)]
@@ -113,7 +109,6 @@ pub struct GrantsView {
 }
 
 impl GrantsView {
-    /// The view of a job.
     #[must_use]
     pub fn of(spec: &JobSpec) -> Self {
         Self {

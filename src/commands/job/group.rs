@@ -354,14 +354,12 @@ async fn store(peer: &PeerHandle, mut group: DatabaseGroup) -> Result<GroupsView
     Ok(GroupsView::of(peer, [group].into_iter(), Some(seen_by)))
 }
 
-/// Answer of `group`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupsView {
     /// All groups for `list`, else the one that was changed.
     groups: Vec<GroupView>,
     /// Peers that are known to have the change; `None` for `list`.
     seen_by: Option<usize>,
-    /// Live peers in all.
     peers: usize,
 }
 

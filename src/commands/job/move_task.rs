@@ -33,7 +33,6 @@ use crate::core::redactable::Redactable;
 
 /// How long a hand-over may take: a stop has 5 s, and a takeover as long again.
 const MOVE_TIME_MAX: Duration = Duration::from_secs(20);
-/// Time between two looks at the job table.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Hand a job's sink or source task to another peer

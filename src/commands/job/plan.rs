@@ -37,7 +37,6 @@ use crate::core::job::update_plan::{Difference, Impact, Recheck, UpdateBase, dif
 use crate::core::placement::summary::Placed;
 use crate::core::scope::job_scope::ScopeEffect;
 
-/// What `help plan` says beyond the flags.
 const HELP: &str = "\
 Example: peer plan orders.toml
 
@@ -123,11 +122,9 @@ impl PeerCommand for Plan {
 /// Answer of `plan`: what `submit --update` of the same text would do, as one peer sees it. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PlanView {
-    /// The job's name.
     pub name: String,
     /// Name of the peer that looked.
     pub as_seen_by: String,
-    /// What a submit would come to.
     pub result: PlanResult,
     /// Version of the job's text now; `None` if there is no such job.
     pub version: Option<u64>,
@@ -135,7 +132,6 @@ pub struct PlanView {
     pub running: bool,
     /// What differs from the job as it is, the costliest first. Empty for a new job.
     pub differences: Vec<DifferenceView>,
-    /// Every peer's verdict, per task.
     pub placement: Vec<PlacementView>,
     /// How many peers have each verdict, and the choice, per task.
     pub placement_summary: Vec<PlacementSummaryView>,
@@ -176,11 +172,9 @@ impl PlanView {
     }
 }
 
-/// What a submit would come to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlanResult {
-    /// A new job.
     Create,
     /// The same content is there already.
     Unchanged,
@@ -190,12 +184,10 @@ pub enum PlanResult {
     Refused,
 }
 
-/// One difference between the job as it is and as it would be.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DifferenceView {
     /// The key that differs, such as `link.rate_bytes`.
     pub path: String,
-    /// What changes.
     pub text: String,
     /// `live`, `restart`, `copy_tables`, `new_copy` or `refused`.
     pub impact: String,
@@ -210,7 +202,6 @@ pub struct TableDigestView {
     pub digest: String,
     /// Live peers whose table has this digest, that peer included.
     pub agree: u64,
-    /// Live peers in all.
     pub peers: u64,
 }
 

@@ -29,7 +29,6 @@ use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::TableName;
 
-/// What `help resync` says beyond the flags.
 const HELP: &str = "\
 Example: peer resync orders --table shop.items --yes
 

@@ -19,7 +19,6 @@ use crate::core::ids::JobName;
 use crate::core::job::skip::REASON_CHARS_MAX;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 
-/// What `help skip` says beyond the flags.
 const HELP: &str = "\
 Example: peer skip orders 3e11fa47-71ca-11e1-9e33-c80aa9429562:7 --reason \"known bad\"
 

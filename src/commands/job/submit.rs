@@ -177,7 +177,6 @@ impl Submit {
     }
 }
 
-/// The stored form of a job.
 pub(crate) fn json_of(spec: &JobSpec) -> Value {
     serde_json::to_value(spec).expect("a spec has only text keys")
 }
@@ -249,7 +248,6 @@ fn exists_or(spec: &JobSpec, old: Option<&JobRecord>, error: JobTableError) -> C
     ))
 }
 
-/// Makes the next version of a job that is there.
 pub(super) async fn next_version(peer: &PeerHandle, name: &JobName, change: JobTableChange) -> Result<SubmitView, CommandError> {
     let changed = peer.jobs().change(name, change).await;
     let (record, is_changed) = changed.map_err(|error| table_error(name, error))?;
@@ -261,20 +259,15 @@ pub(super) async fn next_version(peer: &PeerHandle, name: &JobName, change: JobT
     Ok(SubmitView::broadcast(peer, &record, result).await)
 }
 
-/// Answer of `submit`, `set`, `revert` and `resync`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubmitView {
-    /// The job's name.
     pub name: String,
-    /// Incarnation of its name.
     pub incarnation: u64,
     /// Version of its text, now.
     pub version: u64,
-    /// What came of it.
     pub result: SubmitResult,
     /// Peers that are known to have it, the one that answers included.
     pub seen_by: u64,
-    /// Live peers in all.
     pub peers: u64,
     /// Progress that was adopted: the epoch that ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -284,15 +277,12 @@ pub struct SubmitView {
     pub warnings: Vec<CheckLine>,
 }
 
-/// What came of a `submit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SubmitResult {
-    /// A new job.
     Accepted,
     /// The same text is there already.
     Unchanged,
-    /// A new version of a known job.
     Updated,
 }
 

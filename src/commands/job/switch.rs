@@ -241,14 +241,11 @@ fn planned_steps(
         .collect()
 }
 
-/// Answer of `switch`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchView {
-    /// The job's name.
     pub name: String,
     /// How far it is; `None` if it was only checked.
     pub phase: Option<CutoverPhase>,
-    /// What was asked for.
     pub options: CutoverOptions,
     /// What was found and done, a sentence each.
     pub steps: Vec<String>,
@@ -270,7 +267,6 @@ impl SwitchView {
         }
     }
 
-    /// Whether more steps will follow.
     #[must_use]
     pub fn is_running(&self) -> bool {
         self.phase.is_some_and(CutoverPhase::is_running)

@@ -10,23 +10,19 @@ use crate::core::access::caller::Caller;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::printable::one_line;
 
-/// Most characters of one text of an entry.
 const TEXT_CHARS_MAX: usize = 300;
 
 /// For each list of a peer the number of its newest entry that is known. What was done stands under the peer's id, what was refused or failed in a list
 /// of its own.
 pub type AuditSeen = BTreeMap<NodeId, u64>;
 
-/// One entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEntry {
     /// When, by the clock of the peer that was asked; RFC 3339 UTC.
     pub at: String,
-    /// Name of that peer.
     pub peer: String,
     /// The user's name, or `token NAME`; empty for somebody unknown.
     pub who: String,
-    /// Where he came from.
     pub from: String,
     /// The command, `pause`.
     pub command: String,
@@ -53,7 +49,6 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl AuditEntry {
-    /// An entry about a command of this caller.
     #[must_use]
     pub fn of(caller: &Caller, command: &str, arguments: &str, reason: &str) -> Self {
         Self {
@@ -66,13 +61,11 @@ impl AuditEntry {
         }
     }
 
-    /// The same for a job.
     #[must_use]
     pub fn for_job(self, job: Option<JobName>) -> Self {
         Self { job, ..self }
     }
 
-    /// The same for a command that was not done.
     #[must_use]
     pub fn refused(self, why: &str) -> Self {
         Self {
@@ -96,9 +89,7 @@ impl AuditEntry {
 pub struct AuditRecord {
     /// The list of the peer that wrote it.
     pub node: NodeId,
-    /// Its number there.
     pub number: u64,
-    /// What happened.
     pub entry: AuditEntry,
 }
 

@@ -27,7 +27,6 @@ impl Caller {
         }
     }
 
-    /// Somebody who shows a token.
     #[must_use]
     pub fn token(name: &str, role: Role, jobs: JobPattern, origin: &str) -> Self {
         Self {
@@ -44,7 +43,6 @@ impl Caller {
         Self::user("", None, origin)
     }
 
-    /// The peer itself, which counts its jobs for the metrics.
     #[must_use]
     pub fn this_peer() -> Self {
         Self::user("peer", Some(Role::Admin), "")
@@ -56,7 +54,6 @@ impl Caller {
         &self.name
     }
 
-    /// Where he comes from.
     #[must_use]
     pub fn origin(&self) -> &str {
         &self.origin
@@ -68,7 +65,6 @@ impl Caller {
         self.role
     }
 
-    /// Whether he may do what this role may.
     #[must_use]
     pub fn may(&self, role: Role) -> bool {
         self.role >= Some(role)
@@ -80,7 +76,6 @@ impl Caller {
         &self.jobs
     }
 
-    /// Whether this job is one of them.
     #[must_use]
     pub fn covers(&self, job: &JobName) -> bool {
         self.jobs.covers(job)

@@ -31,7 +31,6 @@ impl JobPattern {
         self.0.is_empty()
     }
 
-    /// Whether it covers this job.
     #[must_use]
     pub fn covers(&self, job: &JobName) -> bool {
         self.is_everything() || self.0.split(',').any(|part| matches_glob(part, &job.0))

@@ -63,7 +63,6 @@ impl RevocationList {
         self.in_force().any(|revocation| revocation.nodes.contains(node))
     }
 
-    /// Returns the names of the peers that are shut out.
     #[must_use]
     pub fn names(&self) -> BTreeSet<String> {
         self.in_force().map(|revocation| revocation.name.clone()).collect()

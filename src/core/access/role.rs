@@ -20,7 +20,6 @@ impl Role {
     /// All of them, the least first.
     pub const ALL: [Self; 3] = [Self::Viewer, Self::Operator, Self::Admin];
 
-    /// The role as it is typed.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -30,7 +29,6 @@ impl Role {
         }
     }
 
-    /// Reads a role; `None` if there is none of that name.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.as_str() == text)

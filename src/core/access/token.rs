@@ -27,9 +27,7 @@ pub struct TokenRecord {
     is_removed: bool,
     /// SHA-256 of the token as hex digits; empty once it is removed.
     digest: String,
-    /// What it allows.
     pub role: Role,
-    /// For which jobs.
     #[serde(default, skip_serializing_if = "JobPattern::is_everything")]
     pub jobs: JobPattern,
     /// Seconds since 1970 from which on it is not valid any more, by the clock of the peer that is asked; `None` if it stays.
@@ -41,18 +39,14 @@ pub struct TokenRecord {
     pub at: String,
 }
 
-/// What a new token is to allow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewToken {
-    /// What it allows.
     pub role: Role,
-    /// For which jobs.
     pub jobs: JobPattern,
     /// See [`TokenRecord::expires_at`].
     pub expires_at: Option<u64>,
 }
 
-/// Why a token was not made or removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// It must be removed first: whoever uses it would be shut out without a word.
@@ -61,7 +55,6 @@ pub enum TokenError {
     /// It was never made, or removed.
     #[error("no such token")]
     Absent,
-    /// See [`TOKENS_MAX`].
     #[error("{TOKENS_MAX} names are in use, removed ones included")]
     Full,
 }
@@ -73,14 +66,11 @@ pub enum TokenRefusal {
     Unknown,
     /// This peer was just started, and has not heard yet which tokens were removed meanwhile.
     NotYetKnown,
-    /// It was valid.
     Expired {
-        /// Its name.
         name: String,
     },
 }
 
-/// All tokens of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TokenTable(BTreeMap<String, TokenRecord>);

@@ -43,14 +43,11 @@ impl Register for DeliveryReceipt {
     }
 }
 
-/// Why a notification is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlertEvent {
     /// The incident is new to the receiver.
     Firing,
-    /// It is still open.
     Reminder,
-    /// It is over.
     Resolved,
 }
 
@@ -62,10 +59,8 @@ impl AlertEvent {
     }
 }
 
-/// Which notifications a receiver wants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertFilter {
-    /// The jobs that it is for.
     pub jobs: JobPattern,
     /// The names of the rules that it is for; empty if it is for all.
     pub rules: Vec<String>,

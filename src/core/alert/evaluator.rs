@@ -43,7 +43,6 @@ impl AlertReading {
 /// All that was measured at one moment. What has no reading is well.
 pub(crate) type AlertReadings = BTreeMap<(AlertSubject, AlertRule), AlertReading>;
 
-/// The trouble that this peer has seen lately.
 #[derive(Debug, Default)]
 pub(crate) struct AlertEvaluator {
     seen: BTreeMap<(AlertSubject, AlertRule), Seen>,

@@ -13,7 +13,6 @@ use crate::core::ids::JobName;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PeerHealth {
-    /// Its wall clock.
     pub wall_ms: u64,
     /// When the certificate of its listeners expires; `None` if that is not known.
     pub certificate_end_ms: Option<u64>,
@@ -23,20 +22,16 @@ pub struct PeerHealth {
     pub login_end_ms: BTreeMap<JobName, Option<u64>>,
     /// Whether its disk refuses changes of the job table.
     pub is_table_stale: bool,
-    /// Its receivers, by name.
     pub receivers: BTreeMap<String, ReceiverHealth>,
 }
 
-/// One receiver on one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiverHealth {
-    /// What it wants.
     pub filter: AlertFilter,
     /// Whether the last attempt of this peer to send to it failed.
     pub is_failing: bool,
 }
 
-/// The answers of all peers that gave one.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterHealth {
     peers: BTreeMap<String, PeerHealth>,

@@ -17,13 +17,10 @@ const RELAPSE_MS: u64 = 3_600_000;
 /// It is open, then resolved, and may be opened anew. Times are milliseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incident {
-    /// What is in trouble.
     pub subject: AlertSubject,
-    /// Which trouble it is.
     pub rule: AlertRule,
     /// What is wrong and what to do.
     pub summary: String,
-    /// When the rule fired.
     pub opened_ms: u64,
     /// When it was over; `None` if it is open.
     pub resolved_ms: Option<u64>,
@@ -47,7 +44,6 @@ impl Incident {
         }
     }
 
-    /// Returns the same incident, resolved.
     #[must_use]
     pub fn resolved(&self, now_ms: u64) -> Self {
         Self {
@@ -56,7 +52,6 @@ impl Incident {
         }
     }
 
-    /// Whether the trouble lasts.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.resolved_ms.is_none()

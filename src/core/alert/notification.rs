@@ -40,13 +40,11 @@ impl AlertNotification {
         &self.0["title"]
     }
 
-    /// Returns the whole message for people.
     #[must_use]
     pub(crate) fn text(&self) -> &str {
         &self.0["text"]
     }
 
-    /// Returns all fields as a JSON object.
     #[must_use]
     pub(crate) fn to_json(&self) -> String {
         json!(self.0).to_string()

@@ -14,15 +14,12 @@ use crate::core::stream::retention;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 
-/// One kind of trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertRule {
-    /// A job is behind.
     Lag,
     /// A job has work and writes nothing.
     Stalled,
-    /// A job has given up.
     Failed,
     /// A row did not fit.
     Conflict,
@@ -40,7 +37,6 @@ pub enum AlertRule {
     PeerGone,
     /// A certificate, a password or a token expires.
     Expiry,
-    /// A peer's clock differs from the others.
     ClockSkew,
     /// An operator tries the receivers.
     Test,
@@ -64,7 +60,6 @@ const RULES: [(AlertRule, &str, u64); 13] = [
 ];
 
 impl AlertRule {
-    /// Reads a rule's name; `None` if there is no such rule.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         RULES.iter().find(|row| row.1 == name).map(|row| row.0)
@@ -76,7 +71,6 @@ impl AlertRule {
         format!("one of {}", RULES.map(|row| row.1).join(", "))
     }
 
-    /// Returns its name, as in JSON.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         RULES[self as usize].1

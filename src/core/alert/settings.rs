@@ -29,21 +29,18 @@ pub struct AlertSettings {
     muted_until_ms: BTreeMap<String, u64>,
 }
 
-/// One change of the settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AlertSettingChange {
     /// Uses a profile; `None` if it is to use none.
     Profile(Option<String>),
     /// Sets a threshold in milliseconds; `None` if the rule is turned off.
     Threshold(AlertRule, Option<u64>),
-    /// Inherits a threshold again.
     Inherit(AlertRule),
     /// Mutes one rule or all of them for so many milliseconds. 0 ends the mutes.
     Mute(Option<AlertRule>, u64),
 }
 
 impl AlertSettings {
-    /// Returns the name of the record that holds a subject's settings.
     #[must_use]
     pub fn record_name(subject: &AlertSubject) -> JobName {
         match subject {
@@ -91,12 +88,10 @@ impl Register for AlertSettings {
     }
 }
 
-/// The settings of all subjects.
 #[derive(Debug, Default)]
 pub struct AlertPolicy(BTreeMap<AlertSubject, AlertSettings>);
 
 impl AlertPolicy {
-    /// Reads them from the job table.
     pub fn of<'a>(records: impl Iterator<Item = &'a JobRecord>) -> Self {
         let read = |record: &JobRecord| {
             let settings = AlertSettings::of(record)?;
@@ -114,7 +109,6 @@ impl AlertPolicy {
         Self(records.filter_map(read).collect())
     }
 
-    /// Returns the subjects that have settings of their own.
     pub fn iter(&self) -> impl Iterator<Item = (&AlertSubject, &AlertSettings)> {
         self.0.iter()
     }

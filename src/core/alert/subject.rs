@@ -11,9 +11,7 @@ use crate::core::ids::JobName;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum AlertSubject {
-    /// The cluster with everything in it.
     Cluster,
-    /// One job.
     Job(JobName),
     /// One peer, by its name.
     Peer(String),

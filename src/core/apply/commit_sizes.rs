@@ -12,12 +12,9 @@ use serde::{Deserialize, Serialize};
 /// here too (guess). One entry a second.
 const SPAN: Duration = Duration::from_secs(60);
 
-/// Mean and largest of a count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Sizes {
-    /// The sum divided by the commits.
     pub mean: f64,
-    /// The largest of one commit.
     pub largest: u64,
 }
 
@@ -68,7 +65,6 @@ struct Second {
 pub(crate) struct CommitSizes(VecDeque<Second>);
 
 impl CommitSizes {
-    /// One target transaction with so much in it was committed now.
     pub(crate) fn note(&mut self, now: Duration, transactions: u64, rows: u64) {
         self.forget(now);
         let number = now.as_secs();

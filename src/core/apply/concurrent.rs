@@ -16,7 +16,6 @@ use crate::core::table::schema::{Column, SchemaId};
 /// What a change does under one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyChange {
-    /// The key.
     pub key: Key,
     /// The row before the change; `None` if there was none.
     pub before: Option<Row>,
@@ -59,7 +58,6 @@ impl KeyChange {
             .collect())
     }
 
-    /// Returns it as a change of its own in this table.
     #[must_use]
     pub(crate) fn to_change(&self, table: SchemaId) -> Change {
         let row = self.row().clone();
@@ -74,7 +72,6 @@ impl KeyChange {
         }
     }
 
-    /// Returns a row that has the key.
     #[must_use]
     pub(crate) fn row(&self) -> &Row {
         self.after
@@ -87,7 +84,6 @@ impl KeyChange {
 /// A row as one transaction left it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RowVersion {
-    /// The transaction.
     pub gtid: Gtid,
     /// When its server committed it, in microseconds since 1970.
     pub commit_us: u64,
@@ -97,7 +93,6 @@ pub(crate) struct RowVersion {
     pub is_whole: bool,
 }
 
-/// How a conflict was decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Resolution {
     /// `SourceWins`, `TargetWins` or `Pause`.

@@ -73,7 +73,6 @@ impl OnConflict {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RowCheck {
-    /// Its key: the row is there.
     #[default]
     Key,
     /// Every column, byte by byte.
@@ -88,16 +87,12 @@ impl RowCheck {
     }
 }
 
-/// How rows are checked, and what is done with those that do not fit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConflictPolicy {
-    /// What is done.
     pub on_conflict: OnConflict,
-    /// What is compared.
     pub check: RowCheck,
 }
 
-/// How a row does not fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConflictKind {
     /// The row to change or delete is not there.
@@ -111,7 +106,6 @@ pub enum ConflictKind {
 }
 
 impl ConflictKind {
-    /// The name in the record.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -176,7 +170,6 @@ pub struct Conflict {
     pub at: String,
     /// The table, as the target has it; empty for a transaction that was skipped as a whole.
     pub schema: String,
-    /// Its name.
     pub table: String,
     /// `missing`, `duplicate`, `different`; `skip` for a transaction that was skipped without a conflict before.
     pub kind: String,
@@ -186,18 +179,14 @@ pub struct Conflict {
     pub gtid: String,
     /// Where it ends in the source's binlog.
     pub binlog_file: String,
-    /// And the offset in it.
     pub binlog_pos: u64,
-    /// The change.
     #[serde(flatten)]
     pub incoming: SourceChange,
     /// The rows on the target that are in its way; none when nothing was found.
     pub found: Vec<RowDisplay>,
     /// `paused`, `source-wins`, `target-wins`, `skipped`, or `mended`: it paused the job and fitted when it was tried again.
     pub decision: String,
-    /// Who passed it over.
     pub author: String,
-    /// And why.
     pub reason: String,
 }
 

@@ -9,7 +9,6 @@ use crate::core::apply::group::Group;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Span {
     file: String,
-    /// The smallest `sequence_number`.
     first: i64,
     /// The largest `last_committed`.
     depends_on: i64,
@@ -32,7 +31,6 @@ impl Span {
         })
     }
 
-    /// No transaction of this group depends on one of `earlier`.
     #[must_use]
     pub(crate) fn is_independent_of(&self, earlier: &Self) -> bool {
         self.file == earlier.file && self.depends_on < earlier.first

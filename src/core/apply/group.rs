@@ -27,16 +27,13 @@ const PART_CHANGES_MAX: u64 = 10_000;
 /// A table as groups need it: its definition and the layout of its rows. Shared, never changed.
 #[derive(Debug)]
 pub struct GroupTable {
-    /// The definition.
     pub schema: TableSchema,
-    /// How to split its rows.
     pub layout: RowLayout,
     /// The column that the server numbers; `None` if there is none.
     pub counted: Option<usize>,
 }
 
 impl GroupTable {
-    /// Prepares a table.
     #[must_use]
     pub fn new(schema: TableSchema) -> Self {
         Self {
@@ -100,7 +97,6 @@ impl GroupTables {
         change
     }
 
-    /// The table of this number.
     #[must_use]
     pub fn get(&self, id: SchemaId) -> Option<&Arc<GroupTable>> {
         self.all.get(&id)
@@ -118,7 +114,6 @@ impl GroupTables {
 /// When a group is full. A group exceeds them by at most one transaction part.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupLimits {
-    /// Source transactions.
     pub transactions: u64,
     /// Bytes of row images.
     pub bytes: u64,
@@ -190,7 +185,6 @@ pub struct Grouper {
 }
 
 impl Grouper {
-    /// An empty one.
     #[must_use]
     pub fn new(limits: GroupLimits) -> Self {
         Self {
@@ -218,7 +212,6 @@ impl Grouper {
         self.limits = limits;
     }
 
-    /// The tables named so far.
     #[must_use]
     pub fn tables(&self) -> &GroupTables {
         &self.tables
@@ -290,7 +283,6 @@ impl Grouper {
         has_no_rows || self.group.changes == 0 || self.group.origin == first.origin
     }
 
-    /// The group has reached a limit.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.group.transactions >= self.limits.transactions
@@ -304,7 +296,6 @@ impl Grouper {
         self.group.bytes >= self.limits.bytes / 2 || self.group.changes >= PART_CHANGES_MAX
     }
 
-    /// Row changes collected.
     #[must_use]
     pub fn changes(&self) -> u64 {
         self.group.changes

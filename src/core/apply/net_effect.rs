@@ -23,29 +23,19 @@ use crate::core::table::schema::{SchemaId, TableName};
 /// Changes that cannot be folded: nothing of the group may be applied; the stream cannot be trusted.
 #[derive(Debug, Error)]
 pub enum FoldError {
-    /// A change names a table that was never named.
     #[error("change of table {}: expected a table sent before, found none", .table.0)]
-    UnknownTable {
-        /// The number.
-        table: SchemaId,
-    },
-    /// A row cannot be read.
+    UnknownTable { table: SchemaId },
     #[error("row of {table}")]
     BadRow {
-        /// The table.
         table: TableName,
-        /// Why.
         #[source]
         reason: RowError,
     },
     /// Two changes of one key do not follow each other.
     #[error("{table}: expected {expected}, found {found} of the same key")]
     OutOfOrder {
-        /// The table.
         table: TableName,
-        /// What could have come.
         expected: &'static str,
-        /// What came.
         found: &'static str,
     },
 }
@@ -53,7 +43,6 @@ pub enum FoldError {
 /// The folded changes of one table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableEffect {
-    /// The table.
     pub table: SchemaId,
     /// Rows that go: their first before-images.
     pub deletes: Vec<Row>,
@@ -75,7 +64,6 @@ pub struct TableEffect {
 }
 
 impl TableEffect {
-    /// Nothing is done to this table yet.
     #[must_use]
     pub fn new(table: SchemaId) -> Self {
         Self {
@@ -90,7 +78,6 @@ impl TableEffect {
         }
     }
 
-    /// Nothing is to be done.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows() == 0 && self.in_order.is_empty() && self.passing.is_none()
@@ -142,7 +129,6 @@ pub(crate) struct NetEffect {
 }
 
 impl NetEffect {
-    /// Adds the next change.
     pub(crate) fn push(&mut self, tables: &GroupTables, change: Change) -> Result<(), FoldError> {
         let table = change.table();
         if matches!(change, Change::Cascade(_)) {
@@ -407,7 +393,6 @@ pub(crate) mod tests {
         TableSchema::new(TableName::new("s", "t"), vec![column("id"), column("v")], 1)
     }
 
-    /// A row of it.
     pub(crate) fn row(id: i32, value: i32) -> Row {
         let mut bytes = vec![0];
         bytes.extend(id.to_le_bytes());

@@ -52,9 +52,7 @@ pub struct RowByRow {
     pub schema: String,
     /// GroupTable on the target.
     pub table: String,
-    /// Why, one word.
     pub reason: Reason,
-    /// Row changes.
     pub rows: u64,
     /// Time since the last of them was committed.
     pub last_ago_ms: u64,

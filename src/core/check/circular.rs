@@ -26,10 +26,8 @@ const SHOWN_MAX: usize = 4;
 /// Hops looked at for one table. Names that grow at each hop would have no end; nobody plans a ring of more jobs than this.
 const HOPS_MAX: usize = 1_000;
 
-/// Another job of the job table.
 #[derive(Clone, Debug)]
 pub(crate) struct OtherJob {
-    /// What it does.
     pub spec: JobSpec,
     /// It runs, or will run without an order.
     pub is_wanted: bool,
@@ -38,7 +36,6 @@ pub(crate) struct OtherJob {
 /// A job that writes into a table of the source, as peer's own tables there say.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upstream {
-    /// The job and its table.
     pub writer: OverlappingTable,
     /// `server_uuid` of its source.
     pub source_uuid: String,
@@ -120,7 +117,6 @@ pub(crate) fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Rin
     own.iter().filter_map(|table| search.worst_ring(table)).collect()
 }
 
-/// Returns the names of the jobs that have a loop guard.
 pub(crate) fn guarded_jobs<'a>(table: impl Iterator<Item = &'a JobRecord>) -> Vec<String> {
     let has_guard = |record: &&JobRecord| {
         record.is_alive()
@@ -136,7 +132,6 @@ fn follows(spec: &JobSpec) -> bool {
     spec.source.start != StartPoint::SnapshotOnly
 }
 
-/// A server as jobs name it.
 type Address = (String, u16);
 
 fn address(endpoint: &DatabaseSpec) -> Address {

@@ -25,9 +25,7 @@ pub fn needs_login(id: ErrorCode) -> Option<Side> {
 /// What a peer said about one database.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReachAnswer {
-    /// The peer.
     pub peer: NodeId,
-    /// Its name.
     pub name: String,
     /// Why it does not reach it; None: it does.
     pub fault: Option<String>,
@@ -48,7 +46,6 @@ pub fn inspector(ranking: &Ranking, answers: &[ReachAnswer]) -> Option<NodeId> {
         .cloned()
 }
 
-/// Who reaches a database; `task` is the one that needs it.
 #[must_use]
 pub fn reached(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
     let (id, side) = match task {

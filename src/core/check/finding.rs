@@ -12,7 +12,6 @@ use crate::core::redactable::Redactable;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// As it should be.
     Ok,
     /// The job runs; an operator should know.
     Warn,
@@ -21,7 +20,6 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// The name for people.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -32,24 +30,18 @@ impl Severity {
     }
 }
 
-/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     pub id: ErrorCode,
-    /// How bad it is.
     pub severity: Severity,
-    /// What was looked at.
     pub object: String,
-    /// What was found.
     pub found: Redactable,
-    /// What would be right.
     pub expected: String,
     /// The statement or the change that makes it right; empty when it is.
     pub fix: Redactable,
 }
 
 impl Finding {
-    /// As it should be.
     #[must_use]
     pub fn ok(id: ErrorCode, object: impl Into<String>, found: impl Into<String>) -> Self {
         let found: String = found.into();
@@ -63,7 +55,6 @@ impl Finding {
         }
     }
 
-    /// Not as it should be.
     #[must_use]
     pub fn bad(
         severity: Severity,
@@ -96,7 +87,6 @@ impl Finding {
         )
     }
 
-    /// The finding as a refusal.
     #[must_use]
     pub fn fault(&self) -> Fault {
         Fault {

@@ -23,10 +23,8 @@ pub const DEFINITION_PRIVILEGES: [&str; 5] = ["CREATE", "ALTER", "INDEX", "DROP"
 
 /// In place of the password, which is printed nowhere.
 const PASSWORD: &str = "'…'";
-/// All schemas, as a scope of GRANT.
 const EVERYTHING: &str = "*.*";
 
-/// When a statement is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum GrantNeed {
@@ -38,14 +36,11 @@ pub enum GrantNeed {
     CheckOnly,
 }
 
-/// One statement for an account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantStatement {
     /// The SQL, without a semicolon.
     pub sql: String,
-    /// When it is needed.
     pub need: GrantNeed,
-    /// What it is for.
     pub reason: String,
 }
 
@@ -60,17 +55,13 @@ pub struct AccountGrants {
     pub statements: Vec<GrantStatement>,
 }
 
-/// The accounts of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobGrants {
-    /// For the source.
     pub source: AccountGrants,
-    /// For the target.
     pub target: AccountGrants,
 }
 
 impl JobGrants {
-    /// The statements for a job.
     #[must_use]
     pub fn of(spec: &JobSpec) -> Self {
         let rules = rules_of(&spec.tables, &spec.selection);
@@ -224,7 +215,6 @@ impl AccountGrants {
         });
     }
 
-    /// The statements with a password in its place.
     #[must_use]
     pub fn with_password(&self, password: &str) -> Vec<GrantStatement> {
         let password = format!("'{}'", password.replace('\\', "\\\\").replace('\'', "''"));

@@ -23,11 +23,8 @@ const SHOWN_MAX: usize = 8;
 /// A table of the job that is looked at.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Own {
-    /// On the source.
     pub source: TableName,
-    /// On the target.
     pub target: TableName,
-    /// Which of its rows travel.
     pub rows: Rows,
     /// Columns of its key on the target, in lower case; None: not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -38,7 +35,6 @@ pub struct Own {
 }
 
 impl Own {
-    /// A table as the job chooses it.
     #[must_use]
     pub fn of(chosen: &Chosen, key: Option<Vec<String>>) -> Self {
         Self {
@@ -50,7 +46,6 @@ impl Own {
         }
     }
 
-    /// A table with its way.
     #[must_use]
     pub fn of_table(table: &TableSchema) -> Self {
         let target = table.on_target();
@@ -76,23 +71,18 @@ impl Own {
 /// A table of another job, or a pattern of it, that goes into a table of the target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OverlappingTable {
-    /// The job.
     pub job: String,
     /// What it carries there, `schema.table` or a pattern.
     pub source: String,
     /// The table of the target, `schema.table`.
     pub target: String,
-    /// Which of its rows travel.
     pub rows: Rows,
-    /// How sure that is.
     pub certainty: Certainty,
 }
 
-/// How sure it is that a job goes into a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Certainty {
-    /// It does.
     Writes,
     /// A pattern of it leads there, if its source has such a table.
     May,

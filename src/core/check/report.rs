@@ -14,21 +14,16 @@ use crate::core::job::spec::JobSpec;
 use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 
-/// What a finding is about.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
-    /// The source database.
     Source,
-    /// The target database.
     Target,
-    /// The peers.
     #[default]
     Cluster,
 }
 
 impl Side {
-    /// The name for people.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -45,7 +40,6 @@ impl Side {
 pub enum Part {
     /// Does it reach the two databases?
     Reach,
-    /// Look at the source.
     Source,
     /// Look at the target, with what was found on the source.
     Target,
@@ -56,9 +50,7 @@ pub enum Part {
 /// A question to one peer. Changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckQuestion {
-    /// What.
     pub part: Part,
-    /// The job.
     pub spec: JobSpec,
     /// What was found on the source; only with `Part::Target`, and not when it could not be looked at.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,27 +74,20 @@ pub struct CheckQuestion {
     pub own: Vec<Own>,
 }
 
-/// What a replica is known by.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaIds {
-    /// Its `server_id`.
     pub server_id: u32,
-    /// Its UUID.
     pub uuid: String,
 }
 
-/// What it answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckReport {
     /// The answering peer's wall clock when the question came, microseconds since 1970.
     pub received_us: i64,
-    /// And when it answered.
     pub answered_us: i64,
     /// Why it does not reach the source; None with `Part::Reach`: it does.
     pub source_lost: Option<NotReached>,
-    /// Why it does not reach the target.
     pub target_lost: Option<NotReached>,
-    /// What it found.
     pub findings: Vec<Finding>,
     /// What the target's side needs to know.
     pub source: Option<SourceFacts>,
@@ -131,10 +116,8 @@ impl CheckQuestion {
     }
 }
 
-/// Why a database is not reached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotReached {
-    /// What failed.
     pub fault: Fault,
     /// The server answered, and refused: another peer fares no better.
     pub is_refused: bool,
@@ -173,9 +156,7 @@ impl ClockReading {
 /// What the checks of the target compare with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceFacts {
-    /// The server.
     pub server: ServerFacts,
-    /// The job's tables.
     pub tables: Vec<TableFacts>,
     /// Tables of the job that are not in `tables`: they could not be read, or there are too many.
     pub left_out: usize,
@@ -199,12 +180,9 @@ impl SourceFacts {
     }
 }
 
-/// What one server says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerFacts {
-    /// `@@server_uuid`.
     pub uuid: String,
-    /// `@@server_id`.
     pub id: u64,
     /// `VERSION()`.
     pub version: String,
@@ -212,7 +190,6 @@ pub struct ServerFacts {
     pub max_allowed_packet: u64,
     /// 0, 1 or 2.
     pub lower_case_table_names: u8,
-    /// `@@global.time_zone`.
     pub time_zone: String,
     /// How far its local time is ahead of UTC now, minutes.
     pub utc_offset_minutes: i64,
@@ -222,12 +199,9 @@ pub struct ServerFacts {
     pub auto_increment: Option<(u64, u64)>,
 }
 
-/// One table of the job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableFacts {
-    /// On the source.
     pub source: TableName,
-    /// On the target.
     pub target: TableName,
     /// Its columns as the target shall have them.
     pub columns: Vec<Column>,
@@ -235,7 +209,6 @@ pub struct TableFacts {
     pub collation: Option<String>,
     /// The default collation of its schema.
     pub schema_collation: Option<String>,
-    /// It has a row key.
     pub has_key: bool,
     /// The columns of that key on the target, in lower case.
     pub key: Vec<String>,
@@ -261,14 +234,11 @@ impl TableFacts {
     }
 }
 
-/// One line of the report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckLine {
-    /// What it is about.
     pub side: Side,
     /// Who looked; empty: nobody had to.
     pub peer: String,
-    /// What came of it.
     #[serde(flatten)]
     pub finding: Finding,
 }
@@ -290,12 +260,10 @@ const OF_BEGINNING: [ErrorCode; 13] = [
     ErrorCode::GeneratedColumnFails,
 ];
 
-/// Everything that was checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checks(pub Vec<CheckLine>);
 
 impl Checks {
-    /// Adds what one side's peer, or the cluster, found.
     pub fn add(&mut self, side: Side, peer: &str, findings: impl IntoIterator<Item = Finding>) {
         let check = |finding| CheckLine {
             side,

@@ -22,7 +22,6 @@ pub struct TablesPlan {
     pub own: Vec<Own>,
 }
 
-/// One table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TablePlan {
     /// `schema.table` on the source.
@@ -45,17 +44,13 @@ pub struct TablePlan {
     pub effect: Option<ScopeEffect>,
 }
 
-/// One column.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ColumnPlan {
-    /// Its name on the source.
     pub source: String,
-    /// Its name on the target.
     pub target: String,
 }
 
 impl TablesPlan {
-    /// The tables are not known.
     #[must_use]
     pub fn unknown(faults: Vec<Fault>) -> Self {
         Self {
@@ -83,7 +78,6 @@ impl TablesPlan {
 }
 
 impl TablePlan {
-    /// What becomes of a table.
     #[must_use]
     pub fn of(table: &TableSchema, rows_estimate: Option<u64>) -> Self {
         let map = table.map.as_ref();

@@ -14,7 +14,6 @@ const AIM: Duration = Duration::from_millis(200);
 /// Bytes a chunk aims at, a quarter of the frame limit of 16 MiB: rows differ, and a fold may double it.
 const BYTES_AIM: u64 = 4 << 20;
 
-/// The size of the next chunk of one table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChunkSize {
     rows: u64,

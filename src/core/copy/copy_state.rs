@@ -26,15 +26,11 @@ pub trait BorderOrder {
 /// A comparison that the caller must make before `route` can be called.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyComparison {
-    /// The table.
     pub table: SchemaId,
-    /// The key of a change.
     pub key: Key,
-    /// A border of the copy.
     pub border: Key,
 }
 
-/// The copy of all tables of a job.
 #[derive(Debug, Default)]
 pub struct CopyState {
     tables: BTreeMap<SchemaId, CopyTable>,
@@ -73,12 +69,10 @@ impl CopyState {
         self.tables.get(&id)
     }
 
-    /// All tables of the copy.
     pub fn tables(&self) -> impl Iterator<Item = (SchemaId, &CopyTable)> {
         self.tables.iter().map(|(id, table)| (*id, table))
     }
 
-    /// Nothing is left to copy.
     #[must_use]
     pub fn is_done(&self) -> bool {
         self.tables.values().all(CopyTable::is_done)
@@ -166,7 +160,6 @@ impl CopyState {
         }
     }
 
-    /// A transaction ended here.
     pub fn commit(&mut self, end: &BinlogPosition) {
         self.tables.values_mut().for_each(|table| table.commit(end));
     }
@@ -192,14 +185,12 @@ impl CopyState {
         }
     }
 
-    /// Notes that the open chunk is of no use.
     pub fn mark_unusable(&mut self, id: SchemaId, reason: DiscardReason) {
         if let Some(table) = self.tables.get_mut(&id) {
             table.mark_unusable(reason);
         }
     }
 
-    /// Discards every chunk that is of no use, and says why.
     pub fn discard_unusable(&mut self) -> Vec<(SchemaId, DiscardReason)> {
         let discard = |(id, table): (&SchemaId, &mut CopyTable)| Some((*id, table.discard_unusable()?));
         self.tables.iter_mut().filter_map(discard).collect()

@@ -23,7 +23,6 @@ enum Step {
     Open(usize),
     /// Its view is taken and its high mark read, somewhere between W0 and now.
     Read(usize, usize),
-    /// The chunk is dropped.
     Discard,
 }
 

@@ -18,18 +18,12 @@ pub enum RouteError {
     Row(#[from] RowError),
     /// A row got a key whose range is on the target already, from one that is not, and its image lacks columns.
     #[error("{table}: a key was changed while the table is copied, in a row image without all columns")]
-    Moved {
-        /// The table.
-        table: TableName,
-    },
+    Moved { table: TableName },
     /// The engine of the source changed children of a row whose range is not on the target; children are.
     #[error(
         "{table}: a row with children was deleted or renumbered while the table is copied, and what its foreign keys did is not logged"
     )]
-    Cascade {
-        /// The table.
-        table: TableName,
-    },
+    Cascade { table: TableName },
 }
 
 /// What the stream did last to a key.
@@ -61,7 +55,6 @@ pub(crate) struct KeyFold {
 }
 
 impl KeyFold {
-    /// Bytes held.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -71,14 +64,12 @@ impl KeyFold {
         self.is_invalid
     }
 
-    /// Notes that a change came whose effect is not known.
     pub(crate) fn invalidate(&mut self) {
         self.is_invalid = true;
         self.changes.clear();
         self.bytes = 0;
     }
 
-    /// The keys it holds.
     pub(crate) fn keys(&self) -> impl ExactSizeIterator<Item = &Key> {
         self.changes.keys()
     }

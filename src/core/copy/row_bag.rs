@@ -30,7 +30,6 @@ pub(crate) struct RowBag {
 }
 
 impl RowBag {
-    /// These rows of a table.
     #[must_use]
     pub(crate) fn new(table: &TableSchema, rows: Vec<Row>) -> Self {
         let is_json = |(at, column): (usize, &Column)| (column.kind == ColumnKind::Json).then_some(at);
@@ -97,7 +96,6 @@ impl RowBag {
         }
     }
 
-    /// The rows that are left.
     pub(crate) fn into_rows(self) -> impl Iterator<Item = Row> {
         self.rows.into_iter().flatten()
     }

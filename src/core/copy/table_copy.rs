@@ -54,7 +54,6 @@ pub struct ReadRows {
 /// Why an open chunk cannot become part of the copy and is read again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiscardReason {
-    /// It has more bytes than it may.
     TooLarge,
     /// Keyless: the table changed between view and mark, or the stream removed a row in another form than the view showed it (JSON).
     Stale,
@@ -64,7 +63,6 @@ pub enum DiscardReason {
     Cascaded,
 }
 
-/// How far a table is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Copied {
     Nothing,
@@ -82,7 +80,6 @@ struct ChangeQueue {
 /// What the stream changed inside the open chunk.
 #[derive(Debug)]
 enum Fold {
-    /// What became of each key.
     ByKey(KeyFold),
     /// A multiset has no keys: every change in order.
     InOrder(ChangeQueue),
@@ -99,7 +96,6 @@ struct OpenChunk {
     unusable: Option<DiscardReason>,
 }
 
-/// The copy of one table.
 #[derive(Debug)]
 pub struct CopyTable {
     id: SchemaId,
@@ -140,7 +136,6 @@ impl CopyTable {
         }
     }
 
-    /// The definition.
     #[must_use]
     pub fn schema(&self) -> &TableSchema {
         &self.schema
@@ -161,7 +156,6 @@ impl CopyTable {
         self.copied == Copied::All
     }
 
-    /// A chunk is open.
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.open.is_some()
@@ -435,7 +429,6 @@ impl CopyTable {
         }))
     }
 
-    /// Where a key stands.
     #[must_use]
     pub fn place(&self, key: &Key, order: &impl BorderOrder) -> KeyState {
         match &self.copied {

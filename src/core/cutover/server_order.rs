@@ -12,14 +12,12 @@ use crate::core::printable::one_line;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::schema::TableName;
 
-/// One order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerOrder {
     /// Do nothing but answer.
     Inspect,
     /// Answer with a [`Survey`] of these schemas.
     Survey(Vec<String>),
-    /// Answer with the definition of an object.
     Show(ServerObject),
     /// Make an object unless it is there. An event is made disabled.
     Create(ObjectDefinition),
@@ -59,7 +57,6 @@ pub struct CutoverTerms {
 /// The server after the order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerAnswer {
-    /// Who it is.
     pub server_uuid: String,
     /// Its host and port.
     pub address: (String, u16),
@@ -117,11 +114,9 @@ impl fmt::Display for ObjectKind {
 /// Something on a server that a job does not replicate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServerObject {
-    /// What it is.
     pub kind: ObjectKind,
     /// Its schema, or the host of an account.
     pub scope: String,
-    /// Its name.
     pub name: String,
     /// The table of a trigger; `None` for other kinds.
     pub table: Option<TableName>,
@@ -140,7 +135,6 @@ impl fmt::Display for ServerObject {
 /// How an object is made. Debug leaves the statements out, since those of an account have the hash of its password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectDefinition {
-    /// The object.
     pub object: ServerObject,
     /// The session variables under which it was made, with their values.
     pub settings: Vec<(String, String)>,

@@ -21,7 +21,6 @@ pub struct CutoverOptions {
     pub wait_for_quiet: bool,
     /// Views, routines, triggers, events and accounts are carried.
     pub objects: bool,
-    /// The rows are not compared.
     pub no_verify: bool,
     /// No job is started in the other direction.
     pub no_way_back: bool,
@@ -46,7 +45,6 @@ pub enum CutoverPhase {
     Committed,
     /// The target takes writes.
     Opened,
-    /// Nothing is left to do.
     Done,
 }
 
@@ -63,17 +61,14 @@ impl CutoverPhase {
 pub(crate) struct Cutover {
     /// Counts the job's cut-overs, from 1.
     pub number: u16,
-    /// How far it is.
     pub phase: CutoverPhase,
     /// Counts the writes of this register.
     pub revision: u32,
-    /// What was asked for.
     pub options: CutoverOptions,
     /// The peer that works on it for as long as it lives.
     pub driver: NodeId,
     /// Host and port of the source when it began, whatever `hosts` or a group say later.
     pub source: (String, u16),
-    /// The same of the target.
     pub target: (String, u16),
     /// Applications could not write to the target when it began.
     pub was_target_read_only: bool,

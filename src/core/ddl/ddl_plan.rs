@@ -24,7 +24,6 @@ pub enum TableRole {
 }
 
 impl TableRole {
-    /// The job wants a table of this name.
     fn is_wanted(self) -> bool {
         self != Self::Outside
     }

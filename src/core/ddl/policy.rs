@@ -9,11 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::stream::schema_change::DdlKind;
 
-/// What to do with a change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DdlAction {
-    /// Carry it out.
     #[default]
     Apply,
     /// Wait until an operator asks for it.
@@ -25,9 +23,7 @@ pub enum DdlAction {
 /// `on_ddl` of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DdlPolicy {
-    /// For kinds that are not named.
     pub default: DdlAction,
-    /// For those that are.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub kinds: BTreeMap<DdlKind, DdlAction>,
 }

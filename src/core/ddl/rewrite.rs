@@ -43,7 +43,6 @@ pub const NEWLY_RESERVED: [&str; 10] = [
 /// What an ALTER TABLE says about columns, in the source's names as written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ColumnChanges {
-    /// Columns that go.
     pub dropped: Vec<String>,
     /// Old and new name.
     pub renamed: Vec<(String, String)>,
@@ -152,7 +151,6 @@ fn column_name(token: &SqlToken, reading: Reading) -> Option<String> {
     (!name.contains(FOREIGN)).then(|| name.clone())
 }
 
-/// A statement, read.
 struct Read<'a> {
     text: &'a [u8],
     characters: String,

@@ -13,7 +13,6 @@ use crate::core::table::schema::TableName;
 /// What a statement can do to the replicated tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Touch {
-    /// Nothing.
     No,
     /// It may change the definition of one, or remove it.
     Definition,
@@ -30,7 +29,6 @@ pub struct ReplicatedNames {
 }
 
 impl ReplicatedNames {
-    /// The names of these tables.
     pub fn new<'a>(tables: impl IntoIterator<Item = &'a TableName>) -> Self {
         let mut schemas: HashMap<String, HashSet<String>> = HashMap::new();
         for name in tables {
@@ -135,11 +133,9 @@ enum Class {
     CreateTable(usize),
     /// Any other statement about tables or indexes.
     Table,
-    /// DROP DATABASE.
     DropSchema,
     /// A change of rows in statement format.
     Rows,
-    /// Something unknown.
     Unclear,
 }
 

@@ -24,41 +24,30 @@ const SESSION_FUNCTIONS: [&str; 8] = [
 /// A statement and its tables, as written: case is not folded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DdlStatement {
-    /// CREATE TABLE in any of its forms.
     CreateTable(TableName),
     /// ALTER TABLE that gives the same rows another form.
     AlterTable {
-        /// The table.
         table: TableName,
-        /// A column goes.
         drops_column: bool,
     },
     /// ALTER TABLE that makes a column that is there AUTO_INCREMENT: rows in which it is 0 or NULL are numbered in the order of the
     /// clustered index. A table without a key has none that two servers share: then this is `ReplaceRows`, else `AlterTable`.
     NumberRows {
-        /// The table.
         table: TableName,
-        /// A column goes.
         drops_column: bool,
     },
     /// ALTER TABLE whose outcome is not a function of the table's rows: partitions exchanged with another table, numbers given in
     /// the order of the disk. These tables have other rows then.
     ReplaceRows(Vec<TableName>),
-    /// CREATE INDEX.
     CreateIndex(TableName),
-    /// DROP INDEX.
     DropIndex(TableName),
-    /// DROP TABLE.
     DropTable(Vec<TableName>),
     /// RENAME TABLE, or ALTER TABLE … RENAME and nothing else: from, to, one after the other.
     RenameTable(Vec<(TableName, TableName)>),
     /// ALTER TABLE that gives the rows another form and the table another name: from, to.
     AlterAndRename(TableName, TableName),
-    /// TRUNCATE.
     Truncate(TableName),
-    /// DROP DATABASE.
     DropDatabase(String),
-    /// ALTER DATABASE.
     AlterDatabase(String),
 }
 

@@ -45,16 +45,13 @@ const NOT_COLUMNS: [&str; 9] = [
     "unique",
 ];
 
-/// Something that happened to a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TableEvent {
-    /// Rows were written.
     Rows,
     /// It got these columns, and all others and its key stayed as they were.
     ColumnsAdded(Vec<String>),
     /// Its columns or its key may have changed in any way.
     Altered,
-    /// It got this name.
     Renamed(TableName),
     /// It was dropped, or so changed that the job copies it anew.
     Ended,
@@ -98,7 +95,6 @@ impl TableHistory {
         &self.name
     }
 
-    /// Whether rows were written.
     #[must_use]
     pub(crate) fn has_rows(&self) -> bool {
         self.events.contains(&TableEvent::Rows)
@@ -113,7 +109,6 @@ impl TableHistory {
         }
     }
 
-    /// Appends an event.
     pub(crate) fn push(&mut self, event: TableEvent) {
         match event {
             TableEvent::Renamed(name) => self.name = name,

@@ -7,7 +7,6 @@
 /// What the journal says of the statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Attempt {
-    /// Nothing.
     None,
     /// An operator is asked first; nothing was run.
     Asked {
@@ -18,7 +17,6 @@ pub(crate) enum Attempt {
     },
     /// It may have been run, or run still when its owner died.
     Begun {
-        /// The definition before.
         before: String,
         /// The definition that had to come out; None: it could not be made.
         after: Option<String>,
@@ -38,10 +36,8 @@ impl Attempt {
     }
 }
 
-/// What to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TakeoverDecision {
-    /// Run it.
     Run,
     /// It was run, or done by hand.
     Done,

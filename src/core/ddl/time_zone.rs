@@ -35,7 +35,6 @@ pub(crate) struct ZoneUse {
     pub moments: Vec<Moment>,
 }
 
-/// A moment that a statement names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Moment {
     /// As written, without quotes: digits and signs of a date.

@@ -13,7 +13,6 @@ use crate::core::ids::NodeId;
 /// Orders proposals: a round, and a random number that tells those of one round apart.
 pub(crate) type Ballot = (u64, u64);
 
-/// The value of the register.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PaxosValue {
     /// One set of voters, or the old and the new one while they change. Empty before the first value.
@@ -22,7 +21,6 @@ pub struct PaxosValue {
 }
 
 impl PaxosValue {
-    /// Returns the candidates.
     #[must_use]
     pub fn into_queue(self) -> ElectionQueue {
         self.queue
@@ -63,7 +61,6 @@ impl PaxosAcceptor {
         }
     }
 
-    /// Returns the latest ballot that it knows of.
     #[must_use]
     pub fn promised(&self) -> Ballot {
         self.promised

@@ -23,7 +23,6 @@ pub struct ElectionCandidate {
     pub ttl_ms: u64,
     /// Its fencing token: greater than that of every candidate that joined before it.
     pub token: u64,
-    /// How often it has renewed.
     pub renewals: u64,
 }
 
@@ -31,7 +30,6 @@ pub struct ElectionCandidate {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CandidateStep {
-    /// Change nothing.
     #[default]
     Observe,
     /// Join at the end unless the queue is full, or show that the candidate lives.
@@ -45,7 +43,6 @@ pub enum CandidateStep {
     Resign(String),
 }
 
-/// The state of one election.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectionQueue {
     candidates: Vec<ElectionCandidate>,
@@ -59,7 +56,6 @@ impl ElectionQueue {
         &self.candidates
     }
 
-    /// Applies one step.
     pub fn apply(&mut self, step: &CandidateStep) {
         match step {
             CandidateStep::Observe => {}

@@ -15,12 +15,9 @@ use crate::core::filter::text_order::{Collation, TextOrder};
 /// A whole number up to this is the same as a double.
 const EXACT_IN_DOUBLE: u128 = 1 << 53;
 
-/// What a condition comes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Truth {
-    /// Holds.
     True,
-    /// Does not hold.
     False,
     /// NULL: does not hold, nor does its opposite.
     Null,
@@ -31,9 +28,7 @@ pub(crate) enum Truth {
 /// A value of a row or of a part of a filter.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Val<'a> {
-    /// NULL.
     Null,
-    /// An exact number.
     Exact(Exact),
     /// FLOAT or DOUBLE.
     Double(f64),
@@ -41,13 +36,10 @@ pub(crate) enum Val<'a> {
     Text(Cow<'a, [u8]>, Collation, bool),
     /// A text of the filter.
     Literal(&'a str),
-    /// Bytes.
     Bytes(Cow<'a, [u8]>),
-    /// A date.
     Date(DateTimeParts),
     /// A time, in microseconds.
     Time(i64),
-    /// A YEAR.
     Year(u16),
     /// A value of which only the server knows more than that it is not NULL.
     Other,
@@ -108,7 +100,6 @@ pub(crate) fn whole(value: i128) -> Val<'static> {
     })
 }
 
-/// What a condition comes to for the row whose columns have these values.
 pub(crate) fn truth(expr: &Expr, row: FilterRow<'_, '_>) -> Truth {
     match expr {
         Expr::And(parts) => parts.iter().fold(Truth::True, |all, part| all.and(truth(part, row))),

@@ -21,35 +21,22 @@ pub struct Exact {
     pub is_unsigned: bool,
 }
 
-/// A comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// `=`
     Equal,
-    /// `<=>`
     NullSafeEqual,
-    /// `<>`
     NotEqual,
-    /// `<`
     Less,
-    /// `<=`
     LessOrEqual,
-    /// `>`
     Greater,
-    /// `>=`
     GreaterOrEqual,
 }
 
-/// A calculation with two numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arithmetic {
-    /// `+`
     Add,
-    /// `-`
     Subtract,
-    /// `*`
     Multiply,
-    /// `/`
     Quotient,
     /// `DIV`
     Divide,
@@ -57,60 +44,43 @@ pub enum Arithmetic {
     Modulo,
 }
 
-/// A filter or a part of one.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Expr {
     /// Number into the list of column names.
     Column(usize),
-    /// `NULL`.
     Null,
     /// `1`, `1.50`, `TRUE`.
     Number(Exact),
     /// `1e3`, as it was written.
     Double(String),
-    /// `'a'`.
     Text(String),
     /// `x'ff'`.
     Bytes(Vec<u8>),
-    /// All of them.
     And(Vec<Expr>),
-    /// Any of them.
     Or(Vec<Expr>),
-    /// One of them.
     Xor(Box<Expr>, Box<Expr>),
-    /// Not.
     Not(Box<Expr>),
-    /// Two values against each other.
     Compare(Comparison, Box<Expr>, Box<Expr>),
-    /// `IS NULL`.
     IsNull(Box<Expr>),
-    /// `IN (…)`.
     In(Box<Expr>, Vec<Expr>),
-    /// `BETWEEN … AND …`.
     Between(Box<Expr>, Box<Expr>, Box<Expr>),
-    /// `LIKE '…'`.
     Like(Box<Expr>, Box<Expr>),
-    /// Two numbers.
     Arithmetic(Arithmetic, Box<Expr>, Box<Expr>),
-    /// `-x`.
     Negative(Box<Expr>),
     /// A function of `core::filter::type_check::FUNCTIONS`, in upper case.
     Call(String, Vec<Expr>),
     /// `column->>'$.path'`; `core::filter::row_filter` makes a column of it.
     Json(Box<Expr>, JsonPath),
-    /// `CASE … END`.
     Case {
         /// What the arms are compared with; None: each is a condition.
         subject: Option<Box<Expr>>,
         /// WHEN and THEN.
         arms: Vec<(Expr, Expr)>,
-        /// ELSE.
         otherwise: Option<Box<Expr>>,
     },
 }
 
 impl Comparison {
-    /// As SQL.
     #[must_use]
     pub fn sql(self) -> &'static str {
         match self {
@@ -126,7 +96,6 @@ impl Comparison {
 }
 
 impl Arithmetic {
-    /// As SQL.
     #[must_use]
     pub fn sql(self) -> &'static str {
         match self {
@@ -219,7 +188,6 @@ pub(crate) fn text_sql(text: &str) -> String {
     format!("_utf8mb4 {}", hex(text.as_bytes()))
 }
 
-/// A name in quotes.
 pub(crate) fn name_sql(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

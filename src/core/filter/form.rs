@@ -14,7 +14,6 @@ pub(crate) enum ValueForm {
     Null,
     /// A whole number with a sign.
     Integer,
-    /// Another number.
     Number,
     /// A text of the filter; the flag says that it is ASCII.
     Literal(bool),
@@ -24,9 +23,7 @@ pub(crate) enum ValueForm {
     SomeText,
     /// A date, with or without a time.
     Date,
-    /// A time.
     Time,
-    /// Anything else.
     Other,
 }
 

@@ -15,12 +15,10 @@ use crate::core::json::json_path::JsonPath;
 use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 
-/// One input.
 #[derive(Clone, Debug)]
 pub(crate) struct Input {
     /// Ordinal of its column.
     pub at: usize,
-    /// Name of its column.
     pub name: String,
     kind: ColumnKind,
     take: Take,
@@ -45,7 +43,6 @@ enum Take {
 pub(crate) struct Inputs<'a> {
     names: Vec<usize>,
     table: &'a TableSchema,
-    /// Those that are used.
     pub all: Vec<Input>,
 }
 
@@ -194,7 +191,6 @@ impl Input {
         }
     }
 
-    /// As SQL over the table's columns.
     pub(crate) fn sql(&self) -> String {
         let name = name_sql(&self.name);
         match &self.take {
@@ -301,7 +297,6 @@ impl Input {
     }
 }
 
-/// The text of a SET.
 #[must_use]
 pub(crate) fn set_text(members: &[String], bits: u64) -> String {
     let is_in = |at: &usize| {

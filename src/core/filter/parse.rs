@@ -13,22 +13,18 @@ use crate::core::json::json_path::JsonPath;
 const DEPTH_MAX: usize = 64;
 const CHAIN_MAX: usize = 256;
 
-/// Why a text is no filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{found} at character {at}, expected {expected}")]
 pub struct ParseError {
     /// Where, counted from 1.
     pub at: usize,
-    /// What stands there.
     pub found: String,
     /// What could stand there.
     pub expected: String,
 }
 
-/// A filter as written.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Parsed {
-    /// The tree.
     pub expr: Expr,
     /// The columns it names, each once, as written.
     pub names: Vec<String>,

@@ -49,7 +49,6 @@ impl RowFilter {
         })
     }
 
-    /// The condition as SQL over the table's columns.
     #[must_use]
     pub fn sql(&self) -> String {
         let names: Vec<String> = self.inputs.iter().map(Input::sql).collect();
@@ -73,7 +72,6 @@ impl RowFilter {
         self.inputs.iter().map(|input| input.at)
     }
 
-    /// The name of a column it names.
     #[must_use]
     pub fn name_of(&self, at: usize) -> String {
         let input = self.inputs.iter().find(|input| input.at == at);

@@ -59,7 +59,6 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
     (is_valid && minutes < 60 && seconds < 60).then_some(if is_negative { -size } else { size })
 }
 
-/// A value of a TIME, in microseconds.
 #[must_use]
 pub(crate) fn time_micros(value: &TimeValue) -> i64 {
     let whole = i64::from(value.hours) * 3600 + i64::from(value.minutes) * 60 + i64::from(value.seconds);
@@ -84,7 +83,6 @@ fn parts(text: &str, separator: char, digits: [usize; 3]) -> Option<[u16; 3]> {
     found.next().is_none().then_some(all)
 }
 
-/// A value of a DATE or DATETIME.
 #[must_use]
 pub(crate) fn moment(value: &DateTimeValue) -> DateTimeParts {
     (

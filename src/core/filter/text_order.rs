@@ -4,7 +4,6 @@
 
 use std::cmp::Ordering;
 
-/// A collation, as far as it is known here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Collation {
     /// Bytes, the shorter one first.
@@ -33,7 +32,6 @@ const WITHOUT_CASE: [&str; 10] = [
 ];
 
 impl Collation {
-    /// By its name.
     #[must_use]
     pub(crate) fn named(name: &str) -> Self {
         match name {
@@ -78,10 +76,8 @@ impl Collation {
     }
 }
 
-/// What is known of two texts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TextOrder {
-    /// Their order.
     Order(Ordering),
     /// Not equal; which comes first only the server knows.
     Different,
@@ -108,7 +104,6 @@ fn trimmed(text: &[u8]) -> &[u8] {
     &text[..length]
 }
 
-/// A part of a pattern.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
     One(u8),

@@ -13,18 +13,14 @@ use crate::core::filter::parse::ParseError;
 /// Most digits of an exact number: what fits 128 bits with room to calculate.
 const DIGITS_MAX: usize = 36;
 
-/// A piece of a filter.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum FilterToken {
-    /// A bare word.
     Word(String),
     /// A name in backquotes.
     Quoted(String),
-    /// An exact number.
     Number(Exact),
     /// A number with an exponent.
     Double(String),
-    /// A text in quotes.
     Text(String),
     /// `x'…'`.
     Bytes(Vec<u8>),

@@ -7,22 +7,17 @@ use crate::core::filter::expr::Expr;
 use crate::core::filter::temporal::{parse_date_time, parse_time};
 use crate::core::table::schema::ColumnKind;
 
-/// What kind of value a part has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// NULL alone.
     Null,
     /// Numbers, truth values and BIT.
     Number,
     /// Text with a collation.
     Text,
-    /// Bytes.
     Bytes,
     /// DATE, DATETIME, TIMESTAMP (in UTC).
     Date,
-    /// TIME.
     Time,
-    /// YEAR.
     Year,
     /// ENUM: its label; SET: its labels with commas between.
     Enum,
@@ -33,7 +28,6 @@ pub enum Class {
 }
 
 impl Class {
-    /// The class of a column.
     #[must_use]
     pub fn of(kind: &ColumnKind) -> Self {
         use ColumnKind as K;
@@ -70,7 +64,6 @@ impl Class {
 pub struct Function {
     /// In upper case.
     pub name: &'static str,
-    /// How many arguments it takes.
     pub arguments: (usize, usize),
     /// What they are; None: anything of one class.
     pub takes: Option<Class>,

@@ -86,7 +86,6 @@ impl Parser {
         }
     }
 
-    /// Behind CASE.
     fn case(&mut self) -> Parse {
         let is_next_when =
             matches!(self.tokens.get(self.at), Some((_, FilterToken::Word(word))) if word.eq_ignore_ascii_case("WHEN"));

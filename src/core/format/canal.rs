@@ -17,11 +17,9 @@ use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::definition::quoted;
 use crate::core::table::schema::{ColumnKind, TableName};
 
-/// Writes `canal-json`.
 #[derive(Debug)]
 pub(super) struct CanalEnvelope {
     spec: CanalSpec,
-    /// The `mysqlType` of each table.
     mysql_types: Vec<JsonWriter>,
 }
 

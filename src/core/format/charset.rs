@@ -21,10 +21,8 @@ pub(super) const DEVIATIONS: [(&str, u16); 9] = [
     ("hebrew", 1),
 ];
 
-/// A character set whose texts can be converted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Charset {
-    /// The Encoding Standard has it.
     Standard(&'static Encoding),
     /// Each character is its code point in four bytes.
     Utf32,

@@ -52,7 +52,6 @@ pub(super) fn members(kind: &ColumnKind) -> Option<&[String]> {
     }
 }
 
-/// A column, prepared for writing its values.
 #[derive(Debug)]
 pub(super) struct RecordColumn {
     column: Column,

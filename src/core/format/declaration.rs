@@ -8,7 +8,6 @@ use crate::core::sql::token::{Escapes, SqlToken, spanned};
 use crate::core::table::definition::{identifier_bytes, labels, split_definition, unquoted};
 use crate::core::table::schema::{Column, TableSchema};
 
-/// What the definition says about a table.
 #[derive(Debug)]
 pub(super) struct TableDeclaration {
     /// There is one for each column of the `TableSchema`, in its order.
@@ -38,7 +37,6 @@ impl TableDeclaration {
     }
 }
 
-/// What the definition says about a column.
 #[derive(Debug)]
 pub(super) struct ColumnDeclaration {
     /// The name of the type, such as `decimal`.
@@ -56,7 +54,6 @@ pub(super) struct ColumnDeclaration {
     pub has_on_update: bool,
 }
 
-/// The default of a column.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DeclaredDefault {
     /// The content of `'…'` or `b'…'`.

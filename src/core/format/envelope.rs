@@ -10,19 +10,16 @@ use crate::core::row::value::ValueError;
 
 /// One format of records, prepared for the tables of an encoder.
 pub(super) trait Envelope: Debug + Send + Sync {
-    /// Writes the value of the column with the ordinal `at`.
     fn write_column(&self, table: &RecordTable, row: &RawValues<'_>, at: usize, json: &mut JsonWriter) -> Result<(), ValueError>;
 
     /// Writes the key of a row whose table has one. A format without keys writes nothing.
     fn write_key(&self, table: &RecordTable, row: &RawValues<'_>, json: &mut JsonWriter) -> Result<(), ValueError>;
 
-    /// Writes the value of a row's record.
     fn write_value(&self, event: &DataEvent<'_>, json: &mut JsonWriter) -> Result<(), ValueError>;
 
     /// Appends the records that the format has for an event without a row.
     fn push_control(&mut self, event: &ControlEvent<'_>, source: &RecordSource<'_>, out: &mut Vec<Record>);
 
-    /// Tells whether some records of this table have no key.
     fn has_keyless_records(&self, table: &RecordTable) -> bool;
 
     /// Appends the record of a row. A format may add to it or hold it back.
@@ -86,7 +83,6 @@ pub(super) trait Envelope: Debug + Send + Sync {
     }
 }
 
-/// What happened to a row.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum DataOperation<'a> {
     /// The copy has read it.
@@ -104,7 +100,6 @@ pub(super) enum DataOperation<'a> {
     },
 }
 
-/// Everything that the record of one row is made of.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DataEvent<'a> {
     pub table: &'a RecordTable,

@@ -5,85 +5,49 @@ use crate::core::table::schema::TableName;
 /// Trying again does not help. The caller drops the encoder and the records of the open transaction.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormatError {
-    /// Kafka would refuse the name of a topic.
     #[error("topic name: found `{topic}`, expected 1 to 249 characters, and neither `.` nor `..`")]
-    TopicName {
-        /// The topic.
-        topic: String,
-    },
+    TopicName { topic: String },
     /// Two names lead to one topic by accident. Kafka does not tell `.` from `_`.
     #[error("topic `{topic}`: found that Kafka takes it for the topic of both {first} and {second}, expected a topic for each")]
     TopicCollision {
-        /// The topic.
         topic: String,
         /// What has the topic already.
         first: String,
         /// What would get it too.
         second: String,
     },
-    /// An option names a column that the records do not have.
     #[error("`{option}` of table {table}: found `{column}`, expected one of its columns")]
     UnknownColumn {
-        /// The table.
         table: TableName,
-        /// The column.
         column: String,
-        /// The option.
         option: &'static str,
     },
-    /// Two columns get the same Avro name.
     #[error("table {table}: found two columns with the Avro name `{field}`, expected a name for each")]
-    FieldCollision {
-        /// The table.
-        table: TableName,
-        /// The name that both get.
-        field: String,
-    },
-    /// A column has a character set that cannot be converted.
+    FieldCollision { table: TableName, field: String },
     #[error("column `{column}` of table {table}: found character set `{charset}`, expected one that peer can convert to UTF-8")]
     Charset {
-        /// The table.
         table: TableName,
-        /// The column.
         column: String,
-        /// Its character set.
         charset: String,
     },
-    /// The `time` mode cannot hold every value of a column.
     #[error("column `{column}` of table {table}: found a `time` mode that loses {loss}, expected one that holds every value")]
     LossyMode {
-        /// The table.
         table: TableName,
-        /// The column.
         column: String,
         /// What would be lost.
         loss: &'static str,
     },
-    /// The binlog has only a part of a row.
     #[error("table {table}: found a row image that lacks columns or holds a partial JSON update, expected the whole row")]
-    PartialImage {
-        /// The table.
-        table: TableName,
-    },
+    PartialImage { table: TableName },
     /// A record exceeds the limit of its topic, after `oversized` was applied.
     #[error("topic `{topic}`: found a record of {bytes} bytes, expected at most {bytes_max}")]
-    TooLarge {
-        /// The topic.
-        topic: String,
-        /// The size of the record.
-        bytes: usize,
-        /// The limit.
-        bytes_max: usize,
-    },
-    /// A row does not fit the definition of its table.
+    TooLarge { topic: String, bytes: usize, bytes_max: usize },
     #[error("a row of table {table} does not fit its definition: {reason}")]
     DamagedRow {
-        /// The table.
         table: TableName,
         /// What was found and expected.
         reason: String,
     },
-    /// The caller names a table that the encoder was not made for.
     #[error("found table {table}, expected one that was announced before")]
     UnknownTable {
         /// Its name or number.
@@ -92,7 +56,6 @@ pub enum FormatError {
 }
 
 impl FormatError {
-    /// Says what the operator should do.
     #[must_use]
     pub fn fix(&self) -> String {
         match self {

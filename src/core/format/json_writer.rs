@@ -146,7 +146,6 @@ impl JsonWriter {
     }
 }
 
-/// A value that a `JsonWriter` can write.
 pub(super) trait ToJson {
     fn write(&self, json: &mut JsonWriter);
 }

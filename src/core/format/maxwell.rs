@@ -16,7 +16,6 @@ use crate::core::row::value::ValueError;
 use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 
-/// Writes `maxwell-json`.
 #[derive(Debug)]
 pub(super) struct MaxwellEnvelope {
     spec: MaxwellSpec,

@@ -15,7 +15,6 @@ pub type RecordHeaders = Vec<(&'static str, Bytes)>;
 /// A table, what may surprise the consumers of its records, and what the operator can do about it.
 pub type FormatWarning = (TableName, String, String);
 
-/// One Kafka record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The index of its topic in `Encoder::topics`.
@@ -26,7 +25,6 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// `None` if it is a tombstone.
     pub value: Option<Bytes>,
-    /// Its headers, in order.
     pub headers: RecordHeaders,
 }
 
@@ -39,10 +37,8 @@ impl Record {
     }
 }
 
-/// A topic that records go to, and what they need of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicUse {
-    /// The name of the topic.
     pub name: String,
     /// Consumers expect all its records in one order.
     pub needs_one_partition: bool,
@@ -57,13 +53,11 @@ pub struct RecordSource<'a> {
     pub gtid: Option<&'a Gtid>,
     /// The commit time on the source, in microseconds since the epoch.
     pub commit_us: u64,
-    /// The `server_id` of the event.
     pub server_id: u32,
     /// The session that made the change. `None` if it is not known.
     pub thread: Option<u32>,
     /// The number in the transaction's XID event. `None` if it is not known yet.
     pub xid: Option<u64>,
-    /// The binlog file.
     pub file: &'a str,
     /// The offset at which the event begins.
     pub position: u64,
@@ -98,7 +92,6 @@ impl<'a> RecordSource<'a> {
         source.committed(&part.gtid, part.commit_us, details.map(|details| details.author))
     }
 
-    /// The source of a schema change.
     #[must_use]
     pub fn of_schema_change(ddl: &'a Ddl, now_us: u64) -> Self {
         Self::at(&ddl.position, now_us).committed(&ddl.gtid, ddl.commit_us, ddl.author)
@@ -139,9 +132,7 @@ impl<'a> RecordSource<'a> {
 /// Where a chunk, or one row of it, stands in the copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChunkPlace {
-    /// Its table begins with it.
     pub is_first_of_table: bool,
-    /// Its table ends with it.
     pub is_last_of_table: bool,
     /// The whole copy begins with it.
     pub is_first_of_copy: bool,
@@ -150,7 +141,6 @@ pub struct ChunkPlace {
 }
 
 impl ChunkPlace {
-    /// Returns the place of one of the chunk's rows.
     pub(super) fn of_row(self, row_at: usize, rows: usize) -> Self {
         let (is_first, is_last) = (row_at == 0, row_at + 1 == rows);
         Self {
@@ -162,14 +152,10 @@ impl ChunkPlace {
     }
 }
 
-/// One DDL statement.
 #[derive(Clone, Copy, Debug)]
 pub struct SchemaEvent<'a> {
-    /// The text of the statement.
     pub sql: &'a str,
-    /// The database that it is about.
     pub database: &'a str,
-    /// The kind of statement.
     pub kind: DdlKind,
     /// Each of its tables before and after it. `None` if the table does not exist then.
     pub tables: &'a [(Option<&'a TableSchema>, Option<&'a TableSchema>)],

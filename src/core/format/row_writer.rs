@@ -16,7 +16,6 @@ use crate::core::row::value::ValueError;
 /// The size of a shared block, which lives as long as any of its records. It is a guess: about a hundred ordinary records.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// Writes rows in a given format.
 #[derive(Debug)]
 pub(super) struct RowRecordWriter {
     oversized: Oversized,
@@ -78,7 +77,6 @@ impl RowRecordWriter {
         })
     }
 
-    /// Returns the key and the partition hash of a row.
     fn route(
         &mut self,
         format: &dyn Envelope,

@@ -12,15 +12,12 @@ use crate::core::format::topic::TopicTemplate;
 /// Lists of column names by `schema.table`. All names are those of the records, after any renaming.
 pub type ColumnLists = BTreeMap<String, Vec<String>>;
 
-/// How the rows of a job become records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordSpec {
     /// The `{prefix}` of topic names, and Debezium's logical name of the server.
     pub topic_prefix: String,
-    /// The format of keys and values.
     #[serde(default, skip_serializing_if = "is_default")]
     pub format: RecordFormat,
-    /// The name of a table's topic.
     #[serde(default, skip_serializing_if = "is_default")]
     pub topic: TopicTemplate,
     /// What chooses the partition for tables without `partition_columns`.
@@ -35,19 +32,15 @@ pub struct RecordSpec {
     /// What becomes of a row that is too large for its topic.
     #[serde(default, skip_serializing_if = "is_default")]
     pub oversized: Oversized,
-    /// The options of `debezium-json`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub debezium: DebeziumSpec,
-    /// The options of `canal-json`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub canal: CanalSpec,
-    /// The options of `maxwell-json`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub maxwell: MaxwellSpec,
 }
 
 impl RecordSpec {
-    /// Returns the defaults under this prefix.
     #[must_use]
     pub fn new(topic_prefix: impl Into<String>) -> Self {
         Self {
@@ -70,7 +63,6 @@ impl RecordSpec {
         self.active_debezium()?.heartbeat_ms.map(Duration::from_millis)
     }
 
-    /// Returns the topic of heartbeat records.
     #[must_use]
     pub fn heartbeat_topic(&self) -> String {
         format!("__debezium-heartbeat.{}", self.topic_prefix)
@@ -156,22 +148,17 @@ pub struct DebeziumSpec {
     /// Schemas name the MySQL type of each column.
     #[serde(skip_serializing_if = "is_default")]
     pub source_types: bool,
-    /// The headers that every record gets.
     #[serde(skip_serializing_if = "is_default")]
     pub headers: ContextHeaders,
-    /// How the names of schemas and fields are spelled.
     #[serde(skip_serializing_if = "is_default")]
     pub names: NameAdjustment,
-    /// How DECIMAL is written.
     #[serde(skip_serializing_if = "is_default")]
     pub decimal: DecimalMode,
-    /// How BIGINT UNSIGNED is written.
     #[serde(skip_serializing_if = "is_default")]
     pub unsigned: UnsignedMode,
     /// How BINARY, VARBINARY and BLOB are written.
     #[serde(skip_serializing_if = "is_default")]
     pub binary: BinaryMode,
-    /// How dates and times are written.
     #[serde(skip_serializing_if = "is_default")]
     pub time: TimeMode,
     /// TINYINT(1) is written as a boolean.
@@ -228,7 +215,6 @@ pub struct CanalSpec {
     /// DDL and TRUNCATE are written to the topic of their table.
     #[serde(skip_serializing_if = "is_true")]
     pub schema_changes: bool,
-    /// How ENUM and SET are written.
     #[serde(skip_serializing_if = "is_default")]
     pub enum_as: EnumMode,
     /// How `0000-00-00` is written.
@@ -306,25 +292,21 @@ macro_rules! choice {
 }
 
 choice! {
-    /// The format of keys and values.
     RecordFormat {
         /// Debezium's envelope, as Kafka Connect's JSON converter writes it.
         #[default]
         DebeziumJson = "debezium-json",
         /// Canal's flat message.
         CanalJson = "canal-json",
-        /// Maxwell's JSON.
         MaxwellJson = "maxwell-json",
     }
 }
 
 choice! {
-    /// What chooses the partition of a row.
     Partitioning {
         /// Its key does. A table without a key stays in one partition.
         #[default]
         Key = "key",
-        /// Its table does.
         Table = "table",
     }
 }
@@ -332,7 +314,6 @@ choice! {
 choice! {
     /// What becomes of a row that is too large for its topic.
     Oversized {
-        /// The job stops.
         #[default]
         Fail = "fail",
         /// Its long values are left out.
@@ -343,7 +324,6 @@ choice! {
 }
 
 choice! {
-    /// A release of Debezium.
     DebeziumVersion {
         /// Release 3.7.1.
         #[default]
@@ -356,9 +336,7 @@ choice! {
 }
 
 choice! {
-    /// The headers that every record gets.
     ContextHeaders {
-        /// It gets none.
         #[default]
         None = "none",
         /// It gets the `__debezium.context.…` headers of its release.
@@ -367,9 +345,7 @@ choice! {
 }
 
 choice! {
-    /// How the names of schemas and fields are spelled.
     NameAdjustment {
-        /// They stay as they are.
         #[default]
         None = "none",
         /// Characters that Avro forbids become `_`.
@@ -378,12 +354,10 @@ choice! {
 }
 
 choice! {
-    /// How DECIMAL is written.
     DecimalMode {
         /// As the bytes of the unscaled number.
         #[default]
         Precise = "precise",
-        /// As text.
         String = "string",
         /// As the nearest double.
         Double = "double",
@@ -391,7 +365,6 @@ choice! {
 }
 
 choice! {
-    /// How BIGINT UNSIGNED is written.
     UnsignedMode {
         /// As a signed number, which wraps at 2^63.
         #[default]
@@ -402,22 +375,17 @@ choice! {
 }
 
 choice! {
-    /// How binary strings are written.
     BinaryMode {
         /// As bytes, which are base64 in JSON.
         #[default]
         Bytes = "bytes",
-        /// As a string in base64.
         Base64 = "base64",
-        /// As a string in the base64 alphabet of URLs.
         Base64UrlSafe = "base64-url-safe",
-        /// As a string of hex digits.
         Hex = "hex",
     }
 }
 
 choice! {
-    /// How dates and times are written.
     TimeMode {
         /// In milliseconds or microseconds, as the column needs.
         #[default]
@@ -426,9 +394,7 @@ choice! {
         Connect = "connect",
         /// As text after ISO 8601.
         IsoString = "isostring",
-        /// In microseconds.
         Microseconds = "microseconds",
-        /// In nanoseconds.
         Nanoseconds = "nanoseconds",
         /// As structs of their parts.
         Structured = "structured",
@@ -441,7 +407,6 @@ choice! {
         /// As the index or the bit mask.
         #[default]
         Number = "number",
-        /// As the labels.
         Label = "label",
     }
 }
@@ -452,7 +417,6 @@ choice! {
         /// As MySQL prints it.
         #[default]
         Text = "text",
-        /// As null.
         Null = "null",
     }
 }

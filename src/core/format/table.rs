@@ -18,7 +18,6 @@ use crate::core::table::schema::{TableName, TableSchema};
 /// The bytes of each value of a row. `None` if it is NULL.
 pub(super) type RawValues<'a> = [Option<&'a [u8]>];
 
-/// What chooses the partition of a row.
 #[derive(Debug)]
 pub(super) enum PartitionRule {
     Table,
@@ -26,7 +25,6 @@ pub(super) enum PartitionRule {
     Columns(Vec<usize>),
 }
 
-/// A table, prepared for writing its rows.
 #[derive(Debug)]
 pub(super) struct RecordTable {
     index: usize,
@@ -107,7 +105,6 @@ impl RecordTable {
         &self.partition_rule
     }
 
-    /// Returns the hash of the records that are partitioned by table.
     pub(crate) fn partition_hash(&self) -> u32 {
         partition_hash(self.full_name.as_bytes())
     }

@@ -10,7 +10,6 @@ use crate::core::table::schema::ColumnKind;
 pub(super) const SECOND_US: i64 = 1_000_000;
 pub(super) const DAY_US: i64 = 86_400 * SECOND_US;
 
-/// The column types that hold a date, a time or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TemporalKind {
     Date,
@@ -32,7 +31,6 @@ impl TemporalKind {
     }
 }
 
-/// A value of one of these types.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TemporalValue {
     pub kind: TemporalKind,
@@ -98,7 +96,6 @@ impl TemporalValue {
         self.write_parts(" ", digits, json.raw("\"")).raw("\"")
     }
 
-    /// Writes the text of ISO 8601.
     pub(crate) fn write_iso(self, digits: u8, json: &mut JsonWriter) -> &mut JsonWriter {
         self.write_parts("T", digits, json.raw("\"")).raw("Z\"")
     }

@@ -30,7 +30,6 @@ impl TopicTemplate {
         is_topic_name(&template.render("p", &TableName::new("s", "t"))).then_some(template)
     }
 
-    /// Returns the topic of a table.
     #[must_use]
     pub fn render(&self, prefix: &str, table: &TableName) -> String {
         self.0
@@ -57,7 +56,6 @@ impl TopicTemplate {
     }
 }
 
-/// Tells whether Kafka takes this name for a topic.
 #[must_use]
 pub fn is_topic_name(name: &str) -> bool {
     name.len() <= NAME_LENGTH_MAX && !["", ".", ".."].contains(&name) && sanitized(name) == name
@@ -68,7 +66,6 @@ pub(super) fn sanitized(name: &str) -> String {
     name.replace(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c), "_")
 }
 
-/// The topics of one encoder, with their limits.
 #[derive(Debug, Default)]
 pub(super) struct TopicList {
     topics: Vec<TopicUse>,

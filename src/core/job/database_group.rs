@@ -17,7 +17,6 @@ pub(crate) const GROUP_PREFIX: &str = "group:";
 /// One group. A removed one has no members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseGroup {
-    /// Its name.
     pub name: String,
     /// Host and port of each member, by its name.
     pub members: BTreeMap<String, (String, u16)>,
@@ -28,7 +27,6 @@ pub struct DatabaseGroup {
 }
 
 impl DatabaseGroup {
-    /// Returns the name of the record that holds a group.
     #[must_use]
     pub fn record_name(name: &str) -> JobName {
         JobName(format!("{GROUP_PREFIX}{name}"))
@@ -49,7 +47,6 @@ impl Register for DatabaseGroup {
     }
 }
 
-/// Returns the refusal of a name that no group has.
 #[must_use]
 pub(crate) fn unknown_group(name: &str) -> Fault {
     let fix = format!("peer group set {name} --members m1=HOST:PORT,m2=HOST:PORT --primary m1");

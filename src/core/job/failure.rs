@@ -19,7 +19,6 @@ use crate::core::stable_hash::hash64;
 pub(crate) const MOVES_MAX: usize = 32;
 /// Most characters of a text that a record keeps of an error; `reason` of the hold has all of it.
 const TEXT_CHARS_MAX: usize = 1000;
-/// Most characters of the reason of one move.
 const REASON_CHARS_MAX: usize = 200;
 
 /// One time a peer gave the sink up for others.
@@ -34,7 +33,6 @@ pub struct Move {
     pub at_ms: u64,
     /// Code and redacted text of the error.
     pub reason: String,
-    /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -42,7 +40,6 @@ pub struct Move {
 /// What a failure is about: counting begins anew with each of these.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RunId {
-    /// Incarnation of the job.
     pub incarnation: Incarnation,
     /// How often an operator had asked for a restart.
     pub restart: u64,
@@ -72,7 +69,6 @@ pub(crate) const SCHEMA_CHANGE_REASON: &str = "schema change";
 /// Why a job failed, and which one that was.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cause {
-    /// What failed.
     #[serde(flatten)]
     pub run: RunId,
     /// Version of that spec, for people.
@@ -81,13 +77,11 @@ pub struct Cause {
     pub moves: u32,
     /// The last error, its texts cut and without its list of faults.
     pub error: ErrorReport,
-    /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
 
 impl Cause {
-    /// Returns the cause as a record keeps it.
     #[must_use]
     pub fn new(run: RunId, version: u64, moves: u32, error: &ErrorReport) -> Self {
         let mut error = ErrorReport {
@@ -107,7 +101,6 @@ impl Cause {
 }
 
 impl Move {
-    /// Returns a move as a record keeps it.
     #[must_use]
     pub fn new(run: RunId, peer: NodeId, at_ms: u64, reason: &str) -> Self {
         Self {

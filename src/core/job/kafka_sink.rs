@@ -13,14 +13,12 @@ use crate::core::job::spec::DatabaseSpec;
 /// Bytes of a batch that every version of Kafka takes unless it is told otherwise.
 pub(crate) const MESSAGE_BYTES_DEFAULT: usize = 1_000_000;
 
-/// A Kafka cluster that a job writes to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KafkaSink {
     /// The first of `brokers`, with login and TLS. The user is empty if the cluster asks for no login.
     pub endpoint: DatabaseSpec,
     /// Host and port of the others of `brokers`.
     pub other_brokers: Vec<(String, u16)>,
-    /// How the user logs in.
     pub sasl: SaslMechanism,
     /// The compacted topic with the job's fence, progress and table definitions.
     pub meta_topic: String,
@@ -30,9 +28,7 @@ pub struct KafkaSink {
     pub transaction_timeout_ms: u64,
     /// What happens to a source transaction that is larger than a Kafka transaction should be.
     pub large_transactions: LargeTransactionPolicy,
-    /// How batches of records are compressed.
     pub compression: RecordCompression,
-    /// How missing topics are created.
     pub topics: TopicSettings,
     /// Format, topic names, keys and partitions of the records.
     pub records: RecordSpec,
@@ -61,7 +57,6 @@ impl KafkaSink {
             .unwrap_or(MESSAGE_BYTES_DEFAULT)
     }
 
-    /// Returns the time after which the broker aborts an open transaction.
     #[must_use]
     pub fn transaction_timeout(&self) -> Duration {
         Duration::from_millis(self.transaction_timeout_ms)
@@ -74,10 +69,8 @@ pub enum SaslMechanism {
     /// The broker gets the password itself.
     #[serde(rename = "plain")]
     Plain,
-    /// A challenge and response with SHA-256.
     #[serde(rename = "scram-sha-256")]
     ScramSha256,
-    /// A challenge and response with SHA-512.
     #[serde(rename = "scram-sha-512")]
     ScramSha512,
 }
@@ -96,22 +89,17 @@ pub enum LargeTransactionPolicy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RecordCompression {
-    /// Batches are not compressed.
     None,
     /// LZ4 frames.
     Lz4,
-    /// Snappy.
     Snappy,
-    /// Gzip.
     Gzip,
-    /// Zstandard.
     Zstd,
 }
 
 /// `[sink.topics]` of a job file. Topics that exist are never changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicSettings {
-    /// Peer creates topics that are missing.
     pub create: bool,
     /// Partitions of a topic with rows; `None` if the broker decides.
     pub partitions: Option<u32>,

@@ -83,11 +83,9 @@ pub fn table_hash<'a>(records: impl IntoIterator<Item = (&'a JobName, &'a str)>)
 pub struct RunSpec {
     /// Its entry; the owner names it in its claim.
     pub dot: Dot,
-    /// Its version.
     pub version: u64,
     /// The spec, verbatim.
     pub spec: Value,
-    /// Concurrent edits exist; an operator should edit once more.
     pub is_conflict: bool,
 }
 
@@ -103,11 +101,9 @@ impl RunSpec {
 pub struct Held {
     /// The strongest live hold.
     pub kind: HoldKind,
-    /// Its reason.
     pub reason: Redactable,
     /// The newest spec, for display; `None` only in a damaged record.
     pub spec: Option<Value>,
-    /// Concurrent edits exist.
     pub is_conflict: bool,
 }
 
@@ -116,13 +112,10 @@ pub struct Held {
 pub enum Effective {
     /// Purged.
     Absent,
-    /// Must not run.
     Held(Held),
-    /// Must run.
     Run(RunSpec),
 }
 
-/// Returns what the record asks for.
 #[must_use]
 pub fn effective(record: &JobRecord) -> Effective {
     if !record.is_alive() {

@@ -77,22 +77,17 @@ impl Actor {
     }
 }
 
-/// Why an operation is refused; the record is as it was.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OperationError {
     /// A job of that name lives with another content: edit it.
     #[error("job exists with another content at version {found}")]
-    Exists {
-        /// Its version.
-        found: u64,
-    },
+    Exists { found: u64 },
     /// The job was purged or never was.
     #[error("no such job")]
     Absent,
     /// Somebody else edited in between: look again.
     #[error("job is at version {found}, expected {expected}")]
     VersionMoved {
-        /// The version it has.
         found: u64,
         /// The version the caller saw.
         expected: u64,
@@ -102,22 +97,17 @@ pub enum OperationError {
     HoldsChanged,
     /// A setting would decide by the way which of several concurrent versions is meant.
     #[error("{count} concurrent versions differ in what they replicate")]
-    Undecided {
-        /// How many.
-        count: usize,
-    },
+    Undecided { count: usize },
     /// No spec of that version is kept, or two different ones are.
     #[error(transparent)]
     Version(#[from] versions::VersionError),
 }
 
-/// What submit or edit did.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(clippy::large_enum_variant, reason = "made once per command and taken apart at once")]
 pub enum Written {
     /// Same content: nothing to store.
     Unchanged,
-    /// A new record.
     Changed(JobRecord),
 }
 

@@ -39,7 +39,6 @@ impl RestartPolicy {
         *self == Self::default()
     }
 
-    /// The window.
     #[must_use]
     pub fn interval(&self) -> Duration {
         Duration::from_millis(self.interval_ms)
@@ -90,10 +89,8 @@ impl ReschedulePolicy {
     }
 }
 
-/// Both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// On one peer.
     pub restart: RestartPolicy,
     /// Over peers.
     pub reschedule: ReschedulePolicy,

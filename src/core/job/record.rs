@@ -44,11 +44,9 @@ impl From<Dot> for String {
     }
 }
 
-/// A dot that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("dot `{found}` is not of the form `actor:counter`")]
 pub struct DotError {
-    /// What was there.
     pub found: String,
 }
 
@@ -85,7 +83,6 @@ pub struct SpecEntry {
     pub at: String,
     /// Name of the peer that was asked, for display.
     pub author: String,
-    /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -95,7 +92,6 @@ pub struct SpecEntry {
 pub struct PastSpec {
     /// The event that wrote it.
     pub dot: Dot,
-    /// Its version.
     pub version: u64,
     /// When it was written, as text for display.
     pub at: String,
@@ -103,7 +99,6 @@ pub struct PastSpec {
     pub author: String,
     /// The spec, verbatim.
     pub spec: Value,
-    /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -112,13 +107,11 @@ pub struct PastSpec {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum HoldKind {
-    /// An operator stopped it.
     Stop,
     /// A fatal error; lifted by `restart`.
     Failed,
     /// All that the job was to do is done; lifted by `restart`.
     Done,
-    /// An operator paused it.
     Pause,
     /// Concurrent edits that differ in what they replicate.
     Arbitration,
@@ -127,7 +120,6 @@ pub enum HoldKind {
 }
 
 impl HoldKind {
-    /// The word in the record.
     #[must_use]
     pub fn as_str(&self) -> &str {
         match self {
@@ -169,7 +161,6 @@ impl From<HoldKind> for String {
 /// One reason not to run. A job runs only without live holds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Hold {
-    /// What put the hold.
     pub kind: HoldKind,
     /// In words; the error's text for `failed`.
     pub reason: Redactable,
@@ -183,7 +174,6 @@ pub struct Hold {
     /// Whether a cut-over stopped the job.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_cutover: bool,
-    /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -195,15 +185,12 @@ pub struct HistoryEntry {
     pub version: u64,
     /// When it was written, as text for display.
     pub at: String,
-    /// The event.
     pub dot: Dot,
     /// `submit`, `edit`, `set`, `revert`, `stop`, `pause`, `failed`, `resume`, `restart`, `purge`.
     pub what: String,
     /// Name of the peer that was asked, for display.
     pub author: String,
-    /// In words.
     pub note: Redactable,
-    /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -212,7 +199,6 @@ pub struct HistoryEntry {
 /// ask only: the fence row is the truth.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Claim {
-    /// Incarnation it is about.
     pub incarnation: Incarnation,
     /// Issued by the fence row.
     pub epoch: Epoch,
@@ -220,15 +206,12 @@ pub struct Claim {
     pub is_released: bool,
     /// Number of the source task it started last.
     pub src_epoch: SourceEpoch,
-    /// Peer that owns the sink.
     pub owner: NodeId,
-    /// Its name, for display.
     pub owner_name: String,
     /// Which start of that peer this was.
     pub generation: Generation,
     /// Peer that runs the source task; `None` if none is chosen yet.
     pub source: Option<NodeId>,
-    /// Its name, for display.
     pub source_name: String,
     /// The instance of the job that the target's progress belongs to.
     pub instance: JobInstanceId,
@@ -247,7 +230,6 @@ pub struct Claim {
     /// How far the job was when a sink of it ended last; `None` if none has ended yet, or if it told nothing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<Box<LastProgress>>,
-    /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -265,7 +247,6 @@ pub struct LastProgress {
     /// Binlog file of the last applied transaction; empty if there was none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub binlog_file: String,
-    /// And the offset in it.
     pub binlog_pos: u64,
 }
 
@@ -324,7 +305,6 @@ pub struct JobRecord {
     pub skips: Skips,
     /// The newest known owner.
     pub claim: Option<Claim>,
-    /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }

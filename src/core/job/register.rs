@@ -11,7 +11,6 @@ use crate::core::ids::{Incarnation, JobName};
 use crate::core::job::merge::merge_extra;
 use crate::core::job::record::{Extra, JobRecord};
 
-/// A value that is kept in a register.
 pub(crate) trait Register: Serialize + DeserializeOwned {
     /// The field of the record.
     const FIELD: &'static str;
@@ -19,7 +18,6 @@ pub(crate) trait Register: Serialize + DeserializeOwned {
     /// Of two values, the one with the greater version stays.
     fn version(&self) -> u64;
 
-    /// Returns the value that a record has; `None` if it has none.
     fn of(record: &JobRecord) -> Option<Self> {
         Self::of_key(record, "")
     }

@@ -10,7 +10,6 @@ use serde_json::{Map, Value};
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::size::{show_rate, show_size, show_time};
 
-/// One field of a spec and its new value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Setting {
     /// `link.rate` in bytes per second; 0: unlimited.

@@ -14,19 +14,14 @@ use crate::core::table::schema::TableSchema;
 
 /// Orders kept per job, the newest. An operator who skips more in one incarnation wants `on_conflict` (guess).
 pub const SKIPS_MAX: usize = 64;
-/// Most characters of a reason.
 pub const REASON_CHARS_MAX: usize = 200;
 
-/// One order.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Skip {
-    /// When it was given.
     pub at: String,
     /// Through which peer.
     pub author: String,
-    /// Why.
     pub reason: String,
-    /// Unknown fields.
     #[serde(flatten)]
     pub extra: Extra,
 }

@@ -23,26 +23,19 @@ use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::verify::continuous::ContinuousSpec;
 
-/// A valid job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobSpec {
-    /// The job's name.
     pub name: JobName,
     /// Globs of datacenters both tasks may run in; empty: any.
     pub datacenters: Vec<String>,
     /// Bind both tasks.
     pub constraints: Vec<Constraint>,
-    /// Where changes come from.
     pub source: SourceSpec,
-    /// Where they go.
     pub sink: SinkTaskSpec,
     /// Exact tables that go as they are; empty when `selection` has rules, and for every table of the source.
     pub tables: Vec<TableName>,
-    /// The link between the two peers.
     pub link: LinkSpec,
-    /// How changes are applied.
     pub apply: ApplySpec,
-    /// Wishes for both tasks.
     #[serde(default, skip_serializing_if = "Preferences::is_empty")]
     pub preferences: Preferences,
     /// How failures are answered on one peer.
@@ -63,13 +56,11 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
-    /// What it replicates.
     #[must_use]
     pub fn scope(&self) -> JobScope {
         JobScope::new(self.tables.clone(), self.selection.clone(), self.resyncs.clone())
     }
 
-    /// The same job with another scope.
     #[must_use]
     pub fn with_scope(&self, scope: &JobScope) -> Self {
         Self {
@@ -80,7 +71,6 @@ impl JobSpec {
         }
     }
 
-    /// Returns the database that a task connects to.
     #[must_use]
     pub fn database(&self, task: Task) -> &DatabaseSpec {
         match task {
@@ -89,7 +79,6 @@ impl JobSpec {
         }
     }
 
-    /// Returns the names of the database groups that it uses.
     pub fn groups(&self) -> impl Iterator<Item = &str> {
         [Task::Source, Task::Sink]
             .into_iter()
@@ -118,7 +107,6 @@ impl JobSpec {
         })
     }
 
-    /// How failures are answered.
     #[must_use]
     pub fn policy(&self) -> Policy {
         Policy {
@@ -127,7 +115,6 @@ impl JobSpec {
         }
     }
 
-    /// How rows are checked, and what is done with those that do not fit.
     #[must_use]
     pub fn conflict_policy(&self) -> ConflictPolicy {
         ConflictPolicy {
@@ -140,11 +127,9 @@ impl JobSpec {
     }
 }
 
-/// The two tasks of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Task {
-    /// Reads.
     Source,
     /// Writes, and owns the job.
     Sink,
@@ -161,7 +146,6 @@ impl Task {
     }
 }
 
-/// The source database and its task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceSpec {
     /// Where the database is: `host`, or the first of `hosts`.
@@ -169,14 +153,10 @@ pub struct SourceSpec {
     /// Host and port of the others of `hosts`, which take the same login.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standbys: Vec<(String, u16)>,
-    /// Where the job begins.
     pub start: StartPoint,
-    /// Bind the source task only.
     pub constraints: Vec<Constraint>,
-    /// Wishes for the source task.
     #[serde(default, skip_serializing_if = "Preferences::is_empty")]
     pub preferences: Preferences,
-    /// How tables are copied.
     #[serde(default, skip_serializing_if = "SnapshotSpec::is_default")]
     pub snapshot: SnapshotSpec,
     /// Bytes of binlog that the source task's peer may keep on its disk; `None` if it keeps none.
@@ -233,7 +213,6 @@ pub enum ExistingTable {
     /// It is refused.
     #[default]
     Empty,
-    /// It is emptied.
     Truncate,
     /// It is dropped and made as the source has it.
     Drop,
@@ -249,15 +228,11 @@ impl ExistingTable {
     }
 }
 
-/// The sink task: where it runs and what it writes to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredSink", into = "StoredSink")]
 pub struct SinkTaskSpec {
-    /// Bind the sink task only.
     pub constraints: Vec<Constraint>,
-    /// Wishes for the sink task.
     pub preferences: Preferences,
-    /// What it writes to.
     pub kind: SinkSpec,
 }
 
@@ -276,13 +251,10 @@ impl std::ops::DerefMut for SinkTaskSpec {
     }
 }
 
-/// What a job writes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "a job has one, and most jobs have the larger variant")]
 pub enum SinkSpec {
-    /// A MySQL server.
     Mysql(MysqlSink),
-    /// A Kafka cluster.
     Kafka(Box<KafkaSink>),
 }
 
@@ -359,16 +331,12 @@ impl SinkSpec {
     }
 }
 
-/// A MySQL server that a job writes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MysqlSink {
-    /// Where the database is.
     pub endpoint: DatabaseSpec,
     /// Schema of peer's own tables on the target.
     pub meta_schema: String,
-    /// What to do with schema changes.
     pub on_ddl: DdlPolicy,
-    /// What to do with a row that does not fit.
     pub on_conflict: OnConflict,
     /// Triggers on the job's tables are dropped instead of refused.
     pub drop_triggers: bool,
@@ -493,18 +461,13 @@ impl From<SinkTaskSpec> for StoredSink {
     }
 }
 
-/// How to reach one MySQL server or Kafka broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseSpec {
-    /// Host name or address.
     pub host: String,
-    /// TCP port.
     pub port: u16,
-    /// Account.
     pub user: String,
     /// Its password, or the name under which the peer that runs the task finds it.
     pub password: Secret,
-    /// Transport security.
     pub tls: TlsMode,
     /// Certificates of the CA as PEM text.
     pub tls_ca: Option<String>,
@@ -535,7 +498,6 @@ impl DatabaseSpec {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Secret {
-    /// The text itself.
     Text(String),
     /// Name of a secret, which each machine binds to the databases that may have it (`config::secrets`).
     #[serde(rename = "secret")]
@@ -552,7 +514,6 @@ impl std::fmt::Debug for Secret {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TlsMode {
-    /// Never.
     Disabled,
     /// When the server offers it; any certificate.
     #[default]
@@ -610,14 +571,12 @@ pub struct Preferences {
 /// The peer that an operator chose for a task. It ranks first as long as it may run the task and has not failed at it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChosenPeer {
-    /// Its name.
     pub name: String,
     /// The move is under way: whoever else runs the task gives it up.
     pub is_moving: bool,
 }
 
 impl Preferences {
-    /// No wishes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.affinities.is_empty() && self.spreads.is_empty() && self.chosen.is_none()
@@ -627,7 +586,6 @@ impl Preferences {
 /// One wish about peers that satisfy a test.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Affinity {
-    /// Which peers.
     #[serde(flatten)]
     pub test: Constraint,
     /// How much, from -100 (away) to 100 (towards), never 0.
@@ -646,10 +604,8 @@ pub struct Spread {
     pub targets: Vec<SpreadTarget>,
 }
 
-/// The share of one value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpreadTarget {
-    /// The value.
     pub value: String,
     /// Its share of the tasks, from 0 to 100.
     pub percent: u32,
@@ -658,7 +614,6 @@ pub struct SpreadTarget {
 /// `[link]` of a job file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkSpec {
-    /// `lz4` or `none`.
     pub compression: Compression,
     /// Bytes per second after compression; 0: unlimited.
     pub rate_bytes: u64,
@@ -668,13 +623,11 @@ pub struct LinkSpec {
     pub batch_delay_ms: u64,
 }
 
-/// Codec of batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Compression {
     /// An LZ4 block where it saves at least one byte in eight.
     Lz4,
-    /// The bytes as they are.
     None,
 }
 

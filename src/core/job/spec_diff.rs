@@ -15,7 +15,6 @@ const RATE: &str = "link.rate_bytes";
 /// Most differences listed; the rest is counted.
 const DIFFERENCES_MAX: usize = 20;
 
-/// One field of a job that differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FieldDifference {
     /// Where it is in the stored form, `link.rate_bytes`.

@@ -12,22 +12,18 @@ use crate::core::stream::lag::BEHIND_MS;
 /// A stage that is waited for during this share of the time holds the others back.
 const MOSTLY_PERCENT: u8 = 50;
 
-/// What limits the speed of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Bottleneck {
-    /// Reading the source.
     Source,
     /// The job's rate limit, or the one between its sites.
     RateLimit,
     /// The network between the two peers.
     Link,
-    /// Writing to the target.
     Target,
 }
 
 impl Bottleneck {
-    /// Returns its name in a sentence.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -39,7 +35,6 @@ impl Bottleneck {
     }
 }
 
-/// What waits in front of one stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StageBacklog {
     /// Source transactions that have passed the stage before it, and not this one.
@@ -50,7 +45,6 @@ pub struct StageBacklog {
     pub wait_percent: Option<u8>,
 }
 
-/// The three stages of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobStages {
     /// Committed on the source and not read yet.

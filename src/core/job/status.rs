@@ -16,25 +16,20 @@ use crate::core::redactable::Redactable;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::verify::continuous::ContinuousReport;
 
-/// What the sink flow is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SinkPhase {
     /// Acquiring the fence, choosing and reaching the source.
     #[default]
     Starting,
-    /// The copy is not complete.
     Copying,
     /// The copy is complete, changes flow.
     Streaming,
 }
 
-/// How far one table's copy is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableProgress {
-    /// Database.
     pub schema: String,
-    /// Table.
     pub table: String,
     /// `waiting`, `copying`, `indexing` (all rows are there, its indexes are built) or `done`.
     pub state: String,
@@ -51,9 +46,7 @@ pub struct TaskTotals {
     pub transactions: u64,
     /// Rows written, copy included.
     pub rows: u64,
-    /// Bytes before compression.
     pub bytes_raw: u64,
-    /// Bytes on the link.
     pub bytes_wire: u64,
     /// Target transactions.
     pub groups: u64,
@@ -64,11 +57,9 @@ pub struct TaskTotals {
 /// XA transactions that the source has prepared and not ended: their rows are nowhere yet, and the binlog from the oldest on is needed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedWait {
-    /// How many.
     pub transactions: u64,
     /// Name of the oldest, as XA COMMIT takes it.
     pub xid: String,
-    /// Its GTID.
     pub gtid: String,
     /// When it was prepared, by the source's clock.
     pub prepared_us: u64,
@@ -77,7 +68,6 @@ pub struct PreparedWait {
 /// The sink flow's view of its job, sent through a watch at least each second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SinkStatus {
-    /// What it is doing.
     pub phase: SinkPhase,
     /// Why it does not get on: no peer may run the source, or its last error; `None` if rows can flow.
     pub reason: Option<Redactable>,
@@ -86,7 +76,6 @@ pub struct SinkStatus {
     pub reason_code: Option<ErrorCode>,
     /// Epoch it holds; 0 before the fence was acquired.
     pub epoch: Epoch,
-    /// Peer that runs the source task.
     pub source: Option<NodeId>,
     /// All GTIDs received, canonical text.
     pub received: String,
@@ -96,7 +85,6 @@ pub struct SinkStatus {
     pub read: String,
     /// Binlog file of the last applied transaction.
     pub binlog_file: String,
-    /// And the offset in it.
     pub binlog_pos: u64,
     /// docs/algorithms/lag.md; `None` before the first heartbeat.
     pub lag_ms: Option<u64>,
@@ -108,7 +96,6 @@ pub struct SinkStatus {
     pub copy_rows_per_s: Option<f64>,
     /// Per table of the copy; empty without one.
     pub tables: Vec<TableProgress>,
-    /// Counters.
     pub totals: TaskTotals,
     /// Bytes that were received and that the sink still holds, after decompression.
     pub queue_bytes: u64,
@@ -154,7 +141,6 @@ pub struct Activity {
     /// Whether `what` names a statement, such as `ALTER TABLE shop.orders`, rather than an activity, such as `writing rows`.
     #[serde(default)]
     pub is_statement: bool,
-    /// For how long.
     pub for_ms: u64,
 }
 
@@ -179,7 +165,6 @@ pub struct LockWait {
     pub fix: String,
 }
 
-/// A session that has a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockHolder {
     /// The server's number of it.
@@ -206,28 +191,23 @@ pub struct CopyHeld {
 /// A transaction too large for one group, of which parts are applied. Nothing of it is visible before its end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LargeTransaction {
-    /// Its GTID.
     pub gtid: String,
     /// Rows applied so far. How many there will be is known at its end.
     pub rows: u64,
-    /// Bytes of their images.
     pub bytes: u64,
 }
 
 /// `PreparedWait` with what is known of its age.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PreparedStatus {
-    /// How many wait.
     pub transactions: u64,
     /// Name of the oldest, as XA COMMIT takes it.
     pub xid: String,
     /// Its GTID: the binlog from it on is needed.
     pub gtid: String,
-    /// For how long it waits.
     pub age_ms: u64,
 }
 
-/// What the source flow is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SourcePhase {
@@ -243,17 +223,13 @@ pub enum SourcePhase {
 /// The source flow's view of its subscription, sent through a watch at least each second.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceStatus {
-    /// What it is doing.
     pub phase: SourcePhase,
     /// All GTIDs read from the binlog, canonical text.
     pub read: String,
-    /// Where the reader is.
     pub position: BinlogPosition,
     /// What the sink said is committed on the target.
     pub durable: Durable,
-    /// What went over the link.
     pub sent: SentTotals,
-    /// What holds the sender back.
     pub waits: SenderWaits,
     /// How many of the job's tables were read; `None` unless that is what the source does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -266,7 +242,6 @@ pub struct SourceStatus {
 /// How far the source is in reading the definitions of a job's tables, before the first row can be sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TablesRead {
-    /// Tables that were read.
     pub read: u64,
     /// All of them.
     pub tables: u64,
@@ -285,14 +260,10 @@ impl SourceStatus {
     }
 }
 
-/// Counters of one sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SentTotals {
-    /// Batches sent.
     pub batches: u64,
-    /// Items in them.
     pub items: u64,
-    /// Bytes before compression.
     pub bytes_raw: u64,
     /// Bytes of frames on the link.
     pub bytes_wire: u64,
@@ -300,7 +271,6 @@ pub struct SentTotals {
     pub bytes_in_flight: u64,
 }
 
-/// What waits for a sender, and what the sender waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SenderWaits {
     /// Bytes that are ready to be sent, before compression.
@@ -313,7 +283,6 @@ pub struct SenderWaits {
     pub link: WaitTime,
 }
 
-/// What is committed on the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Durable {
     /// Executed GTIDs, canonical text.
@@ -327,7 +296,6 @@ pub struct Durable {
 pub struct ErrorReport {
     /// Wall clock of the peer that saw it, RFC 3339 UTC; for people only.
     pub at: String,
-    /// What it means.
     pub class: Disposition,
     pub code: ErrorCode,
     /// What was found and expected.
@@ -338,7 +306,6 @@ pub struct ErrorReport {
     /// The source transaction of a conflict.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gtid: Option<String>,
-    /// What to do.
     pub fix: Redactable,
     /// Each thing that is wrong, when the whole of it is known (preflight); else empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -348,10 +315,8 @@ pub struct ErrorReport {
     pub repeated: Option<Repeated>,
 }
 
-/// An error that came more than once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repeated {
-    /// How often.
     pub times: u64,
     /// When it came first.
     pub since: String,
@@ -376,7 +341,6 @@ impl ErrorReport {
         self.repeated.as_ref().map_or(&self.at, |repeated| &repeated.since)
     }
 
-    /// How often it came.
     #[must_use]
     pub fn times(&self) -> u64 {
         self.repeated.as_ref().map_or(1, |repeated| repeated.times)

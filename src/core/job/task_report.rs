@@ -56,10 +56,8 @@ impl TaskReport {
     }
 }
 
-/// One peer's tries after failures.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RetryReport {
-    /// Name of the peer that tries.
     pub peer: String,
     /// Failures that count on it; 0 after it gave the sink up for others.
     pub attempts: u32,
@@ -90,11 +88,9 @@ impl RetryReport {
 /// The value of a sink's gossip key: a line of `peer jobs`. At most 1 KiB as JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskBrief {
-    /// Incarnation it works for.
     pub incarnation: Incarnation,
     /// Epoch it holds, 0 before the fence.
     pub epoch: Epoch,
-    /// What it does.
     pub phase: SinkPhase,
     /// docs/algorithms/lag.md, in steps that keep gossip quiet.
     pub lag_ms: Option<u64>,
@@ -130,11 +126,9 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-/// Longest error text in a brief, in bytes.
 const BRIEF_ERROR_BYTES_MAX: usize = 200;
 
 impl TaskBrief {
-    /// Returns the brief of a status and the newest error.
     #[must_use]
     pub fn of(incarnation: Incarnation, status: &SinkStatus, newest: Option<&ErrorReport>) -> Self {
         let is_starting = status.phase == SinkPhase::Starting;

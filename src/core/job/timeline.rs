@@ -8,14 +8,12 @@ use std::time::Duration;
 
 /// Time between two samples.
 pub(crate) const STEP: Duration = Duration::from_secs(5);
-/// Samples of one minute.
 pub(crate) const STEPS_PER_MINUTE: usize = 60 / STEP.as_secs() as usize;
 /// Samples that are kept: an hour, which takes 8 KB.
 const STEPS_MAX: usize = 60 * STEPS_PER_MINUTE;
 /// The lag's trend is taken over so many steps. Trades a steady value against a late one; a guess.
 const TREND_STEPS: usize = 6;
 
-/// What is known of a job at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct JobSample {
     /// `None` if it is not known.
@@ -57,13 +55,11 @@ impl Timeline {
         self.stalled_since = sample.is_stalled.then(|| self.stalled_since.unwrap_or(now));
     }
 
-    /// Returns the lag at each step.
     #[must_use]
     pub fn lags_ms(&self) -> Vec<Option<u64>> {
         self.points.iter().map(|point| point.lag_ms.map(unpack)).collect()
     }
 
-    /// Returns the rows per second at each step.
     #[must_use]
     pub fn rows_per_s(&self) -> Vec<Option<u64>> {
         self.points.iter().map(|point| point.rows_per_s.map(unpack)).collect()

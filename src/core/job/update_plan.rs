@@ -90,7 +90,6 @@ pub(crate) enum Impact {
     CopyTables,
     /// What the target holds does not fit it: turned down, since a new copy begins with a purge.
     NewCopy,
-    /// The update is turned down.
     Refused,
 }
 
@@ -98,7 +97,6 @@ impl Impact {
     /// Every class, the mildest first.
     pub(crate) const ALL: [Self; 5] = [Self::Live, Self::Restart, Self::CopyTables, Self::NewCopy, Self::Refused];
 
-    /// The name in JSON.
     #[must_use]
     pub(crate) fn as_str(self) -> &'static str {
         match self {
@@ -110,13 +108,11 @@ impl Impact {
         }
     }
 
-    /// An update with such a difference is turned down.
     #[must_use]
     pub(crate) fn is_refused(self) -> bool {
         self >= Self::NewCopy
     }
 
-    /// The words for people.
     #[must_use]
     pub(crate) fn text(self) -> &'static str {
         match self {
@@ -129,14 +125,12 @@ impl Impact {
     }
 }
 
-/// One difference between the job as it is and as it would be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Difference {
     /// Where, in the stored form: `link.rate_bytes`.
     pub path: String,
     /// `link.rate: 0 -> 3 MB/s`; a password is only said to differ.
     pub text: String,
-    /// What it costs.
     pub impact: Impact,
     /// What that means here, in words.
     pub note: &'static str,
@@ -232,7 +226,6 @@ fn without(path: &str, value: &Value, is_left_out: &impl Fn(&str) -> bool) -> Va
     )
 }
 
-/// What has to be checked again before an update is taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recheck {
     /// Nothing: the databases do not decide about these differences.

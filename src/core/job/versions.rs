@@ -15,25 +15,18 @@ use crate::core::job::spec_diff::differences;
 /// some 400 tables fit.
 pub const PAST_SPEC_BYTES_MAX: usize = 16 * 1024;
 
-/// Why a version cannot be gone back to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VersionError {
     /// Never was, is too old, or was too large to be kept.
     #[error("version {wanted} is not kept, kept are {kept:?}")]
     NotKept {
-        /// What was asked for.
         wanted: u64,
         /// What there is, ascending.
         kept: Vec<u64>,
     },
     /// Written on two sides of a partition.
     #[error("{count} different specs have version {version}")]
-    Ambiguous {
-        /// What was asked for.
-        version: u64,
-        /// How many.
-        count: usize,
-    },
+    Ambiguous { version: u64, count: usize },
 }
 
 /// Returns the live specs as they are kept once replaced.
@@ -52,7 +45,6 @@ pub fn past_of(live: &BTreeMap<Dot, SpecEntry>) -> Vec<PastSpec> {
     .collect()
 }
 
-/// One kept spec.
 #[derive(Clone, Copy, Debug)]
 struct Kept<'a> {
     dot: &'a Dot,
@@ -76,7 +68,6 @@ fn kept(record: &JobRecord) -> impl Iterator<Item = Kept<'_>> {
     }))
 }
 
-/// Returns the spec of a version.
 pub fn spec_of(record: &JobRecord, version: u64) -> Result<&Value, VersionError> {
     let mut found: Vec<&Value> = Vec::new();
     for candidate in kept(record).filter(|candidate| candidate.version == version) {
@@ -99,14 +90,11 @@ pub fn spec_of(record: &JobRecord, version: u64) -> Result<&Value, VersionError>
     }
 }
 
-/// One event of a job's life, explained.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExplainedEvent<'a> {
-    /// The event.
     pub event: &'a HistoryEntry,
     /// What it changed in the spec; `None` if it wrote none, or if one of the two specs is not kept.
     pub changes: Option<Vec<String>>,
-    /// Its spec is the one in force.
     pub is_in_force: bool,
     /// Its spec is kept: `revert` can go back to it.
     pub is_kept: bool,
@@ -138,9 +126,7 @@ fn changes(record: &JobRecord, written: &Kept<'_>) -> Option<Vec<String>> {
 /// One of several live specs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Concurrent<'a> {
-    /// Its entry.
     pub entry: &'a SpecEntry,
-    /// It is the one in force.
     pub is_in_force: bool,
     /// How it differs from the one in force, or from the newest while none is.
     pub changes: Vec<String>,

@@ -5,21 +5,17 @@
 
 use crate::core::row::value::ValueError;
 
-/// What happens at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JsonOperation {
     /// The value there becomes this one.
     Replace,
     /// A member is added, or an element is put in before the one that is there.
     Insert,
-    /// The value there goes.
     Remove,
 }
 
-/// One change of a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JsonDiff<'a> {
-    /// What happens.
     pub operation: JsonOperation,
     /// Where, as MySQL writes paths: `$.a[0]`.
     pub path: &'a str,

@@ -13,7 +13,6 @@ const TYPE_MISMATCH: ValueError = ValueError::Content {
     expected: "as many types as a json text has values",
 };
 
-/// One container.
 struct Container {
     is_object: bool,
     scalars: usize,

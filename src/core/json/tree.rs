@@ -11,20 +11,14 @@ use crate::core::row::value::ValueError;
 /// The largest container with offsets of two bytes.
 const SMALL_MAX: usize = u16::MAX as usize;
 
-/// A document or a part of it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum JsonTree {
-    /// `null`.
     Null,
-    /// `true`, `false`.
     Bool(bool),
-    /// INTEGER.
     Int(i64),
     /// UNSIGNED INTEGER, also small ones.
     UInt(u64),
-    /// DOUBLE.
     Double(f64),
-    /// STRING.
     Text(String),
     /// A value of a column type that JSON does not know: DECIMAL, temporals, BIT, BLOB.
     Opaque {
@@ -33,7 +27,6 @@ pub enum JsonTree {
         /// As the server stores it.
         bytes: Vec<u8>,
     },
-    /// `[…]`.
     Array(Vec<Self>),
     /// `{…}`: shorter keys first, those of one length by their bytes.
     Object(Vec<(String, Self)>),

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::placement::reach::address;
 
-/// Returns the command that creates a topic.
 #[must_use]
 pub(crate) fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>, config: &BTreeMap<String, String>) -> String {
     let mut words = vec![format!("{} --create --topic {}", tool("topics", sink), shell_word(name))];

@@ -42,7 +42,6 @@ pub(crate) struct FenceRecord {
     is_purged: bool,
 }
 
-/// Why a peer may not take a job.
 #[derive(Debug, PartialEq, Eq)]
 pub enum FenceRefusal {
     /// The job has had an owner, and the topic knows nothing of it.
@@ -55,7 +54,6 @@ pub enum FenceRefusal {
     Superseded {
         /// The newest epoch that the peer knew.
         seen: Epoch,
-        /// The epoch of the fence.
         found: Epoch,
     },
 }
@@ -112,13 +110,11 @@ impl FenceRecord {
         self.job == *job && !self.is_purged
     }
 
-    /// Whether the job was purged.
     #[must_use]
     pub(crate) fn is_purged(&self) -> bool {
         self.is_purged
     }
 
-    /// Returns the job that made it.
     #[must_use]
     pub(crate) fn job(&self) -> JobId {
         JobId {
@@ -127,13 +123,11 @@ impl FenceRecord {
         }
     }
 
-    /// Returns the newest epoch.
     #[must_use]
     pub(crate) fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Returns how many owners before this one ended right after they took the job.
     #[must_use]
     pub(crate) fn deaths(&self) -> u32 {
         self.deaths
@@ -167,7 +161,6 @@ impl FenceRecord {
         self.src_epoch
     }
 
-    /// Returns the fence after its owner gave the job up.
     #[must_use]
     pub(crate) fn released(&self) -> Self {
         Self {
@@ -197,7 +190,6 @@ impl FenceRecord {
         }
     }
 
-    /// Returns the fence after the job was purged.
     #[must_use]
     pub(crate) fn purged(&self) -> Self {
         Self {

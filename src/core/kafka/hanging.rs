@@ -6,11 +6,8 @@
 /// Records of an earlier producer of the job that no marker follows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HangingTransaction {
-    /// The topic.
     pub topic: String,
-    /// The partition.
     pub partition: u32,
-    /// The offset of the first record.
     pub start_offset: i64,
     /// The producer epoch of the last record.
     pub producer_epoch: i32,
@@ -21,7 +18,6 @@ pub struct HangingTransaction {
 pub struct LastTransaction {
     /// The producer epoch of its records, which no other transaction has.
     pub producer_epoch: i32,
-    /// Whether it was committed or aborted.
     pub is_committed: bool,
 }
 

@@ -178,13 +178,11 @@ pub(crate) fn gtids_of(split: &SplitTransactions) -> GtidSet {
     GtidSet::parse(&Vec::from_iter(split.keys().map(String::as_str)).join(",")).unwrap_or_default()
 }
 
-/// Returns the record of a fence.
 #[must_use]
 pub(crate) fn fence_record(fence: &FenceRecord) -> MetaRecord {
     record(FENCE, fence)
 }
 
-/// Returns the record of how far the copy of a table is.
 #[must_use]
 pub(crate) fn copy_record(row: &CopyRow) -> MetaRecord {
     record(&key_of("copy", &row.table), row)

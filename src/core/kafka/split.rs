@@ -40,7 +40,6 @@ impl ChangeCounts {
         count.seen > count.committed_before
     }
 
-    /// Returns how many changes were counted.
     #[must_use]
     pub(crate) fn seen(&self) -> u64 {
         self.0.values().map(|count| count.seen).sum()

@@ -14,7 +14,6 @@ const SPAN_MIN: Duration = Duration::from_secs(2);
 /// Closer points are one. Bounds the list to 50 points of the span and two around it.
 const STEP: Duration = Duration::from_millis(100);
 
-/// A count and its recent past.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentRate {
     points: VecDeque<(Duration, u64)>,
@@ -45,7 +44,6 @@ impl RecentRate {
         (span >= SPAN_MIN).then(|| (count - before) as f64 / span.as_secs_f64())
     }
 
-    /// Forgets everything.
     pub(crate) fn clear(&mut self) {
         self.points.clear();
     }

@@ -17,7 +17,6 @@ pub(crate) struct WaitClock {
     recent: RecentRate,
 }
 
-/// What a [`WaitClock`] shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitTime {
     /// All waits since the task started.
@@ -27,7 +26,6 @@ pub struct WaitTime {
 }
 
 impl WaitClock {
-    /// Notes whether the stage waits from now on.
     pub(crate) fn set(&mut self, now: Duration, is_waiting: bool) {
         self.ended = self.total(now);
         self.since = is_waiting.then_some(now);

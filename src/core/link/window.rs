@@ -19,7 +19,6 @@ pub(crate) struct GrantWindow {
 }
 
 impl GrantWindow {
-    /// A window of so many bytes.
     #[must_use]
     pub(crate) fn new(bytes: u64, now: Duration) -> Self {
         Self {

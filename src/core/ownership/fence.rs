@@ -20,20 +20,14 @@ impl LostFence {
     pub const FIX: &str = "No action needed: another peer owns the task.";
 }
 
-/// Who asks for the fence.
 #[derive(Clone, Debug)]
 pub struct AcquireRequest {
-    /// The job.
     pub job: JobId,
-    /// The asking peer's cluster.
     pub cluster_id: ClusterId,
-    /// The instance of the job.
     pub instance: JobInstanceId,
     /// The asking peer.
     pub owner: NodeId,
-    /// Its name, for people.
     pub owner_name: String,
-    /// Its generation.
     pub generation: Generation,
     /// The largest epoch it has seen in any claim.
     pub epoch_seen: Epoch,
@@ -44,17 +38,13 @@ pub struct AcquireRequest {
 /// The fence of a job as it stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FenceRow {
-    /// Cluster that made it.
     pub cluster_id: ClusterId,
     /// Instance of the job that made it.
     pub instance: JobInstanceId,
-    /// The newest epoch.
     pub epoch: Epoch,
     /// Its owner; `None` if it was released.
     pub owner: Option<NodeId>,
-    /// The owner's name.
     pub owner_name: String,
-    /// The owner's generation.
     pub generation: Generation,
     /// Number of the newest source task.
     pub src_epoch: SourceEpoch,
@@ -97,10 +87,8 @@ impl FenceRow {
 /// An owner that was ended from outside.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndedOwner {
-    /// The fence as it was.
     pub before: FenceRow,
     /// The epoch it has now, which belongs to nobody.
     pub epoch: Epoch,
-    /// The target server.
     pub target_uuid: String,
 }

@@ -13,7 +13,6 @@ pub struct FenceModel {
     seq: Seq,
 }
 
-/// What an owner gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acquired {
     /// Its epoch, larger than any issued before.
@@ -88,7 +87,6 @@ impl FenceModel {
         is_held
     }
 
-    /// Who holds it, if anybody.
     #[must_use]
     pub fn owner(&self) -> Option<&NodeId> {
         self.owner.as_ref()

@@ -64,7 +64,6 @@ pub struct Nomination {
 }
 
 impl Nomination {
-    /// Returns a state that knows nothing yet.
     #[must_use]
     pub fn new(me: NodeId) -> Self {
         Self {
@@ -90,7 +89,6 @@ impl Nomination {
         }
     }
 
-    /// Where this peer stands.
     #[must_use]
     pub fn phase(&self) -> NominationPhase {
         self.phase

@@ -11,7 +11,6 @@ use crate::core::job::record::Claim;
 use crate::core::ownership::first_sync::FirstSync;
 use crate::core::redactable::Redactable;
 
-/// What happened.
 #[expect(clippy::large_enum_variant, reason = "events are handled one by one, never stored")]
 #[derive(Clone, Debug, PartialEq)]
 pub enum NominationEvent {
@@ -28,7 +27,6 @@ pub enum NominationEvent {
         /// The other peers that are alive in the roster.
         live: Vec<NodeId>,
     },
-    /// The job's record changed.
     JobChanged {
         /// It has no live hold and is not purged.
         runs: bool,
@@ -37,7 +35,6 @@ pub enum NominationEvent {
     },
     /// How failures are answered from now on; fed before each end of a task. Changes nothing else.
     PolicySeen {
-        /// As the job has it now.
         policy: Policy,
         /// Moves of all peers that count by now.
         moves: u32,
@@ -68,7 +65,6 @@ pub enum NominationEvent {
     PeerHeartbeat(NodeId),
 }
 
-/// What to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NominationEffect {
     /// Start the sink flow; it acquires the fence with an epoch above this one.
@@ -76,7 +72,6 @@ pub enum NominationEffect {
         /// Highest epoch in any claim seen.
         above: Epoch,
     },
-    /// Cancel the sink flow.
     StopSink,
     /// Find out whether somebody owns the sink: ask the last owner directly (None: it is not known who that is) and look at
     /// the target for commits and heartbeats of another owner. Either comes back as `SignOfOwner`.
@@ -91,7 +86,6 @@ pub enum NominationEffect {
     MarkFailed(Redactable),
 }
 
-/// Where this peer stands with the sink.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NominationPhase {
     /// Not a candidate now.
@@ -99,23 +93,14 @@ pub enum NominationPhase {
     Idle,
     /// A candidate since then.
     Waiting {
-        /// When it became one.
         since: Duration,
         /// Its random part, drawn once.
         jitter: Duration,
     },
     /// The vanished or unknown owner is sought until then.
-    Pinging {
-        /// When to stop waiting for an answer.
-        until: Duration,
-    },
+    Pinging { until: Duration },
     /// The sink flow was started; None: it has no epoch yet.
-    Running {
-        /// When.
-        since: Duration,
-        /// Its epoch.
-        epoch: Option<Epoch>,
-    },
+    Running { since: Duration, epoch: Option<Epoch> },
     /// The sink flow was told to stop and has not ended.
     Stopping,
 }

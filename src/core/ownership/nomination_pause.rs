@@ -28,7 +28,6 @@ impl NominationPause {
         }
     }
 
-    /// Counts a heartbeat of that peer.
     pub(crate) fn count_heartbeat(&mut self, id: &NodeId) {
         if let Some(times) = self.wanted.get_mut(id) {
             *times = times.saturating_add(1);

@@ -22,7 +22,6 @@ pub(crate) const CANNOT_MIN: Duration = Duration::from_secs(4);
 /// Longest such time: how late a database that comes back after an hour may be found.
 pub(crate) const CANNOT_MAX: Duration = Duration::from_secs(30);
 
-/// What to do after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
     /// Try again here after this delay.
@@ -43,7 +42,6 @@ pub(crate) struct Retry {
     not_before: Duration,
 }
 
-/// Where a job stands after failures, for people.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryStatus {
     /// Failures that count on this peer; 0 after a move.

@@ -50,7 +50,6 @@ const GRADED: [&str; 15] = [
     "semver",
 ];
 
-/// A constraint that makes sense, ready to be asked.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
     text: String,

@@ -15,12 +15,10 @@ pub(crate) const EXPLANATIONS_MAX: usize = 5;
 /// Peers named in one of them; the rest is counted. A guess at what is read.
 const NAMED_MAX: usize = 6;
 
-/// One change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
     /// Wall time as text, for people.
     pub at: String,
-    /// What changed.
     pub text: String,
 }
 
@@ -48,7 +46,6 @@ impl Explanations {
         self.kept.push_front(Explanation { at: at(), text });
     }
 
-    /// The last ones, newest first.
     #[must_use]
     pub(crate) fn latest(&self) -> Vec<Explanation> {
         self.kept.iter().cloned().collect()

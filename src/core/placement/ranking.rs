@@ -22,26 +22,21 @@ const WEIGHT_MAX: u32 = 64;
 /// Most peers named where no peer may run a task; the rest is counted, and the table has them all. A guess at what is read.
 const NAMED_MAX: usize = 20;
 
-/// What a peer's verdict is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// May run the task.
     Eligible,
     /// May run it, but failed at it lately: last in the order.
     Avoided,
     /// Not here: dead or gone.
     Dead,
-    /// Draining.
     Draining,
     /// A datacenter or constraint excludes it.
     Excluded,
-    /// At its capacity.
     Full,
 }
 
 impl Outcome {
-    /// Returns the name that `status` prints.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -58,11 +53,8 @@ impl Outcome {
 /// One peer and the first rule it failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerVerdict {
-    /// Peer.
     pub peer: NodeId,
-    /// Its name, for people.
     pub name: String,
-    /// What came out.
     pub verdict: Outcome,
     /// The first rule that failed; empty when eligible.
     pub rule: String,
@@ -127,7 +119,6 @@ pub(crate) struct Circumstances<'a> {
     pub other: Option<&'a Member>,
 }
 
-/// Ranks the roster for a task.
 #[must_use]
 pub(crate) fn rank(spec: &JobSpec, task: Task, roster: &[Member]) -> Ranking {
     rank_with(spec, task, roster, Circumstances::default())

@@ -246,7 +246,6 @@ fn distinct(operator: &str, attribute: &str) -> Constraint {
     }
 }
 
-/// A job that may run anywhere but under this rule.
 fn apart(rule: Constraint) -> JobSpec {
     let mut spec = spec("orders");
     spec.source.constraints.clear();

@@ -23,7 +23,6 @@ pub(crate) const TRY_MAX: Duration = Duration::from_secs(5);
 pub(crate) const DATABASES_MAX: usize = 30;
 /// Longest address that is tried: a host name of 253 bytes and a port.
 const ADDRESS_BYTES_MAX: usize = 260;
-/// Tries at once.
 pub(crate) const TRIES_MAX: usize = 4;
 
 // Each address with its quotes and comma fits, and one that is reached is tried again before it is forgotten, however many
@@ -34,14 +33,12 @@ const _: () = assert!(AGAIN.as_secs() + (DATABASES_MAX / TRIES_MAX + 2) as u64 *
 /// Everything that is needed to log in to a source or a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ServerLogin {
-    /// To a MySQL server.
     Mysql(DatabaseSpec),
     /// To a Kafka cluster, which goes by the address of its first broker.
     Kafka(Box<KafkaSink>),
 }
 
 impl ServerLogin {
-    /// The login to a job's target.
     #[must_use]
     pub(crate) fn of_sink(sink: &SinkSpec) -> Self {
         match sink {
@@ -129,7 +126,6 @@ struct Entry {
     is_busy: bool,
 }
 
-/// What is known of all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReachTable {
     entries: BTreeMap<String, Entry>,

@@ -7,23 +7,18 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Member, find, name_of};
 use crate::core::placement::ranking::{Circumstances, Outcome, Ranking, rank_with};
 
-/// How many peers have each verdict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VerdictTotals {
     /// May run the task, those avoided for now included.
     pub eligible: u64,
     /// A datacenter or constraint keeps them out.
     pub excluded: u64,
-    /// Dead or gone.
     pub dead: u64,
-    /// Draining.
     pub draining: u64,
-    /// At their capacity.
     pub full: u64,
 }
 
 impl VerdictTotals {
-    /// Counts a ranking.
     #[must_use]
     pub fn of(ranking: &Ranking) -> Self {
         let mut totals = Self::default();

@@ -27,35 +27,23 @@ impl Row {
     }
 }
 
-/// One row changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A row appeared.
     Insert {
-        /// Its table.
         table: SchemaId,
-        /// The new row.
         after: Row,
     },
-    /// A row changed.
     Update {
-        /// Its table.
         table: SchemaId,
-        /// The row as it was.
         before: Row,
-        /// The row as it is.
         after: Row,
     },
-    /// A row went.
     Delete {
-        /// Its table.
         table: SchemaId,
-        /// The row as it was.
         before: Row,
     },
     /// A row changed or went, and its images lack columns. `before` has the key, or every column of a table without a key.
     Partial {
-        /// Its table.
         table: SchemaId,
         /// What is known of the row as it was.
         before: PartialRow,
@@ -68,7 +56,6 @@ pub enum Change {
 }
 
 impl Change {
-    /// Its table.
     #[must_use]
     pub fn table(&self) -> SchemaId {
         match self {
@@ -104,7 +91,6 @@ impl Change {
         }
     }
 
-    /// Bytes the change occupies in memory.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         let (first, second) = self.first_and_second();

@@ -28,7 +28,6 @@ pub fn is_set(bits: &[u8], column: usize) -> bool {
     bits.get(column / 8).is_some_and(|byte| byte & (1 << (column % 8)) != 0)
 }
 
-/// The bitmap of these columns.
 #[must_use]
 pub fn bitmap(columns: usize, is_in: impl Fn(usize) -> bool) -> Bytes {
     let mut bits = vec![0; columns.div_ceil(8)];
@@ -39,7 +38,6 @@ pub fn bitmap(columns: usize, is_in: impl Fn(usize) -> bool) -> Bytes {
 }
 
 impl PartialRow {
-    /// The column is known.
     #[must_use]
     pub fn has(&self, column: usize) -> bool {
         is_set(&self.present, column)

@@ -292,7 +292,6 @@ pub(crate) fn date_time(bytes: &[u8]) -> Result<DateTimeValue, ValueError> {
     Ok(packed_date_time(packed >> 24, micros(packed)))
 }
 
-/// An opaque TIME.
 pub(crate) fn time(bytes: &[u8]) -> Result<TimeValue, ValueError> {
     let packed = i64::from_le_bytes(fixed(bytes)?);
     let size = packed.unsigned_abs();

@@ -13,14 +13,11 @@ use crate::core::table::schema::{ColumnKind, Storage, TableSchema};
 /// cannot be trusted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RowError {
-    /// The row ends inside a column.
     #[error("row ends in column {column}: expected {expected} bytes, found {found}")]
     Short {
         /// Ordinal from 0; the number of columns when the null bitmap itself is cut.
         column: usize,
-        /// Bytes it needs.
         expected: usize,
-        /// Bytes that are left.
         found: usize,
     },
     /// Bytes follow the last column.
@@ -31,12 +28,10 @@ pub enum RowError {
         /// Bytes given.
         found: usize,
     },
-    /// The number of values is not the number of columns.
     #[error("row values: expected {expected}, found {found}")]
     Count {
         /// Columns of the table.
         expected: usize,
-        /// Values given.
         found: usize,
     },
     /// A value to be put in has a length its column cannot have.
@@ -48,7 +43,6 @@ pub enum RowError {
         column: usize,
         /// The only or the longest possible length.
         expected: usize,
-        /// The length given.
         found: usize,
     },
     /// A key column is NULL or the key names a column that is not there.
@@ -68,7 +62,6 @@ pub struct RowLayout {
 }
 
 impl RowLayout {
-    /// The layout of a table's rows.
     #[must_use]
     pub fn new(table: &TableSchema) -> Self {
         let columns: Vec<_> = table.columns.iter().map(|column| column.kind.storage()).collect();
@@ -85,7 +78,6 @@ impl RowLayout {
         }
     }
 
-    /// Number of columns.
     #[must_use]
     pub fn columns(&self) -> usize {
         self.columns.len()
@@ -127,7 +119,6 @@ impl RowLayout {
         }
     }
 
-    /// The column holds JSON.
     #[must_use]
     pub fn is_json(&self, column: usize) -> bool {
         self.json.get(column).copied().unwrap_or(false)

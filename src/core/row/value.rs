@@ -12,26 +12,16 @@ use crate::core::table::schema::{ColumnKind, Storage};
 /// The bytes are no value of this kind. The row cannot be trusted; nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValueError {
-    /// A value of fixed length has another one.
     #[error("value: expected {expected} bytes, found {found}")]
-    Length {
-        /// Bytes it must have.
-        expected: usize,
-        /// Bytes it has.
-        found: usize,
-    },
+    Length { expected: usize, found: usize },
     /// The length fits, the content cannot be.
     #[error("value: expected {expected}, found other bytes")]
-    Content {
-        /// What should be there.
-        expected: &'static str,
-    },
+    Content { expected: &'static str },
 }
 
 /// A time of day or a duration: the sign, then its parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TimeValue {
-    /// Below zero.
     pub is_negative: bool,
     /// 0–838.
     pub hours: u16,
@@ -62,18 +52,13 @@ pub struct DateTimeValue {
     pub micros: u32,
 }
 
-/// A decoded value.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value<'a> {
-    /// Signed integer.
     Int(i64),
-    /// Unsigned integer.
     UInt(u64),
     /// Exact decimal text with all digits of its scale, `-1.50`.
     Decimal(String),
-    /// FLOAT.
     Float(f32),
-    /// DOUBLE.
     Double(f64),
     /// BIT, as a number.
     Bit(u64),
@@ -81,7 +66,6 @@ pub enum Value<'a> {
     Year(u16),
     /// DATE; the time is zero.
     Date(DateTimeValue),
-    /// TIME.
     Time(TimeValue),
     /// DATETIME, without a zone.
     DateTime(DateTimeValue),
@@ -105,7 +89,6 @@ pub enum Value<'a> {
 }
 
 impl<'a> Value<'a> {
-    /// The value that `raw` holds for a column of this kind.
     pub fn decode(kind: &ColumnKind, raw: &'a [u8]) -> Result<Self, ValueError> {
         if let Storage::Fixed(length) = kind.storage()
             && raw.len() != usize::from(length)

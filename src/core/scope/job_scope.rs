@@ -14,10 +14,8 @@ use crate::core::table::schema::TableName;
 /// The tables a job asks for, what becomes of each, and how often each was to be copied again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobScope {
-    /// By name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     tables: Vec<TableName>,
-    /// By rule.
     #[serde(default, skip_serializing_if = "Selection::is_empty")]
     selection: Selection,
     /// The last order to copy a table again, by `schema.table`: the version of the job that gave it.
@@ -29,7 +27,6 @@ pub struct JobScope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ScopeEffect {
-    /// It streams on.
     Stays,
     /// It was not replicated before: it is copied.
     Comes,
@@ -40,7 +37,6 @@ pub enum ScopeEffect {
 }
 
 impl JobScope {
-    /// The scope of a job with these tables, rules and orders.
     #[must_use]
     pub fn new(tables: Vec<TableName>, selection: Selection, resyncs: BTreeMap<String, u64>) -> Self {
         Self {

@@ -7,7 +7,6 @@ use regex::{Captures, Regex};
 use crate::core::scope::selection::{NamePattern, Renaming, TablePattern};
 use crate::core::table::schema::TableName;
 
-/// A pattern that is no regular expression, and why not.
 pub(crate) struct BadPattern {
     pub pattern: String,
     pub reason: String,

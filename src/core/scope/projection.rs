@@ -14,15 +14,11 @@ use crate::core::table::schema::TableSchema;
 /// A change that has no form for the target. Nothing of its transaction may be emitted: an operator must act.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProjectionError {
-    /// A row does not fit its table.
     #[error(transparent)]
     Row(#[from] RowError),
     /// The filter cannot judge the row.
     #[error("a row image without column `{column}`, which the filter needs")]
-    Lacks {
-        /// The column.
-        column: String,
-    },
+    Lacks { column: String },
     /// The target would have to do by itself what the engine of the source did, and has another table.
     #[error(
         "a change by which foreign keys changed other rows, which the source does not log, of a table that is not carried as it is"

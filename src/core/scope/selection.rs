@@ -35,7 +35,6 @@ pub struct Selection {
     /// Tables that no rule may take.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excludes: Vec<TablePattern>,
-    /// Kinds of change that are not carried.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skip: Vec<RowKind>,
 }
@@ -69,7 +68,6 @@ impl Selection {
 /// One `[[tables]]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableRule {
-    /// Which tables.
     #[serde(flatten)]
     pub which: TablePattern,
     /// Rows that are replicated, as SQL; None: all.
@@ -86,10 +84,8 @@ pub struct TableRule {
     pub merge: bool,
 }
 
-/// A choice of tables by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TablePattern {
-    /// Of the schema.
     pub schema: NamePattern,
     /// Of the table; None: all tables of the schema.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -100,7 +96,6 @@ pub struct TablePattern {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum NamePattern {
-    /// Exactly this name.
     Exact(String),
     /// Names that the expression fits from end to end.
     Regex(NameRegex),
@@ -168,9 +163,7 @@ impl Renaming {
 /// A table of the source that is replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chosen {
-    /// Its name there.
     pub name: TableName,
-    /// Its name on the target.
     pub to: TableName,
     /// The rule that took it; None: none was needed.
     pub rule: Option<TableRule>,
@@ -178,7 +171,6 @@ pub struct Chosen {
     pub apart: Vec<String>,
 }
 
-/// The refusal of a job with so many patterns.
 #[must_use]
 pub fn too_many_patterns(count: usize) -> Fault {
     Fault::new(

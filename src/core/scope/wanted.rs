@@ -10,9 +10,7 @@ use crate::core::table::schema::TableName;
 /// The tables a job asks for, there or not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// By name.
     pub exact: Vec<TableName>,
-    /// By rule.
     pub selection: Selection,
 }
 
@@ -41,7 +39,6 @@ pub struct Way {
 }
 
 impl Chosen {
-    /// What happens to its rows.
     #[must_use]
     pub fn way(&self) -> Way {
         self.rule.as_ref().map_or_else(Way::default, |rule| Way {

@@ -68,7 +68,6 @@ impl Escapes {
 /// A piece of a statement; comments and blanks are gone. Texts are as they were written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SqlToken {
-    /// Bare word.
     Word(String),
     /// Between backquotes.
     Quoted(String),
@@ -76,7 +75,6 @@ pub enum SqlToken {
     DoubleQuoted(String),
     /// Between `'`.
     Text,
-    /// Any other character.
     Other(char),
 }
 

@@ -7,7 +7,6 @@ use std::cmp::Reverse;
 
 use crate::core::stream::gtid_set::GtidSet;
 
-/// What one server answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ServerState {
     /// `host:port`.

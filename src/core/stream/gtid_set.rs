@@ -17,7 +17,6 @@ const NUMBER_MAX: u64 = (1 << 63) - 2;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("gtid text: expected {expected}, found `{found}`")]
 pub struct GtidError {
-    /// What belongs there.
     pub expected: &'static str,
     /// What stands there, at most 80 characters of it.
     pub found: String,
@@ -41,10 +40,8 @@ pub struct SourceId {
     pub tag: String,
 }
 
-/// One transaction's global id.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Gtid {
-    /// Who numbered it.
     pub source: SourceId,
     /// From 1.
     pub number: u64,
@@ -147,7 +144,6 @@ impl GtidSet {
         intervals.splice(from..to, [merged]);
     }
 
-    /// The transaction is in the set.
     #[must_use]
     pub fn contains(&self, gtid: &Gtid) -> bool {
         self.intervals.get(&gtid.source).is_some_and(|intervals| {
@@ -156,7 +152,6 @@ impl GtidSet {
         })
     }
 
-    /// Adds all transactions of the other set.
     pub fn union(&mut self, other: &Self) {
         for (source, intervals) in &other.intervals {
             for &(first, last) in intervals {
@@ -165,7 +160,6 @@ impl GtidSet {
         }
     }
 
-    /// What is in this set and not in the other.
     #[must_use]
     pub fn subtract(&self, other: &Self) -> Self {
         let mut rest = BTreeMap::new();
@@ -179,19 +173,16 @@ impl GtidSet {
         Self { intervals: rest }
     }
 
-    /// Everything in this set is in the other too.
     #[must_use]
     pub fn is_subset_of(&self, other: &Self) -> bool {
         self.subtract(other).is_empty()
     }
 
-    /// Nothing is in the set.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.intervals.is_empty()
     }
 
-    /// Number of transactions.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.intervals

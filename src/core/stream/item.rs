@@ -17,9 +17,7 @@ use crate::core::table::schema::{SchemaId, TableSchema};
 /// A transaction, or one part of a large one. Parts of one transaction follow each other with nothing between.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnPart {
-    /// The transaction's GTID.
     pub gtid: Gtid,
-    /// This is its first part.
     pub is_first: bool,
     /// This is its last part: it commits here.
     pub is_last: bool,
@@ -46,7 +44,6 @@ pub struct TxnPart {
 /// A key range of a table, read at one point of the sequence, with everything the stream changed in it folded in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// The table.
     pub table: SchemaId,
     /// Rows have keys greater than this. `None` if the chunk begins with the first row.
     pub low: Option<Key>,
@@ -58,23 +55,19 @@ pub struct Chunk {
     pub is_last: bool,
 }
 
-/// A table that will be copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyPlan {
-    /// The table.
     pub table: SchemaId,
     /// The source server's estimate of its rows, to show progress. `None` if it has none.
     pub rows_estimate: Option<u64>,
 }
 
-/// One element of the sequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Item {
     /// First of all when there is no progress yet: where the copy (or "now") begins, and what is to be copied.
     Start {
         /// `G0` of docs/algorithms/copy.md.
         executed: Position,
-        /// The source server.
         source_uuid: String,
         /// Tables that will be copied, in order; empty for `start = "now"`.
         copy: Vec<CopyPlan>,
@@ -83,16 +76,12 @@ pub enum Item {
     Table {
         /// Its number from now on.
         id: SchemaId,
-        /// The definition.
         table: TableSchema,
     },
-    /// A transaction or a part of one.
     Txn(TxnPart),
-    /// A piece of the copy.
     Chunk(Chunk),
     /// The copy of this table starts anew: the sink empties it and its `copy` row (docs/algorithms/copy.md steps 11, 13).
     Reset {
-        /// The table.
         table: SchemaId,
     },
     /// A schema change. It is the last item of a stream: the next begins with the new schemas.

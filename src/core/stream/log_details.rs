@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The session that wrote a transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogAuthor {
     /// `server_id` of the server that executed it first.
@@ -16,7 +15,6 @@ pub struct LogAuthor {
     pub thread: u32,
 }
 
-/// Where a row stands in the binlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RowPlace {
     /// Offset of its rows event in the file. For a compressed or XA transaction it is an offset of the event that commits it.
@@ -28,17 +26,14 @@ pub struct RowPlace {
 }
 
 impl RowPlace {
-    /// Returns the length of the statement.
     #[must_use]
     pub fn query_bytes(&self) -> usize {
         self.query.as_deref().map_or(0, str::len)
     }
 }
 
-/// The details of one part of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogDetails {
-    /// Who wrote the transaction.
     pub author: LogAuthor,
     /// The number in its XID event; `None` if it has none, or if that was not read yet.
     pub xid: Option<u64>,

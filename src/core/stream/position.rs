@@ -13,7 +13,6 @@ use crate::core::stream::gtid_set::{Gtid, GtidSet};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Position {
-    /// Of a MySQL server.
     MySql(GtidSet),
 }
 
@@ -38,7 +37,6 @@ impl Position {
         set.add(gtid)
     }
 
-    /// Adds all of these transactions.
     pub fn union(&mut self, transactions: &GtidSet) {
         let Self::MySql(set) = self;
         set.union(transactions);

@@ -75,11 +75,9 @@ impl Progress {
 /// How far the copy of one table is, as `peer_meta.copy` has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyRow {
-    /// The table.
     pub table: TableName,
     /// Last key that was copied. `None` if nothing is copied yet.
     pub cursor: Option<Key>,
-    /// Rows copied so far.
     pub rows: u64,
     /// The source's estimate of its rows when the copy began, to show progress. `None` if it is unknown.
     pub rows_estimate: Option<u64>,
@@ -98,7 +96,6 @@ pub struct CopyRow {
 }
 
 impl CopyRow {
-    /// A table of which nothing is copied yet.
     #[must_use]
     pub fn begun(table: TableName, rows_estimate: Option<u64>) -> Self {
         Self {
@@ -118,7 +115,6 @@ impl CopyRow {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OldRows {
-    /// There are none.
     #[default]
     None,
     /// Each chunk takes the place of those in its range, in one transaction: the table is never empty.
@@ -134,7 +130,6 @@ pub enum OldRows {
 }
 
 impl OldRows {
-    /// There are none.
     #[must_use]
     pub fn is_none(&self) -> bool {
         *self == Self::None

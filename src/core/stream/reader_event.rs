@@ -13,9 +13,7 @@ use crate::core::table::schema::SchemaId;
 /// One piece of the stream of a source, in its order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReaderEvent {
-    /// A transaction begins.
     Begin {
-        /// Its id.
         gtid: Gtid,
         /// The largest `sequence_number` it depends on, within its binlog file.
         last_committed: i64,
@@ -43,7 +41,6 @@ pub enum ReaderEvent {
     },
     /// The next changes of the open transaction, an XA transaction: they wait for its end, which `Release` begins.
     Held {
-        /// The transaction.
         gtid: Gtid,
         /// As those of `Changes`.
         changes: Vec<Change>,
@@ -77,8 +74,5 @@ pub enum ReaderEvent {
     /// The open transaction is this schema change; there is no `Commit`. What follows cannot be read with the schemas of before.
     Ddl(Box<Ddl>),
     /// Everything up to here was delivered. It comes between transactions only, from heartbeats and rotations.
-    Position {
-        /// Where.
-        position: BinlogPosition,
-    },
+    Position { position: BinlogPosition },
 }

@@ -10,7 +10,6 @@ pub(crate) const WARNING_MS: (u64, u64) = (3 * 3_600_000, 24 * 3_600_000);
 /// What a server says of its binlog.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BinlogExtent {
-    /// Who it is.
     pub server_uuid: String,
     /// `gtid_executed`.
     pub executed: GtidSet,

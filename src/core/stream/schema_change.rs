@@ -20,10 +20,8 @@ use crate::core::table::schema::{TableName, TableSchema};
 /// Collation of a session that says nothing: utf8mb4_0900_ai_ci. Servers write the real one with every statement of this kind.
 const CLIENT_COLLATION: u16 = 255;
 
-/// One statement that defines tables.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ddl {
-    /// Its transaction.
     pub gtid: Gtid,
     /// Original commit time on the source, microseconds since the epoch.
     pub commit_us: u64,
@@ -32,7 +30,6 @@ pub struct Ddl {
     /// Its text in the client's character set. Not in the JSON: it may not be UTF-8.
     #[serde(skip)]
     pub statement: Vec<u8>,
-    /// The session it ran in.
     pub session: DdlSession,
     /// What `on_ddl` calls it.
     pub kind: DdlKind,
@@ -60,29 +57,20 @@ pub struct Ddl {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DdlKind {
-    /// CREATE TABLE.
     CreateTable,
-    /// ALTER TABLE.
     #[default]
     AlterTable,
-    /// ALTER TABLE that drops a column.
     DropColumn,
-    /// DROP TABLE.
     DropTable,
     /// RENAME TABLE, and ALTER TABLE … RENAME.
     RenameTable,
-    /// TRUNCATE.
     Truncate,
-    /// CREATE INDEX.
     CreateIndex,
-    /// DROP INDEX.
     DropIndex,
-    /// DROP DATABASE.
     DropDatabase,
 }
 
 impl DdlKind {
-    /// All of them with their words.
     pub const ALL: [(&'static str, Self); 9] = [
         ("create-table", Self::CreateTable),
         ("alter-table", Self::AlterTable),
@@ -95,13 +83,11 @@ impl DdlKind {
         ("drop-database", Self::DropDatabase),
     ];
 
-    /// The kind of this name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind)
     }
 
-    /// Its name.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         Self::ALL
@@ -226,7 +212,6 @@ pub struct DdlSession {
 }
 
 impl DdlSession {
-    /// How it read its statements.
     #[must_use]
     pub fn reading(&self) -> Reading {
         Reading {
@@ -243,10 +228,8 @@ impl DdlSession {
 pub enum DdlStep {
     /// Run the statement's text; it gives this table another definition.
     Execute {
-        /// The table.
         table: TableName,
     },
-    /// Rename.
     Rename {
         /// From, to; one after the other in one statement.
         pairs: Vec<(TableName, TableName)>,
@@ -255,17 +238,13 @@ pub enum DdlStep {
     },
     /// The table goes, and leaves the job until it is made again.
     Drop {
-        /// The table.
         table: TableName,
     },
-    /// Its rows go.
     Truncate {
-        /// The table.
         table: TableName,
     },
     /// Whatever is there under this name goes; the table is made as the source has it by now and copied.
     Replace {
-        /// The table.
         table: TableName,
         /// How the source has it; None: not at all any more.
         by: Option<Box<Replacement>>,
@@ -275,11 +254,9 @@ pub enum DdlStep {
 /// A table as the source had it some time after the statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replacement {
-    /// Its definition.
     pub table: TableSchema,
     /// Everything the source had executed then: of these transactions nothing that concerns the table is to be applied any more.
     pub since: GtidSet,
-    /// The source's estimate of its rows.
     pub rows_estimate: Option<u64>,
 }
 

@@ -62,7 +62,6 @@ impl ConcernedTables {
     }
 }
 
-/// The change as it travels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScopeChange {
     /// What the job replicates from now on.

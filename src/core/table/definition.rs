@@ -203,13 +203,11 @@ fn converts_time(text: &str) -> bool {
 pub(crate) struct SpeakingOf<'a> {
     /// Of the constraint or the column.
     pub name: String,
-    /// It is a check.
     pub is_check: bool,
     line: &'a str,
 }
 
 impl SpeakingOf<'_> {
-    /// It is a check that refuses rows.
     #[must_use]
     pub(crate) fn is_enforced_check(&self) -> bool {
         self.is_check && !self.line.ends_with("NOT ENFORCED */")
@@ -236,7 +234,6 @@ fn is_check(line: &str) -> bool {
     name.is_some_and(|rest| identifier_bytes(rest).is_some_and(|bytes| rest[bytes..].starts_with(" CHECK ")))
 }
 
-/// The definition without its foreign keys.
 #[must_use]
 pub(crate) fn without_foreign_keys(create_sql: &str) -> String {
     let Some((lines, options)) = split_definition(create_sql) else {
@@ -337,7 +334,6 @@ pub(crate) fn cascading_keys(create_sql: &str) -> Vec<(&str, &str)> {
     foreign_keys(create_sql).into_iter().filter(is_cascading).collect()
 }
 
-/// Name and definition of each foreign key.
 #[must_use]
 pub(crate) fn foreign_keys(create_sql: &str) -> Vec<(&str, &str)> {
     let lines = split_definition(create_sql).map(|(lines, _)| lines).unwrap_or_default();
@@ -495,13 +491,11 @@ fn unescape(character: char) -> char {
     }
 }
 
-/// The name between backquotes.
 pub(crate) fn unquoted(token: &str) -> String {
     let inner = token.strip_prefix('`').and_then(|rest| rest.strip_suffix('`'));
     inner.unwrap_or(token).replace("``", "`")
 }
 
-/// The name in backquotes.
 pub(crate) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
@@ -509,7 +503,6 @@ pub(crate) fn quoted(name: &str) -> String {
 /// A plain index: it only makes reading faster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PlainIndex {
-    /// Its name.
     pub name: String,
     /// What stands behind `ADD` to make it.
     pub definition: String,

@@ -6,12 +6,10 @@
 
 use crate::core::table::definition::{Columns, identifier_bytes, renamed, split_definition, text_bytes, unquoted};
 
-/// A column of the new definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ColumnOutcome {
     /// Its name in the old one; None: it comes.
     pub before: Option<String>,
-    /// Its name in the new one.
     pub name: String,
 }
 

@@ -11,10 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::core::table::definition::{self, Columns};
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 
-/// The way of one table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableMap {
-    /// Its name on the target.
     pub to: TableName,
     /// Its columns on the target, in order; empty: all, as they are.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -22,7 +20,6 @@ pub struct TableMap {
     /// Rows that are replicated, as SQL; None: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub filter: Option<String>,
-    /// Kinds of change that are not carried.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skip: Vec<RowKind>,
     /// Others write into the table on the target too.
@@ -40,15 +37,11 @@ pub struct TableMap {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RowKind {
-    /// A row appears.
     Insert,
-    /// A row changes.
     Update,
-    /// A row goes.
     Delete,
 }
 
-/// One column of the target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MappedColumn {
     /// Its ordinal on the source, from 0.

@@ -10,7 +10,6 @@ use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 /// since it may be a unique key that a later DROP INDEX removes.
 const LOGGED_KEY: &str = "primary";
 
-/// Returns the same table under another name.
 #[must_use]
 pub(crate) fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
     TableSchema {

@@ -14,14 +14,11 @@ use crate::core::table::mapping::TableMap;
 /// `schema.table`, as the server spells it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TableName {
-    /// The database.
     pub schema: String,
-    /// The table.
     pub table: String,
 }
 
 impl TableName {
-    /// The table of this name in this schema.
     #[must_use]
     pub fn new(schema: impl Into<String>, table: impl Into<String>) -> Self {
         Self {
@@ -92,14 +89,12 @@ impl TableSchema {
     }
 }
 
-/// One column.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Column {
     /// Its name, without quotes.
     pub name: String,
     /// Logical type.
     pub kind: ColumnKind,
-    /// NULL is allowed.
     pub is_nullable: bool,
     /// Virtual or stored generated: present in row images, never written.
     pub is_generated: bool,
@@ -155,35 +150,26 @@ pub enum ColumnKind {
     Int {
         /// 1, 2, 3, 4 or 8.
         bytes: u8,
-        /// UNSIGNED.
         unsigned: bool,
     },
-    /// DECIMAL(precision, scale).
     Decimal {
         /// Digits in all.
         precision: u8,
         /// Digits after the point.
         scale: u8,
     },
-    /// FLOAT.
     Float,
-    /// DOUBLE.
     Double,
-    /// BIT(bits).
     Bit {
         /// 1–64.
         bits: u8,
     },
-    /// YEAR.
     Year,
-    /// DATE.
     Date,
-    /// TIME(fsp).
     Time {
         /// Fraction digits 0–6.
         fsp: u8,
     },
-    /// DATETIME(fsp).
     DateTime {
         /// Fraction digits 0–6.
         fsp: u8,
@@ -195,32 +181,24 @@ pub enum ColumnKind {
     },
     /// CHAR(n): n × bytes per character.
     Char {
-        /// Longest value in bytes.
         bytes_max: u32,
     },
-    /// VARCHAR(n).
     VarChar {
-        /// Longest value in bytes.
         bytes_max: u32,
     },
     /// BINARY(n): trailing zero bytes are cut in the image.
     Binary {
-        /// n.
         bytes: u32,
     },
-    /// VARBINARY(n).
     VarBinary {
-        /// n.
         bytes_max: u32,
     },
     /// TINYBLOB (1), BLOB (2), MEDIUMBLOB (3), LONGBLOB (4).
     Blob {
-        /// Bytes of the length prefix.
         length_bytes: u8,
     },
     /// TINYTEXT (1) … LONGTEXT (4).
     Text {
-        /// Bytes of the length prefix.
         length_bytes: u8,
     },
     /// JSON: canonical bytes are JSONB.
@@ -229,12 +207,10 @@ pub enum ColumnKind {
     Geometry,
     /// VECTOR: raw f32.
     Vector,
-    /// ENUM.
     Enum {
         /// Labels in order; index 1 is the first.
         members: Vec<String>,
     },
-    /// SET.
     Set {
         /// Labels in order; bit 0 is the first.
         members: Vec<String>,
@@ -293,7 +269,6 @@ impl fmt::Display for ColumnKind {
 }
 
 impl ColumnKind {
-    /// How values of this kind lie in a row image.
     #[must_use]
     pub fn storage(&self) -> Storage {
         match self {

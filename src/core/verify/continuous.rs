@@ -53,7 +53,6 @@ pub struct ChangedRows {
     pub seen: u64,
     /// Those of them that were compared again: fewer when more change than the rate allows.
     pub compared: u64,
-    /// Rows that differ.
     pub differences: u64,
     /// When some were compared last, RFC 3339 UTC. `None` if none were.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,21 +62,17 @@ pub struct ChangedRows {
     pub last_difference: Option<Redactable>,
 }
 
-/// A comparison of all rows that runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PassProgress {
     /// When it began, RFC 3339 UTC.
     pub started_at: String,
-    /// Rows that were compared.
     pub rows: u64,
     /// Rows that there are, as the target estimates them.
     pub rows_estimate: u64,
-    /// Rows that differ so far.
     pub differences: u64,
 }
 
-/// A comparison of all rows that came to its end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PassResult {
@@ -85,11 +80,8 @@ pub struct PassResult {
     pub ended_at: String,
     /// The same in milliseconds since 1970.
     pub ended_ms: u64,
-    /// How long ago that was, in seconds.
     pub age_s: u64,
-    /// Rows that were compared.
     pub rows: u64,
-    /// Rows that differ.
     pub differences: u64,
     /// Tables whose comparison failed: nobody knows whether they are equal.
     #[serde(skip_serializing_if = "is_zero")]
@@ -105,7 +97,6 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl PassResult {
-    /// The result of a comparison that came to its end at this time.
     #[must_use]
     pub fn of(pass: &VerifyReport, ended_at: String, ended_ms: u64) -> Self {
         let mut failed = pass

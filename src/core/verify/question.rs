@@ -12,7 +12,6 @@ pub(crate) const KEYS_MAX: usize = 500;
 /// Rows whose digests are listed in one answer. A range with more of them must be divided.
 pub(crate) const ROWS_MAX: usize = 2000;
 
-/// A question about rows of one table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RowsQuestion {
@@ -22,7 +21,6 @@ pub enum RowsQuestion {
         low: Option<Key>,
         /// The last range ends with this key. `None` if it ends with the last row.
         high: Option<Key>,
-        /// Rows in a range.
         rows: u64,
         /// The most ranges in the answer.
         ranges: u32,
@@ -46,7 +44,6 @@ pub enum RowsQuestion {
     Alike(String),
 }
 
-/// The answer of one side.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowsAnswer {
     /// To `Ranges`. The last one reaches `high`, or the most ranges are there.
@@ -62,7 +59,6 @@ pub struct RowsAnswer {
     pub executed: GtidSet,
 }
 
-/// Digest of a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeDigest {
     /// The last key of the range. `None` if it ends with the last row.
@@ -74,7 +70,6 @@ pub struct RangeDigest {
 /// Digest of some rows, whatever their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowsDigest {
-    /// How many there are.
     pub rows: u64,
     /// The SHA-256 of all rows, combined by XOR, as hex; empty if there are no rows.
     pub digest: String,

@@ -19,7 +19,6 @@ const NAMED_CHARS_MAX: usize = 500 << 10;
 /// those with them.
 pub(crate) const REPAIR_SESSION: &str = "SET time_zone = '+00:00', foreign_key_checks = 0";
 
-/// What to verify, and how.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct VerifyOrder {
@@ -29,7 +28,6 @@ pub struct VerifyOrder {
     pub one_of: u64,
     /// The most rows per second on each side; 0 for no limit.
     pub rows_per_s: u64,
-    /// What is done with rows that differ.
     pub repair: Repair,
     /// Rows that differ to name of each table. `None` for [`NAMED`].
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -42,11 +40,9 @@ pub struct VerifyOrder {
     pub stop: bool,
 }
 
-/// What is done with rows that differ.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Repair {
-    /// They are named.
     #[default]
     No,
     /// The statements that would make them right are named too.
@@ -59,15 +55,12 @@ pub enum Repair {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VerifyReport {
-    /// What was asked for.
     pub order: VerifyOrder,
-    /// The peer that runs it.
     pub peer: String,
     /// When it began, RFC 3339 UTC.
     pub started_at: String,
     /// When it ended, or the last table was written down. `None` if it has just begun.
     pub seen_at: Option<String>,
-    /// It came to its end.
     pub is_done: bool,
     /// Why it ended early. `None` if it did not.
     pub reason: Option<Redactable>,
@@ -85,25 +78,20 @@ fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
-/// What is known of one table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TableResult {
-    /// Its name on the source.
     pub source: String,
-    /// Its name on the target.
     pub target: String,
     /// Rows of the source that were read.
     pub rows: u64,
     /// Rows that differ, or did before they were repaired.
     pub differences: u64,
-    /// Those of them that were made right.
     pub repaired: u64,
     /// Rows that changed so often that they could not be compared.
     pub unsettled: u64,
     /// The first rows that differ.
     pub named: Vec<NamedDifference>,
-    /// It is compared to its end.
     pub is_done: bool,
     /// Why its rows need not be equal, so that they are not compared. `None` if they must be.
     pub left_out: Option<String>,
@@ -114,14 +102,11 @@ pub struct TableResult {
     pub cursor: Option<Key>,
 }
 
-/// One row that differs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedDifference {
     /// Its key as people write it; empty for a table without a key.
     pub key: String,
-    /// What is different.
     pub kind: DifferenceKind,
-    /// How many rows that are.
     pub rows: u64,
     /// What makes it right, as SQL for the target, cut if it is long. `None` if that was not asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -136,9 +121,7 @@ pub struct NamedDifference {
 pub struct ColumnDifference {
     /// Its name on the target.
     pub column: String,
-    /// Its value on the source.
     pub source: Value,
-    /// Its value on the target.
     pub target: Value,
 }
 

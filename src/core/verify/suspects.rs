@@ -17,7 +17,6 @@ const PROOFS: u32 = 5;
 /// What identifies a row: its key, or for a table without one the digest of its columns.
 type Identity = (Option<Key>, String);
 
-/// What is different about a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DifferenceKind {
@@ -29,14 +28,12 @@ pub enum DifferenceKind {
     Different,
 }
 
-/// A row that differs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RowDifference {
     /// Its key. `None` if the table has none.
     pub key: Option<Key>,
     /// The digest that its rows have in common, of a table without a key; else empty.
     pub digest: String,
-    /// What is different.
     pub kind: DifferenceKind,
     /// How many rows that are, of a table without a key.
     pub count: u64,

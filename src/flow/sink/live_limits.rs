@@ -11,7 +11,6 @@ use crate::core::apply::group::GroupLimits;
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::job_scope::JobScope;
 
-/// The limits of one sink flow.
 #[derive(Clone, Debug)]
 pub struct LiveLimits {
     live: watch::Receiver<Arc<JobSpec>>,
@@ -25,7 +24,6 @@ impl LiveLimits {
         Self { live, bytes_max }
     }
 
-    /// How rows are checked now, and what is done with those that do not fit.
     #[must_use]
     pub fn conflict_policy(&self) -> ConflictPolicy {
         self.live.borrow().conflict_policy()
@@ -37,7 +35,6 @@ impl LiveLimits {
         self.live.borrow().scope() != *scope
     }
 
-    /// The limits in force now.
     #[must_use]
     pub fn now(&self) -> GroupLimits {
         let apply = &self.live.borrow().apply;

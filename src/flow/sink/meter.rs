@@ -36,7 +36,6 @@ use crate::flow::sink::verify_feed::VerifyFeed;
 /// lag is measured once a second, and chunks in flight add to it.
 const COPY_LAG_MAX: Duration = Duration::from_secs(10);
 
-/// How often the status is published.
 const PUBLISH_EVERY: Duration = Duration::from_millis(200);
 
 /// Silence after which the source stream no longer counts as healthy. Three heartbeats.
@@ -45,7 +44,6 @@ const HEALTHY_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Time without a commit after which the target counts as busy with the change at hand: above what a commit takes on a slow disk (guess).
 const BUSY_AFTER: Duration = Duration::from_secs(2);
 
-/// The counters of one sink flow.
 #[derive(Debug)]
 pub struct SinkMeter {
     started_at: Instant,
@@ -123,7 +121,6 @@ impl SinkMeter {
         state.set_phase();
     }
 
-    /// Records the number of conflicts so far.
     pub fn conflicts(&self, conflicts: u64) {
         self.lock().status.totals.conflicts = conflicts;
     }
@@ -149,7 +146,6 @@ impl SinkMeter {
         totals.bytes_raw += bytes_raw;
     }
 
-    /// Records the depth of the channel between the receiver and the sink.
     pub fn queued(&self, queue: Depth) {
         self.lock().queue = queue;
     }
@@ -166,7 +162,6 @@ impl SinkMeter {
         state.lag.received(commit_us);
     }
 
-    /// A heartbeat arrived.
     pub fn heartbeat(&self, executed: GtidSet, source_now_us: u64) {
         let now = self.now();
         let state = &mut *self.lock();
@@ -290,7 +285,6 @@ impl SinkMeter {
         self.lock().copy_held(self.now())
     }
 
-    /// How far the copy of a table is now.
     pub fn copied(&self, row: &CopyRow) {
         let mut state = self.lock();
         if let Some(found) = state.table(&row.table) {
@@ -321,7 +315,6 @@ impl SinkMeter {
         }
     }
 
-    /// The status now.
     #[must_use]
     pub fn status(&self) -> SinkStatus {
         let now = self.now();
@@ -379,10 +372,8 @@ impl SinkMeter {
     }
 }
 
-/// A group that was committed on the target.
 #[derive(Clone, Copy, Debug)]
 pub struct Committed<'a> {
-    /// Its number.
     pub seq: Seq,
     /// GTIDs that came with it.
     pub added: &'a GtidSet,
@@ -390,7 +381,6 @@ pub struct Committed<'a> {
     pub durable: &'a Position,
     /// How many of the added ones were not counted as `empty` before.
     pub transactions: usize,
-    /// Rows written.
     pub rows: u64,
     /// End of its last transaction in the source's binlog; `None` for a piece of the copy.
     pub position: Option<&'a BinlogPosition>,

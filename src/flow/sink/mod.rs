@@ -43,13 +43,11 @@ pub type ItemReceiver = ByteReceiver<Arrived>;
 /// The owner of a job in its target. While it is the newest one nobody else can commit there, and its progress is committed in the same
 /// transaction as the rows, so that a crash loses nothing and repeats nothing.
 pub trait Sink: Sized + Send {
-    /// The settings that a job has for this kind of sink.
     type Spec: Send + Sync;
 
     /// The fences and the progress of jobs in a target, as others see them.
     type Ownership: OwnershipStore;
 
-    /// Those in the target of this sink.
     fn ownership(spec: &Self::Spec) -> Self::Ownership;
 
     /// Looks for what the target lacks for this job. Changes nothing.
@@ -68,13 +66,11 @@ pub trait Sink: Sized + Send {
     /// Takes the job over: the fence with a new epoch, then the progress that earlier owners left.
     fn acquire(spec: &Self::Spec, request: AcquireRequest) -> impl Future<Output = Result<Self, FlowError>> + Send;
 
-    /// The epoch of this owner.
     fn epoch(&self) -> Epoch;
 
     /// The target server, by the name that it has for itself.
     fn server_id(&self) -> &str;
 
-    /// What is committed.
     fn progress(&self) -> &Progress;
 
     /// Rows that did not fit so far.
@@ -111,7 +107,6 @@ pub trait Sink: Sized + Send {
 
 /// Fence and progress of jobs in one target, for those who do not own them.
 pub trait OwnershipStore: Send + Sync {
-    /// Why the target did not do it.
     type Error: Into<FlowError> + Send;
 
     /// The fence of a job; `None` if it was never taken.
@@ -196,7 +191,6 @@ impl SinkReporter {
         (reporter, applied_rx, minimal_rx)
     }
 
-    /// Where the job's status is kept.
     #[must_use]
     pub fn meter(&self) -> &SinkMeter {
         &self.meter

@@ -50,13 +50,11 @@ const ACK_BYTES: u64 = 1024 * 1024;
 /// An item and the credit that its application sets free.
 #[derive(Debug)]
 pub struct Arrived {
-    /// What to apply.
     pub item: Item,
     /// Bytes of the batch that ends with it, else 0.
     pub credit: u64,
 }
 
-/// What a receiver needs.
 #[derive(Debug)]
 pub struct ReceiverArgs {
     /// Who is at the other end, for reports.

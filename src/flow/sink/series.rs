@@ -10,13 +10,11 @@ use crate::telemetry::metrics::{
     VERIFY_FAILED_TABLES, VERIFY_PASS_ENDED,
 };
 
-/// The label of a job's sink task in the metrics.
 #[must_use]
 pub(crate) fn task_label(job: &JobName) -> String {
     format!("{job}/sink")
 }
 
-/// The metrics of one task.
 pub(crate) struct SinkSeries {
     bytes: metrics::Counter,
     transactions: metrics::Counter,
@@ -38,7 +36,6 @@ pub(crate) struct SinkSeries {
 }
 
 impl SinkSeries {
-    /// Those of this task.
     #[must_use]
     pub(crate) fn of(task: &str) -> Self {
         Self {

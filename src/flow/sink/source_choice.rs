@@ -20,7 +20,6 @@ const REMEMBERED: Duration = Duration::from_secs(60);
 const FAILURES_MAX: usize = 3;
 /// First pause before a peer that failed is asked again; doubles with each of its failures.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
-/// Longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Longest pause after a refused login or privilege: servers count wrong passwords, and may lock the account for them.
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(30);

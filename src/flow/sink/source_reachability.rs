@@ -29,7 +29,6 @@ impl SourceReachability {
         self.failures = 0;
     }
 
-    /// A try of a source failed.
     pub(crate) fn failed(&mut self, error: &FlowError) {
         match error {
             FlowError::Link(_) | FlowError::Silent { .. } => self.failures = self.failures.saturating_add(1),

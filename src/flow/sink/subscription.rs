@@ -31,7 +31,6 @@ const ITEMS_MAX: usize = 16 * 1024;
 /// How a subscription ended without a fault of the target.
 #[derive(Debug)]
 pub(crate) enum SubscriptionEnd {
-    /// It was asked to stop.
     Stopped,
     /// A schema change, or a change of the job's tables, is committed: subscribe again.
     SchemaChanged,

@@ -52,16 +52,12 @@ const ACQUIRES_IDLE_MAX: u32 = 3;
 /// Pause before a source is asked for again when none is eligible.
 const CHOICE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A peer that can run the source task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourcePeer {
-    /// Its id.
     pub id: NodeId,
-    /// Its name, for logs.
     pub name: String,
     /// Which of its starts this is.
     pub generation: Generation,
-    /// Where its endpoint listens.
     pub addr: SocketAddr,
 }
 
@@ -78,45 +74,31 @@ pub type BetterPlaced = Arc<dyn Fn() -> BoxFuture<'static, Option<String>> + Sen
 /// What the actor that runs the flow must know at once.
 #[derive(Debug)]
 pub enum SinkEvent {
-    /// The fence was taken.
     Acquired {
-        /// The new epoch.
         epoch: Epoch,
-        /// The target server.
         target_uuid: String,
     },
     /// A source is about to be asked.
     SourceChosen {
-        /// Its number.
         src_epoch: SourceEpoch,
-        /// The peer.
         node: NodeId,
     },
     /// A source failed; another try follows. For the list of errors.
     SourceFailed {
-        /// The peer.
         node: NodeId,
-        /// Why.
         error: FlowError,
     },
 }
 
-/// What a sink flow needs.
 #[derive(Clone)]
 pub struct SinkArgs {
-    /// The job.
     pub job: JobId,
     /// The job's spec when the flow started.
     pub spec: JobSpec,
-    /// This peer.
     pub owner: NodeId,
-    /// Its name.
     pub owner_name: String,
-    /// Its generation.
     pub generation: Generation,
-    /// Its cluster.
     pub cluster_id: ClusterId,
-    /// The instance of the job.
     pub instance: JobInstanceId,
     /// The largest epoch seen in any claim.
     pub epoch_seen: Epoch,
@@ -128,17 +110,13 @@ pub struct SinkArgs {
     pub skips: Skips,
     /// Other jobs of the cluster that may conflict with this one and keep it from running.
     pub rivals: Rivals,
-    /// The way to other peers.
     pub endpoint: Endpoint,
-    /// Who may run the source.
     pub choose_source: ChooseSource,
     /// When to move the source away from a peer that works.
     pub leave_source: LeaveSource,
     /// Who else could serve when no source is reached from here.
     pub better_placed: BetterPlaced,
-    /// What the actor must know.
     pub events: mpsc::Sender<SinkEvent>,
-    /// The status.
     pub status: watch::Sender<SinkStatus>,
     /// Bytes of batches under way to begin with; cut to a quarter of `memory_bytes`.
     pub window_bytes: u64,

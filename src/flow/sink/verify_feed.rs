@@ -18,7 +18,6 @@ use crate::core::verify::continuous::ContinuousReport;
 use crate::core::verify::recent_changes::RecentChanges;
 use crate::core::verify::report::VerifyReport;
 
-/// How far a job is.
 #[derive(Clone, Debug, Default)]
 pub struct Applied {
     /// The source's transactions that are applied, or had nothing for the job.

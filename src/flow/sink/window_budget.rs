@@ -19,7 +19,6 @@ pub struct WindowShare {
 }
 
 impl WindowBudget {
-    /// A budget of this many bytes for all streams.
     #[must_use]
     pub fn new(bytes: u64) -> Self {
         let left = Arc::new(Mutex::new(bytes));

@@ -7,10 +7,8 @@ use tokio::sync::watch;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::wire::message::SourceToSink;
 
-/// One answer of the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SourceHeartbeat {
-    /// Everything it has executed.
     pub executed: GtidSet,
     /// Its clock, microseconds since the epoch.
     pub source_now_us: u64,

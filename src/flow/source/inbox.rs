@@ -27,12 +27,10 @@ pub(crate) struct Inbox {
     part_bytes: usize,
 }
 
-/// One thing to send.
 #[derive(Debug)]
 pub(crate) enum Piece {
     /// An item, or a part of a large transaction.
     Item {
-        /// The item.
         item: Item,
         /// Bytes it takes in a batch, at most.
         bytes: usize,
@@ -46,7 +44,6 @@ pub(crate) enum Piece {
 }
 
 impl Inbox {
-    /// The inbox of this channel.
     #[must_use]
     pub(crate) fn new(channel: ByteReceiver<Outgoing>, link: &LinkSpec) -> Self {
         Self {

@@ -49,7 +49,6 @@ pub type MinimalTables = HashSet<SchemaId>;
 /// What the stages of the source task hand to the sender, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outgoing {
-    /// An element of the sequence.
     Item(Item),
     /// Prepared XA transactions, when they changed. `None` if none waits any more.
     Prepared(Option<PreparedWait>),
@@ -69,12 +68,10 @@ impl Outgoing {
     }
 }
 
-/// What a sender needs.
 #[derive(Debug)]
 pub struct SenderArgs {
     /// Name of the task, for the metrics.
     pub task: String,
-    /// What is to be sent.
     pub items: ByteReceiver<Outgoing>,
     /// The source's heartbeat, by which the sink measures its lag.
     pub heartbeat: LatestHeartbeat,
@@ -88,9 +85,7 @@ pub struct SenderArgs {
     pub window_bytes: u64,
     /// The job's own rate, which the sink may change, then those shared with other jobs.
     pub rates: Vec<RateLimit>,
-    /// Counters.
     pub totals: watch::Sender<SentTotals>,
-    /// Its waits are timed here.
     pub meter: Arc<SenderMeter>,
     /// What the sink says is committed.
     pub durable: watch::Sender<Durable>,

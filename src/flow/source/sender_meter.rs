@@ -9,12 +9,10 @@ use tokio::time::Instant;
 use crate::core::job::status::SenderWaits;
 use crate::core::link::wait_clock::WaitClock;
 
-/// What can keep a sender from sending the batch that it has.
 #[derive(Clone, Copy, Debug)]
 pub enum SendObstacle {
     /// The sink has not granted the bytes.
     Credit,
-    /// A rate limit is used up.
     Rate,
     /// The connection takes no more.
     Link,

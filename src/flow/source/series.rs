@@ -13,7 +13,6 @@ use crate::telemetry::metrics::{
     SENDER_CREDIT_WAIT, SENDER_LINK_WAIT, SENDER_QUEUE, SENDER_RATE_WAIT, SENDER_RAW_BYTES, SecondsCounter,
 };
 
-/// What is counted about the reader.
 pub struct ReaderSeries {
     transactions: Counter,
     rows: Counter,
@@ -21,7 +20,6 @@ pub struct ReaderSeries {
 }
 
 impl ReaderSeries {
-    /// The counters of this task.
     #[must_use]
     pub fn of(task: &str) -> Self {
         Self {
@@ -31,7 +29,6 @@ impl ReaderSeries {
         }
     }
 
-    /// Counts events that were read.
     pub fn read(&self, events: &[ReaderEvent]) {
         let (mut transactions, mut rows, mut row_bytes) = (0, 0, 0);
         for event in events {
@@ -58,14 +55,12 @@ impl ReaderSeries {
     }
 }
 
-/// What is counted about the copy.
 pub struct CopySeries {
     chunks: Counter,
     rows: Counter,
 }
 
 impl CopySeries {
-    /// The counters of this task.
     #[must_use]
     pub fn of(task: &str) -> Self {
         Self {
@@ -74,14 +69,12 @@ impl CopySeries {
         }
     }
 
-    /// Counts a chunk that was emitted.
     pub fn closed(&self, chunk: &Chunk) {
         self.chunks.increment(1);
         self.rows.increment(chunk.rows.len() as u64);
     }
 }
 
-/// What is counted about the sender.
 pub struct SenderSeries {
     batches: Counter,
     bytes_raw: Counter,
@@ -89,7 +82,6 @@ pub struct SenderSeries {
 }
 
 impl SenderSeries {
-    /// The counters of this task.
     #[must_use]
     pub fn of(task: &str) -> Self {
         Self {
@@ -107,7 +99,6 @@ impl SenderSeries {
     }
 }
 
-/// What is counted about the sender's waits.
 pub struct SenderWaitSeries {
     queue: GaugeGuard,
     credit: SecondsCounter,
@@ -116,7 +107,6 @@ pub struct SenderWaitSeries {
 }
 
 impl SenderWaitSeries {
-    /// The series of this task.
     #[must_use]
     pub fn of(task: &str) -> Self {
         Self {

@@ -34,7 +34,6 @@ const READ_OPERATION: i32 = 1 << 3;
 /// The bit of the operation Write.
 const WRITE_OPERATION: i32 = 1 << 4;
 
-/// How a cluster is reached.
 #[derive(Clone, Debug)]
 pub struct ClientSettings {
     /// The bootstrap brokers, each as `host:port`.
@@ -50,44 +49,35 @@ pub struct ClientSettings {
 pub struct ClientTls {
     /// The trusted CAs; `None` if the public ones are trusted.
     pub ca_pem: Option<String>,
-    /// Whether certificate and host name are verified.
     pub verifies: bool,
 }
 
-/// A login by SASL.
 #[derive(Clone)]
 pub struct SaslLogin {
     /// `PLAIN`, `SCRAM-SHA-256` or `SCRAM-SHA-512`.
     pub mechanism: &'static str,
-    /// The name of the user.
     pub user: String,
     /// The password, which is never printed.
     pub password: String,
 }
 
-/// What a writer has to know of an existing topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicFacts {
-    /// The number of partitions.
     pub partitions: u32,
     /// The smallest number of replicas that a partition has.
     pub replicas: u32,
     /// The topic's `max.message.bytes`, which limits a compressed batch with its header.
     pub record_bytes_max: usize,
-    /// Whether `cleanup.policy` includes `compact`.
     pub is_compacted: bool,
     /// Whether `cleanup.policy` includes `delete`.
     pub deletes_old_records: bool,
-    /// The topic's `min.insync.replicas`.
     pub min_insync_replicas: u32,
     /// Whether the user may read and write it, as far as the broker tells.
     pub is_accessible: bool,
 }
 
-/// A topic that is to be created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewTopicSpec {
-    /// The name of the topic.
     pub name: String,
     /// `None` if the broker's default applies.
     pub partitions: Option<u32>,
@@ -120,7 +110,6 @@ pub struct KafkaClient {
 }
 
 impl KafkaClient {
-    /// Connects and logs in.
     pub async fn connect(settings: ClientSettings) -> Result<Self, ClientError> {
         let action = format!("connect to `{}`", settings.brokers.join(","));
         call(&action, CONNECT_TIME_MAX, async {
@@ -138,7 +127,6 @@ impl KafkaClient {
         .await
     }
 
-    /// Returns the id of the Kafka cluster.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }

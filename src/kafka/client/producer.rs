@@ -31,7 +31,6 @@ const MARKER_PAUSE_MIN: Duration = Duration::from_millis(1);
 /// The longest such pause (a guess).
 const MARKER_PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// How transactions are written.
 #[derive(Clone, Debug)]
 pub struct ProducerSettings {
     /// The id that only one producer has at a time.

@@ -150,7 +150,6 @@ async fn accounts_in_use(session: &mut Session, schemas: &[String], definers: &[
     accounts(session, &sql).await
 }
 
-/// Reads the definition of an object.
 pub(super) async fn show(session: &mut Session, object: &ServerObject) -> Result<ObjectDefinition, Error> {
     session
         .execute("SET SESSION sql_mode = '' /*!80017 , print_identified_with_as_hex = ON */")

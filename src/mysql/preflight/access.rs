@@ -121,7 +121,6 @@ pub(in crate::mysql) fn check_identity(session: &Session, side: &str) -> Option<
     })
 }
 
-/// Whether a host is this machine.
 #[must_use]
 pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
@@ -159,7 +158,6 @@ pub fn check_secret(endpoint: &DatabaseSpec, side: &str) -> Finding {
     }
 }
 
-/// The kind of server.
 pub(in crate::mysql) fn check_version(object: &str, version: &str) -> Finding {
     let object = format!("version of {object}");
     if !is_supported(version) {

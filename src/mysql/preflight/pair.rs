@@ -17,7 +17,6 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::system_zone::steady_offset;
 
-/// What a server says of itself.
 pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
     // The session is in UTC, for the definitions that it reads.
     session.execute("SET SESSION time_zone = DEFAULT").await?;
@@ -41,7 +40,6 @@ pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
     })
 }
 
-/// Every comparison of the two.
 pub(in crate::mysql) async fn check(
     session: &mut Session,
     spec: &JobSpec,

@@ -7,12 +7,10 @@ use crate::mysql::error::Error;
 use crate::mysql::preflight::access::CheckName;
 use crate::mysql::session::Session;
 
-/// Replicas of the source.
 pub(super) const REPLICAS: CheckName = (ErrorCode::ReplicaIdCollision, "replicas of the source");
 /// The server does not know the statement.
 const PARSE_ERROR: u16 = 1064;
 
-/// One line of SHOW REPLICAS.
 struct Replica {
     server_id: u32,
     place: String,

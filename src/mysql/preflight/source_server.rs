@@ -17,11 +17,8 @@ use crate::mysql::preflight::source_tables::list;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::prepared_search::XA_RECOVER_REFUSED;
 
-/// How long the binlog is kept.
 pub(super) const RETENTION: CheckName = (ErrorCode::BinlogRetention, "binlog_expire_logs_seconds");
-/// Where the job begins.
 pub(super) const START: CheckName = (ErrorCode::StartPosition, "start of the job");
-/// Transactions that are prepared and not ended.
 pub(super) const PREPARED: CheckName = (ErrorCode::PreparedXa, "prepared XA transactions of the source");
 
 /// Bytes of a copy per second when nothing limits it. Guess, low: what two small servers and a link of 100 Mbit/s do.
@@ -29,7 +26,6 @@ const COPY_BYTES_PER_S: u64 = 10_000_000;
 /// The binlog that any job should find after an outage, seconds: a night.
 const RETENTION_MIN_S: u64 = 12 * 3600;
 
-/// The server's own number.
 pub(super) async fn check_server_id(session: &mut Session) -> Result<Finding, Error> {
     let object = "server_id of the source";
     Ok(match global_number(session, "server_id").await?.unwrap_or(0) {

@@ -19,7 +19,6 @@ use crate::mysql::suggested_sql::add_key;
 /// rest has less than a thousand, a million is what one forgotten transaction leaves within an hour or so. Guess.
 const HISTORY_MAX: u64 = 1_000_000;
 
-/// The job reads whole tables.
 fn is_copy(spec: &JobSpec) -> bool {
     matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly)
 }

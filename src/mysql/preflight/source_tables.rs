@@ -31,12 +31,10 @@ use crate::mysql::suggested_sql::add_key;
 /// Names among which a misspelt one is looked for.
 const NAMES_MAX: usize = 10_000;
 
-/// The job's tables as far as they can be read.
 #[derive(Debug, Default)]
 pub(super) struct ReadableTables {
     /// On the source, every one that the job chooses.
     pub chosen: Vec<TableName>,
-    /// Each one that can be replicated.
     pub usable: Vec<TableFacts>,
     /// Those of them whose definition names a folder.
     placed: Vec<String>,

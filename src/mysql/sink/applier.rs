@@ -45,7 +45,6 @@ use crate::mysql::sink::writer::empty_transactions::EmptyTransactions;
 /// How often the number of tables created so far for a new job is reported.
 const REPORT_TABLES_EVERY: Duration = Duration::from_millis(500);
 
-/// Applies one stream.
 #[derive(Debug)]
 pub(crate) struct Applier<'a> {
     target: &'a mut Target,
@@ -229,7 +228,6 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Finds out which tables of the target take row events.
     async fn find_row_event_tables(&mut self) -> Result<(), FlowError> {
         self.target.writer().find_row_event_tables().await?;
         self.accept_minimal_images();
@@ -586,7 +584,6 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// The tables the job asks for.
     fn wanted(&self) -> Wanted {
         Wanted {
             exact: self.job.spec.tables.clone(),
@@ -652,7 +649,6 @@ impl<'a> Applier<'a> {
         Ok(self.maintenance.run(self.target, self.report.meter(), is_between).await?)
     }
 
-    /// Gives back the credit of what was taken so far.
     fn give_credit(&mut self) {
         self.report.give_credit(std::mem::take(&mut self.credit));
     }
@@ -667,7 +663,6 @@ impl<'a> Applier<'a> {
         self.report_commit(seq, &GtidSet::default(), 0, chunk.rows.len() as u64, None);
     }
 
-    /// Reports the committed state of this table's copy.
     fn report_copy(&self, id: SchemaId) {
         let progress = self.target.progress();
         let table = progress.tables.get(id.0 as usize);

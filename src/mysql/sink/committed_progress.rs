@@ -19,7 +19,6 @@ use crate::mysql::sink::ownership::progress_commit::{ProgressCommit, front_mark}
 use crate::mysql::sink::ownership::progress_store;
 use crate::mysql::sink::target_tables::unknown_table;
 
-/// What a commit makes of progress.
 #[derive(Clone, Debug)]
 pub(crate) struct NextProgress {
     pub seq: Seq,
@@ -35,7 +34,6 @@ pub(crate) struct NextProgress {
 }
 
 impl NextProgress {
-    /// Returns a commit that replaces progress as a whole.
     pub(crate) fn replace(progress: Progress) -> Self {
         Self {
             seq: progress.seq,
@@ -103,7 +101,6 @@ impl CommittedProgress {
         Ok(read)
     }
 
-    /// Progress as the target has it.
     pub(crate) fn get(&self) -> &Progress {
         &self.progress
     }
@@ -128,14 +125,12 @@ impl CommittedProgress {
         )
     }
 
-    /// Returns the commit of this group.
     pub(crate) fn after(&self, group: &Group) -> NextProgress {
         let mut next = self.next();
         next.add(group);
         next
     }
 
-    /// Returns the commit of this chunk.
     pub(crate) fn after_chunk(&self, chunk: &Chunk) -> Result<NextProgress, Error> {
         let at = self.copy_at(chunk.table)?;
         let mut next = self.next();
@@ -159,7 +154,6 @@ impl CommittedProgress {
         })
     }
 
-    /// Returns a table as the source has it.
     pub(crate) fn table(&self, id: SchemaId) -> Result<&TableSchema, Error> {
         self.progress.tables.get(id.0 as usize).ok_or_else(|| unknown_table(id))
     }
@@ -236,7 +230,6 @@ impl CommittedProgress {
             .then(|| front_mark(owner.meta(), owner.job(), &origin()))
     }
 
-    /// Returns the values of the progress row.
     pub(crate) fn row(&self, next: &NextProgress, commit_us: u64) -> ProgressCommit {
         let progress = next.replaced.as_deref().unwrap_or(&self.progress);
         ProgressCommit {

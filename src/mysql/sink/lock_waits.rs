@@ -18,7 +18,6 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, of_job};
 
-/// Between two looks.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for an answer. The server ends the query itself after half of it.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);

@@ -10,7 +10,6 @@ use crate::flow::sink::meter::SinkMeter;
 use crate::mysql::error::Error;
 use crate::mysql::sink::target::Target;
 
-/// How often it looks for something to do.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two pings: the server ends a connection of rows after 20 s of silence.
 const PING_EVERY: Duration = Duration::from_secs(5);
@@ -46,7 +45,6 @@ impl Maintenance {
         sleep_until(self.due_at).await;
     }
 
-    /// `run` is due.
     pub(crate) fn is_due(&self) -> bool {
         Instant::now() >= self.due_at
     }

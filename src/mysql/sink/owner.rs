@@ -54,7 +54,6 @@ impl Owner {
         })
     }
 
-    /// The epoch it writes with.
     pub(crate) fn epoch(&self) -> Epoch {
         self.epoch
     }
@@ -64,17 +63,14 @@ impl Owner {
         self.deaths_before
     }
 
-    /// The job it owns.
     pub(crate) fn job(&self) -> &JobId {
         &self.job
     }
 
-    /// Peer's own tables in the target.
     pub(crate) fn meta(&self) -> &Meta {
         &self.meta
     }
 
-    /// The target server.
     pub(crate) fn server_uuid(&self) -> &str {
         self.control.server_uuid()
     }
@@ -101,7 +97,6 @@ impl Owner {
         &mut self.control
     }
 
-    /// Opens a connection that writes rows.
     pub(crate) async fn connect(&mut self) -> Result<ApplySession, Error> {
         let mut session = ApplySession::connect(&self.endpoint).await?;
         session.session().set_origin(self.origin.clone());
@@ -109,7 +104,6 @@ impl Owner {
         Ok(session)
     }
 
-    /// Opens a session for statements that change tables.
     pub(crate) async fn connect_for_ddl(&mut self) -> Result<Session, Error> {
         let mut session = Session::connect_for_rows(&self.endpoint).await?;
         session.set_origin(self.origin.clone());
@@ -196,7 +190,6 @@ impl Owner {
         Err(fence::lost(&mut self.control, &self.meta, &self.job, self.epoch).await?)
     }
 
-    /// The fence row as it is now.
     pub async fn fence(&mut self) -> Result<Option<FenceRow>, Error> {
         fence::read(&mut self.control, &self.meta, &self.job).await
     }

@@ -34,7 +34,6 @@ use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::sink::writer::commit_queue::{CommitQueue, CompletedWork, Work};
 use crate::mysql::sink::writer::multipart_transaction::{MultipartState, MultipartTransaction};
 
-/// A target this task owns.
 #[derive(Debug)]
 pub struct Target {
     writer: TransactionWriter,
@@ -43,7 +42,6 @@ pub struct Target {
     indexes: PendingIndexes,
 }
 
-/// What can happen in the target while the applier waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetEvent {
     /// `completed` has something to return.

@@ -38,7 +38,6 @@ const ANY_SIZE: GroupLimits = GroupLimits {
     bytes: u64::MAX,
 };
 
-/// One table, and how its rows are written.
 #[derive(Clone, Debug)]
 pub(crate) struct TargetTable {
     pub sql: Arc<TableSql>,
@@ -78,9 +77,7 @@ pub struct TargetTables {
     /// The same tables, for folding again what did not fit.
     folding: GroupTables,
     policy: ConflictPolicy,
-    /// Schemas that are not written to.
     protected: ProtectedSchemas,
-    /// Triggers of these tables are dropped instead of refused.
     drops_triggers: bool,
     /// The source knows of which tables minimal images are enough.
     is_minimal_known: bool,
@@ -90,7 +87,6 @@ pub struct TargetTables {
 }
 
 impl TargetTables {
-    /// No table is named yet.
     pub(crate) fn new(protected: ProtectedSchemas, drops_triggers: bool) -> Self {
         Self {
             tables: Vec::new(),
@@ -104,7 +100,6 @@ impl TargetTables {
         }
     }
 
-    /// Schemas that are not written to.
     pub(crate) fn protected(&self) -> &ProtectedSchemas {
         &self.protected
     }
@@ -157,7 +152,6 @@ impl TargetTables {
         triggers::check(owner, &self.names(), self.drops_triggers).await
     }
 
-    /// How the rows of a table are written.
     pub(crate) fn get(&self, id: SchemaId) -> Result<&TargetTable, Error> {
         let table = self.tables.get(id.0 as usize).and_then(Option::as_ref);
         table.ok_or_else(|| unknown_table(id))
@@ -207,7 +201,6 @@ impl TargetTables {
         Ok(statements)
     }
 
-    /// The tables as groups fold them.
     pub(crate) fn folding(&self) -> &GroupTables {
         &self.folding
     }
@@ -260,7 +253,6 @@ impl TargetTables {
         Ok(())
     }
 
-    /// Some table takes row events.
     pub(crate) fn has_row_events(&self) -> bool {
         self.tables.iter().flatten().any(|table| table.events.is_some())
     }
@@ -319,7 +311,6 @@ impl TargetTables {
     }
 }
 
-/// A number that no table was named for.
 pub(crate) fn unknown_table(id: SchemaId) -> Error {
     Error::BadRow {
         table: format!("table {}", id.0),

@@ -33,10 +33,6 @@ pub async fn connect_for_rows(spec: &DatabaseSpec) -> Result<Session, Error> {
     Ok(session)
 }
 
-/// Makes a session that is there one of these.
-///
-/// # Errors
-/// The connection failed.
 pub async fn prepare(session: &mut Session) -> Result<(), Error> {
     session.execute(CONSIDERATE).await.map(drop)
 }

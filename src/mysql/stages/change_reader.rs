@@ -18,7 +18,6 @@ pub(crate) trait ChangeReader {
     fn next(&mut self) -> impl Future<Output = Result<ReaderEvent, SourceError>> + Send;
 }
 
-/// Why a stream ended.
 #[derive(Debug, Error)]
 pub enum SourceError {
     /// A MySQL server failed, or has something that cannot be replicated.

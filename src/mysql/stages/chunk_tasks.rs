@@ -43,7 +43,6 @@ struct FinishedRead {
     answer: ReadAnswer,
 }
 
-/// A read that failed.
 #[derive(Debug)]
 struct FailedRead {
     error: Box<Error>,
@@ -52,7 +51,6 @@ struct FailedRead {
     explained_by: Option<BinlogPosition>,
 }
 
-/// All chunk reads of one job.
 #[derive(Debug)]
 pub struct ChunkTasks {
     spec: DatabaseSpec,
@@ -69,7 +67,6 @@ pub struct ChunkTasks {
 }
 
 impl ChunkTasks {
-    /// Nothing is read yet. `source_uuid` is the server of the stream.
     #[must_use]
     pub fn new(spec: DatabaseSpec, source_uuid: String) -> Self {
         Self {
@@ -84,13 +81,11 @@ impl ChunkTasks {
         }
     }
 
-    /// The same, reading as the job says.
     #[must_use]
     pub fn reading_as(self, snapshot: SnapshotSpec) -> Self {
         Self { snapshot, ..self }
     }
 
-    /// Nothing runs now.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.running.is_empty()

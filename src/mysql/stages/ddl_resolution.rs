@@ -18,14 +18,11 @@ use crate::mysql::source::schema::lookahead::Lookahead;
 use crate::mysql::source::schema::tables;
 use crate::mysql::stages::ddl_item;
 
-/// The stream that a schema change ends.
 #[derive(Debug)]
 pub(crate) struct DdlResolver<'a> {
-    /// The job.
     pub spec: &'a JobSpec,
     /// Its tables before the change.
     pub tables: &'a [TableSchema],
-    /// UUID of the server that is read.
     pub source_uuid: &'a str,
     /// For a reader that begins right behind the change.
     pub lookahead: ReaderOptions,

@@ -37,17 +37,14 @@ use crate::mysql::stages::scope_lookup::ScopeLookup;
 /// Where the stage is, at each heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MergeView {
-    /// Copying or streaming.
     pub phase: SourcePhase,
     /// Transactions that were merged, canonical text.
     pub read: String,
-    /// Where the stream is in the binlog.
     pub position: BinlogPosition,
     /// The stream ended with a schema change or with other tables of the job.
     pub is_over: bool,
 }
 
-/// What the stage needs.
 pub struct MergeArgs {
     /// Has the order of the sequence.
     pub merger: Merger,
@@ -55,25 +52,19 @@ pub struct MergeArgs {
     pub projector: Projector,
     /// Cuts changes to the images that the sink wants.
     pub minimal: MinimalCut,
-    /// Reads the chunks of the copy.
     pub tasks: ChunkTasks,
-    /// Counters of the copy.
     pub series: CopySeries,
     /// From `pump`, some events at a time.
     pub events: ByteReceiver<Vec<ReaderEvent>>,
-    /// The newest heartbeat of the source.
     pub heartbeats: watch::Receiver<SourceHeartbeat>,
     /// Prepared transactions that wait for their XA COMMIT, for `flow::source::heartbeat`.
     pub prepared: watch::Sender<GtidSet>,
-    /// To the sender.
     pub out: ByteSender<Outgoing>,
     /// True while the sink wants no more chunks because the stream lags. The stream never waits for a chunk that is not open.
     pub copy_held: watch::Receiver<bool>,
-    /// For the status of the task.
     pub view: watch::Sender<MergeView>,
     /// The job, by which tables are chosen that are created later.
     pub spec: JobSpec,
-    /// UUID of the server that is read.
     pub source_uuid: String,
     /// No chunk opens before the stream reaches this position. Until then the stream may commit XA transactions that were
     /// prepared before the start, and whose rows every later snapshot shows (docs/algorithms/xa.md#start). `None` if there were
@@ -83,7 +74,6 @@ pub struct MergeArgs {
     pub lookahead: Option<ReaderOptions>,
     /// As in `Progress`.
     pub unfinished: GtidSet,
-    /// The tables of the stream.
     pub tables: Vec<TableSchema>,
     /// The job's new scope, which ends this stream; `None` if the job has not asked for other tables than those of `spec`.
     pub next_scope: watch::Receiver<Option<Box<JobScope>>>,

@@ -29,7 +29,6 @@ use crate::mysql::source::chunks::key_oracle::KeyOracle;
 use crate::mysql::stages::chunk_errors;
 use crate::mysql::stages::source_start::schema_id;
 
-/// A transaction whose end has not come yet.
 #[derive(Debug)]
 struct OpenTxn {
     gtid: Gtid,
@@ -80,7 +79,6 @@ pub struct Merger {
     oracle: KeyOracle,
     /// All transactions that were merged.
     merged: Position,
-    /// Where the stream is in the binlog.
     position: BinlogPosition,
     txn: Option<OpenTxn>,
     /// Prepared XA transactions, in the order of the stream. They count as merged, but not as applied before their XA COMMIT.
@@ -133,7 +131,6 @@ impl Merger {
         self
     }
 
-    /// How far the copy is.
     #[must_use]
     pub fn copy(&self) -> &CopyState {
         &self.copy
@@ -172,7 +169,6 @@ impl Merger {
         })
     }
 
-    /// Where the stream is in the binlog.
     #[must_use]
     pub fn position(&self) -> &BinlogPosition {
         &self.position

@@ -18,7 +18,6 @@ use crate::mysql::error::Error;
 use crate::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuestion};
 use crate::mysql::stages::source_start::schema_id;
 
-/// The projections of a job's tables.
 #[derive(Debug)]
 pub struct Projector {
     /// Tables whose rows do not travel as they are.

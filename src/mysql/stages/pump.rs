@@ -17,7 +17,6 @@ use crate::store::spill::SpillFolder;
 
 /// Events that are handed over at once while more are there already: one wake-up pays for them all.
 const EVENTS_AT_ONCE: usize = 256;
-/// Bytes of them.
 const EVENT_BYTES_AT_ONCE: u64 = 256 << 10;
 /// What an event counts in the queue beside its rows.
 const EVENT_BYTES: u64 = 64;
@@ -35,7 +34,6 @@ pub(crate) struct Pump {
 }
 
 impl Pump {
-    /// A pump that holds nothing yet.
     #[must_use]
     pub(crate) fn new(series: ReaderSeries, spill: SpillFolder, out: ByteSender<Vec<ReaderEvent>>) -> Self {
         Self {
@@ -76,7 +74,6 @@ impl Pump {
         }
     }
 
-    /// The end of the queue that the pump fed.
     #[must_use]
     pub(crate) fn into_out(self) -> ByteSender<Vec<ReaderEvent>> {
         self.out

@@ -61,17 +61,13 @@ const READER_HEARTBEAT: Duration = Duration::from_secs(1);
 const COPY_HEARTBEAT: Duration = Duration::from_millis(100);
 /// Gives the reader that looks ahead of a schema change another replica id than the reader of the stream.
 const LOOKAHEAD_SALT: u64 = 1;
-/// How often the status is published.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 
 /// The wall clock as RFC 3339 text, for error reports only.
 pub type WallText = Arc<dyn Fn() -> String + Send + Sync>;
 
-/// What a source flow needs.
 pub struct SourceArgs {
-    /// The job.
     pub job: JobId,
-    /// What it is to do.
     pub spec: JobSpec,
     /// What the target has, from `Subscribe`.
     pub progress: Progress,
@@ -91,9 +87,7 @@ pub struct SourceArgs {
     pub spill: SpillFolder,
     /// This peer's relay log; `None` if the job has none.
     pub relay: Option<RelayLog>,
-    /// For error reports.
     pub wall: WallText,
-    /// For the status of the task.
     pub status: watch::Sender<SourceStatus>,
 }
 

@@ -38,13 +38,11 @@ const OWN_PATIENCE: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How long a job in the other direction may take to end: a stop takes 5 s.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
-/// Time between two checks of something that is waited for.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// Where to begin, and the items to send first.
 #[derive(Debug)]
 pub(crate) struct Start {
-    /// The server.
     pub source_uuid: String,
     /// All tables; `SchemaId` n is element n.
     pub tables: Vec<TableSchema>,

@@ -27,7 +27,6 @@ const BLOCK_BYTES: u64 = 1 << 20;
 /// of the peer share (a guess).
 const DISK_BYTES_MAX: u64 = 64 << 30;
 
-/// What waits.
 #[derive(Debug)]
 pub(crate) struct XaSpill {
     folder: SpillFolder,
@@ -48,7 +47,6 @@ struct HeldRows {
 }
 
 impl XaSpill {
-    /// Nothing waits.
     #[must_use]
     pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {

@@ -54,7 +54,6 @@ const GROWTH_MAX: u64 = 4;
 const RECHECKS_MAX: u32 = 15;
 /// Pause between two such tries. It is long enough for a busy row to have changed again.
 const RECHECK_PAUSE: Duration = Duration::from_millis(50);
-/// How often it is asked how far the target is.
 const APPLIED_EVERY: Duration = Duration::from_millis(10);
 /// If the target takes longer than this to catch up, all ranges are compared after one wait instead of a few after each (a
 /// guess).
@@ -91,10 +90,8 @@ pub(crate) type AppliedNow = Arc<dyn Fn() -> Option<Applied> + Send + Sync>;
 /// Returns whether the job has copied a table again, or does so now, since the comparison began: the rows of both sides need not be equal meanwhile.
 pub(crate) type IsCopiedAgain = Arc<dyn Fn(TableName) -> BoxFuture<'static, Result<bool, FlowError>> + Send + Sync>;
 
-/// A row that differs.
 #[derive(Clone, Debug)]
 pub(crate) struct WrongRow {
-    /// Which one it is.
     pub identity: RowIdentity,
     /// The row as the target has it. `None` if it is not there.
     pub target: Option<Row>,
@@ -107,11 +104,9 @@ pub(crate) struct WrongRow {
 /// By what a row is found again.
 #[derive(Clone, Debug)]
 pub(crate) enum RowIdentity {
-    /// By its key.
     Key(Key),
     /// By its columns, in a table without a key.
     Alike {
-        /// The digest of its columns.
         digest: String,
         /// How often it is on the source.
         source: u64,
@@ -127,7 +122,6 @@ pub(crate) struct RowOutcome {
     pub columns: Vec<ColumnDifference>,
     /// What makes the row right, as SQL, or why it was not written. `None` if nobody asked for it.
     pub statement: Option<String>,
-    /// It was written.
     pub is_written: bool,
 }
 
@@ -135,19 +129,14 @@ pub(crate) struct RowOutcome {
 pub(crate) type SettleRows =
     Arc<dyn Fn(Arc<TableSchema>, Vec<WrongRow>, Repair) -> BoxFuture<'static, Result<Vec<RowOutcome>, FlowError>> + Send + Sync>;
 
-/// What a verification needs.
 pub(crate) struct VerifyArgs {
     /// The tables, in the order of the report. Those that it shows as done or left out are skipped.
     pub tables: Vec<Arc<TableSchema>>,
-    /// Where the target is.
     pub target: DatabaseSpec,
-    /// Connections to it.
     pub digesters: DigesterPool,
-    /// The way to the source.
     pub ask_source: AskSource,
     /// How far the job is.
     pub applied: AppliedNow,
-    /// Whether a table is copied again.
     pub is_copied_again: IsCopiedAgain,
     /// What is done with rows that differ.
     pub settle: SettleRows,
@@ -315,12 +304,10 @@ impl<'a> TableComparison<'a> {
         Ok(())
     }
 
-    /// Counts rows that differ.
     fn add(&self, difference: NamedDifference) {
         self.args.report.send_modify(|report| report.add(self.at, difference));
     }
 
-    /// Changes what is known of the table.
     fn note(&self, change: impl FnOnce(&mut TableResult)) {
         self.args.report.send_modify(|report| change(&mut report.tables[self.at]));
     }
@@ -359,7 +346,6 @@ impl<'a> TableComparison<'a> {
         Ok(())
     }
 
-    /// Compares ranges in parts.
     async fn compare_parts(&mut self, ranges: Vec<OpenRange>) -> Result<DifferingParts, FlowError> {
         let parts = |range: &OpenRange| RowsQuestion::Ranges {
             low: range.low.clone(),

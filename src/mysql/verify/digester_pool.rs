@@ -49,7 +49,6 @@ pub(crate) struct LentDigester {
 }
 
 impl LentDigester {
-    /// The connection.
     pub(crate) fn digester(&mut self) -> &mut RowDigester {
         &mut self.digester
     }

@@ -31,7 +31,6 @@ const CONTENT_BYTES_MAX: u64 = 400 << 10;
 /// The server ends a digest whose asker has given up long ago.
 const TIME_MAX: &str = "/*+ MAX_EXECUTION_TIME(240000) */";
 
-/// One table on one side.
 #[derive(Debug)]
 pub(crate) struct RowDigester {
     reader: ChunkReader,
@@ -234,7 +233,6 @@ impl RowDigester {
             .collect()
     }
 
-    /// One of the rows with a digest, and how many there are.
     async fn alike(&mut self, digest: &str) -> Result<(Vec<String>, Vec<RowDigest>), Error> {
         let condition = format!("{} = {}", self.digest, quote::text(digest));
         let sql = format!(

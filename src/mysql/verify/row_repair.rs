@@ -28,7 +28,6 @@ use crate::mysql::sink::rows::statement::{CheckedStatement, TableSql};
 /// A row of the target as it is, and as it must be. `None` stands for a row that is not there.
 pub(crate) type RowPair<'a> = (Option<&'a Row>, Option<&'a Row>);
 
-/// How rows of one table of the target are made right.
 #[derive(Clone, Debug)]
 pub(crate) struct RepairSql(TableSql);
 
@@ -61,7 +60,6 @@ impl RepairSql {
         })
     }
 
-    /// The columns in which a row of the target differs from that of the source.
     #[must_use]
     pub(crate) fn differences(&self, (target, source): RowPair<'_>) -> Vec<ColumnDifference> {
         match (source, target) {

@@ -49,7 +49,6 @@ impl ControlTopic {
     }
 }
 
-/// The topic of BEGIN and END records.
 #[derive(Debug)]
 pub(super) struct TransactionTopic(ControlTopic);
 
@@ -106,7 +105,6 @@ impl TransactionTopic {
     }
 }
 
-/// The topic of heartbeats.
 #[derive(Debug)]
 pub(super) struct HeartbeatTopic {
     topic: ControlTopic,

@@ -19,7 +19,6 @@ use crate::core::format::topic::TopicList;
 use crate::core::format::transaction::EventOrder;
 use crate::core::row::value::ValueError;
 
-/// Writes `debezium-json`. A topic is `None` if the job does not write it.
 #[derive(Debug)]
 pub(crate) struct DebeziumEnvelope {
     spec: DebeziumSpec,

@@ -22,7 +22,6 @@ use crate::core::stream::schema_change::DdlKind;
 use crate::core::table::definition::quoted;
 use crate::core::table::schema::{Column, TableName, TableSchema};
 
-/// The topic of schema changes.
 #[derive(Debug)]
 pub(super) struct SchemaChangeTopic {
     topic: ControlTopic,
@@ -30,7 +29,6 @@ pub(super) struct SchemaChangeTopic {
     spec: DebeziumSpec,
 }
 
-/// The content of one record.
 struct Statement<'a> {
     sql: String,
     database: &'a str,

@@ -5,7 +5,6 @@ use crate::core::format::json_writer::{JsonWriter, ToJson};
 use crate::core::format::record::{ChunkPlace, RecordSource};
 use crate::core::format::spec::{DebeziumVersion, RecordSpec};
 
-/// What an event is about.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EventSubject<'a> {
     pub database: &'a str,
@@ -15,7 +14,6 @@ pub(super) struct EventSubject<'a> {
     pub place: Option<ChunkPlace>,
 }
 
-/// Writes the `source` of one job.
 #[derive(Clone, Debug)]
 pub(super) struct SourceBlock {
     /// The members that are the same in all events.

@@ -12,12 +12,10 @@ use crate::core::format::spec::{DebeziumSpec, DebeziumVersion, NameAdjustment, R
 use crate::core::format::table::RecordTable;
 use crate::core::format::topic::TopicTemplate;
 
-/// The prepared parts of a table's records.
 #[derive(Debug)]
 pub(super) struct DebeziumTable {
     pub key: PayloadWrapper,
     pub value: PayloadWrapper,
-    /// The name of each column's field.
     pub names: Vec<JsonWriter>,
     /// What is written for NULL in each column. `None` if it is null.
     pub nulls: Vec<Option<JsonWriter>>,

@@ -58,7 +58,6 @@ pub(crate) struct LocalWrites {
     newest_column: Option<String>,
 }
 
-/// What becomes of a change of a row that the target has changed too.
 pub(crate) struct ResolvedChange {
     pub resolution: Resolution,
     /// The row that is to stay; `None` if none is.

@@ -31,7 +31,6 @@ const INSPECTION_TIME_MAX: Duration = Duration::from_secs(60);
 /// A unique value is there already.
 const DUPLICATE: u16 = 1062;
 
-/// A change that did not fit.
 #[derive(Debug)]
 pub(crate) struct RowConflict {
     pub kind: ConflictKind,
@@ -72,7 +71,6 @@ pub(crate) struct RowWriter<'a> {
     pub policy: ConflictPolicy,
 }
 
-/// What is in the way of a change.
 struct Obstacles {
     /// The row of the change's key, and whether all of it is as it was on the source.
     own: Option<(RowDisplay, bool)>,

@@ -63,7 +63,6 @@ pub(crate) fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec
         .collect()
 }
 
-/// What stands in the place of a row that cannot be read.
 pub(crate) fn unreadable(reason: &str) -> RowDisplay {
     RowDisplay(vec![("…".into(), format!("not readable: {reason}").into())])
 }

@@ -21,7 +21,6 @@ pub(crate) struct RowVersions {
 }
 
 impl RowVersions {
-    /// Knows no row yet.
     #[must_use]
     pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {

@@ -19,7 +19,6 @@ use crate::mysql::sink::ddl::mapped;
 use crate::mysql::sink::ddl::shadow::Shadows;
 use crate::mysql::sink::ownership::meta::Meta;
 
-/// The table is not there.
 const MISSING: u16 = 1146;
 /// Characters of a definition in an error.
 const SHOWN_MAX: usize = 2_000;
@@ -39,16 +38,13 @@ pub(crate) struct DdlContext<'a> {
     pub has_loop_guard: bool,
 }
 
-/// What comes of a statement.
 #[derive(Debug)]
 pub(crate) struct DdlExpectation {
     /// What to run on the target; `None` if that stays as it is.
     pub text: Option<Vec<u8>>,
-    /// The session to run it in.
     pub session: DdlSession,
     /// The table of the source afterwards, with its mapping; `None` if the target's is the same, which is asked then.
     pub table: Option<TableSchema>,
-    /// What is to be done.
     pub verdict: TakeoverDecision,
     /// Hash of the definition that the target's table has.
     before: String,

@@ -26,11 +26,8 @@ const REFUSED: &str = "refused";
 pub(crate) struct Intent {
     /// Number of the group that wrote it.
     pub seq: Seq,
-    /// Its transaction.
     pub gtid: String,
-    /// Its statement, for people.
     pub statement: Redactable,
-    /// How far it came.
     pub attempt: Attempt,
 }
 
@@ -127,7 +124,6 @@ pub(crate) struct Marker {
 }
 
 impl Marker {
-    /// Names the marker of a job.
     #[must_use]
     pub(crate) fn of(meta: &Meta, job: &JobId) -> Self {
         let hash = hex256(job.to_string().as_bytes());
@@ -139,7 +135,6 @@ impl Marker {
         }
     }
 
-    /// Makes the marker anew.
     pub(crate) async fn lay_out(&self, session: &mut Session) -> Result<(), Error> {
         self.remove(session).await?;
         let sql = format!(
@@ -168,7 +163,6 @@ impl Marker {
         format!("RENAME TABLE {}", all.join(", "))
     }
 
-    /// Drops the marker.
     pub(crate) async fn remove(&self, session: &mut Session) -> Result<(), Error> {
         let (before, after) = (self.meta.table(&self.before), self.meta.table(&self.after));
         session

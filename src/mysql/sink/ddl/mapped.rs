@@ -23,14 +23,12 @@ use crate::mysql::sink::ownership::meta::Meta;
 /// NO_BACKSLASH_ESCAPES, HIGH_NOT_PRECEDENCE. Definitions are printed without them.
 const READING_BITS: u64 = 1 | 1 << 1 | 1 << 2 | 1 << 3 | 1 << 20 | 1 << 29;
 
-/// What a statement does to one table.
 #[derive(Debug)]
 pub(crate) struct TableChange {
     /// The table of the source afterwards, with its mapping to the target.
     pub table: TableSchema,
     /// What to run on the target; `None` if that stays as it is.
     pub text: Option<Vec<u8>>,
-    /// The session to run it in.
     pub session: DdlSession,
 }
 

@@ -186,7 +186,6 @@ pub(crate) async fn drop_plain_indexes(made: &[TableName], writer: &mut Transact
     Ok(())
 }
 
-/// Builds what the table lacks.
 async fn build(mut session: Session, table: TableSchema, is_exclusive: bool) -> Result<(), Error> {
     let sql = format!(
         "SELECT DISTINCT index_name FROM information_schema.statistics WHERE {}",

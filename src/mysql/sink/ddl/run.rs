@@ -37,21 +37,17 @@ use crate::mysql::sink::tables::shared;
 use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::source::schema::inspect;
 
-/// A schema change that was begun.
 #[derive(Debug)]
 pub(crate) struct DdlRun {
     session: Session,
     marker: Marker,
     meta: Meta,
-    /// Schemas of the target that are not written to.
     protected: ProtectedSchemas,
     job: JobId,
     ddl: Ddl,
-    /// The tables the job asks for.
     wanted: Wanted,
     /// Group of the intent; 0 if there is none yet.
     seq: Seq,
-    /// How far it came.
     attempt: Attempt,
     /// What comes of a statement that gives a table another definition; `None` until `predict`, and for other statements.
     expectation: Option<DdlExpectation>,
@@ -445,7 +441,6 @@ impl DdlRun {
         create::make(&mut self.session, &schema, &there).await
     }
 
-    /// The name a table of the source has on the target.
     fn on_target(&self, table: &TableName) -> TableName {
         self.known(table)
             .map_or_else(|| table.clone(), |schema| schema.on_target().name.clone())

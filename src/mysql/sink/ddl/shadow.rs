@@ -40,7 +40,6 @@ impl<'a> Shadows<'a> {
         Ok(Self { session, schema })
     }
 
-    /// Gives the schema back to other jobs.
     pub(crate) async fn release(self) -> Result<(), Error> {
         release_schema(self.session, &self.schema).await
     }
@@ -209,7 +208,6 @@ pub(crate) async fn hold_schema(session: &mut Session, schema: &str, wait: Durat
     session.execute(mark).await.map(drop)
 }
 
-/// Gives the schema back to other jobs.
 pub(crate) async fn release_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
     let sql = format!("SELECT RELEASE_LOCK({})", lock_name(schema));
     session.first::<Option<i64>>(sql).await.map(drop)

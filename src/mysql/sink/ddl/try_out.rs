@@ -31,23 +31,19 @@ use crate::mysql::sink::tables::ddl_session;
 
 /// How long another job may hold the schema, seconds: it does so for milliseconds.
 const SCHEMA_WAIT: Duration = Duration::from_secs(2);
-/// Tables that one statement drops.
 const DROPPED_AT_ONCE: usize = 100;
 /// What the names of all tries begin with; the number of the session follows.
 const PREFIX: &str = "peer_try_";
 
-/// What the server said.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
     /// Tables that can be made.
     pub taken: usize,
-    /// Those that cannot.
     pub refused: Vec<Refused>,
     /// Tables for which the time was too short.
     pub untried: usize,
 }
 
-/// A table that the server does not make.
 #[derive(Debug)]
 pub(crate) struct Refused {
     /// Its place in the question.
@@ -78,13 +74,11 @@ pub(crate) async fn try_out(
     closed.map(|()| answers)
 }
 
-/// The tables of one try.
 struct Scratch<'a> {
     session: &'a mut Session,
     schema: String,
     /// Begins the names of its tables and constraints.
     prefix: String,
-    /// Tables that were made.
     made: Vec<String>,
     /// Those of the job among them, as they are here.
     tables: Vec<TableSchema>,

@@ -16,16 +16,13 @@ use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
 /// Decision of a record of a transaction that waits for an operator.
 pub(crate) const PAUSED: &str = "paused";
 
-/// What the owner of a job must know of its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordedConflicts {
-    /// Number of the last record.
     pub last: u64,
     /// Transactions that paused the job and are still to come, with their number of records; the empty text is the copy.
     pub paused: Vec<(String, u64)>,
 }
 
-/// Reads what the owner of a job must know of its records.
 pub(crate) async fn recorded(session: &mut Session, meta: &Meta, job: &JobId) -> Result<RecordedConflicts, Error> {
     let table = meta.table("conflict");
     let last = session

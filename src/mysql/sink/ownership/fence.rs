@@ -190,7 +190,6 @@ pub(crate) async fn lost(control: &mut Session, meta: &Meta, job: &JobId, held: 
     Ok(Error::FenceLost { held, found })
 }
 
-/// Reads the fence row; `None` if there is none.
 pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<FenceRow>, Error> {
     type Columns = (String, String, u64, String, String, u64, u64, String, String, Option<i64>);
     let sql = format!(

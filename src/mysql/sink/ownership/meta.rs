@@ -179,7 +179,6 @@ pub struct Meta {
 }
 
 impl Meta {
-    /// The tables of this schema.
     #[must_use]
     pub fn new(schema: impl Into<String>) -> Self {
         Self { schema: schema.into() }
@@ -237,7 +236,6 @@ impl Meta {
         self.create(session).await
     }
 
-    /// Returns the transaction that deletes all rows of a job.
     pub(super) fn purge_statement(&self, job: &JobId) -> String {
         let deletes = TABLES.map(|table| format!("DELETE FROM {} WHERE {}", self.table(table.name), of_job(job)));
         format!("BEGIN; {}; COMMIT", deletes.join("; "))

@@ -24,10 +24,8 @@ pub(crate) const WRONG_COUNT: u16 = 3141;
 const NO_NUMBER: &str = "~0 + 1";
 const NO_DOCUMENT: &str = "JSON_LENGTH('rows')";
 
-/// What progress becomes.
 #[derive(Clone, Debug)]
 pub(crate) struct ProgressCommit {
-    /// Number of this group.
     pub seq: Seq,
     /// All GTIDs that are in the target with it, canonical text.
     pub executed: String,

@@ -209,7 +209,6 @@ pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &Cop
     )
 }
 
-/// Puts the definition of a table in its place.
 #[must_use]
 pub(crate) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, table: &TableSchema) -> String {
     let definition = serde_json::to_string(table).expect("a definition has only text keys");

@@ -71,10 +71,8 @@ fn lock_name(job: &JobId, epoch: Epoch, conn_id: u32) -> String {
     format!("peer{}.{epoch}.{conn_id}", &hash[..24])
 }
 
-/// How far `clear_older` goes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClearWait {
-    /// Kill and go on.
     KillOnly,
     /// Kill, and wait until they have rolled back.
     UntilGone,

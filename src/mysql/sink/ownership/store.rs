@@ -24,12 +24,10 @@ use crate::mysql::sink::ownership::progress_store;
 const NO_SUCH_TABLE: [u16; 2] = [1146, 1049];
 const NO_SUCH_COLUMN: u16 = 1054;
 
-/// Whose report of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReportKind {
     /// Of the last one that an operator asked for.
     Asked,
-    /// Of the one that runs all the time.
     Continuous,
 }
 
@@ -50,7 +48,6 @@ pub struct Ownership {
 }
 
 impl Ownership {
-    /// Those in the target of this sink.
     #[must_use]
     pub fn of(sink: &MysqlSink) -> Self {
         Self {
@@ -70,9 +67,6 @@ impl Ownership {
     }
 
     /// The tables of a job as they were committed last, and how far the copy of each is.
-    ///
-    /// # Errors
-    /// The target cannot be read.
     pub async fn tables(&self, job: &JobId) -> Result<(Vec<TableSchema>, Vec<CopyRow>), Error> {
         let Some(mut session) = self.open().await? else {
             return Ok(Default::default());
@@ -84,9 +78,6 @@ impl Ownership {
     }
 
     /// How far the copy of a table is. `None` if the job does not copy it.
-    ///
-    /// # Errors
-    /// The target cannot be read.
     pub async fn copy_of(&self, job: &JobId, table: &TableName) -> Result<Option<CopyRow>, Error> {
         let mut session = Session::connect(&self.sink.endpoint).await?;
         let copy = progress_store::read_copy(&mut session, &self.meta, job).await?;
@@ -95,9 +86,6 @@ impl Ownership {
     }
 
     /// How many rows these tables of the target have, as the server estimates them.
-    ///
-    /// # Errors
-    /// The target cannot be read.
     pub async fn estimated_rows(&self, tables: &[TableName]) -> Result<u64, Error> {
         if tables.is_empty() {
             return Ok(0);
@@ -116,9 +104,6 @@ impl Ownership {
     }
 
     /// The report of a comparison, as it was kept. `None` if there is none.
-    ///
-    /// # Errors
-    /// The target cannot be read.
     pub async fn report(&self, job: &JobId, kind: ReportKind) -> Result<Option<String>, Error> {
         let Some(mut session) = self.open().await? else {
             return Ok(None);

@@ -11,7 +11,6 @@ use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 
-/// The server takes writes.
 pub(super) async fn check_writable(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Finding, Error> {
     let flags = session
         .first::<(bool, bool)>("SELECT @@GLOBAL.read_only, @@GLOBAL.super_read_only")

@@ -47,7 +47,6 @@ const GTID_AND_STRICT: &str = "SET SESSION gtid_next = 'AUTOMATIC', SESSION rbr_
 /// Errors that the server's own appliers skip; older servers have the second name.
 const SKIPPED_ERRORS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('replica_skip_errors', 'slave_skip_errors')";
 
-/// A connection that writes rows.
 #[derive(Debug)]
 pub struct ApplySession {
     session: Session,
@@ -65,14 +64,11 @@ pub enum GroupFailure {
     Commit(Error),
     /// A row statement failed, or its count is wrong (`error` is None).
     Statement {
-        /// Its index.
         at: usize,
-        /// What the server said.
         error: Option<Error>,
         /// Rows it affected, where the client counted.
         found: Option<u64>,
     },
-    /// Anything else.
     Other(Error),
 }
 
@@ -119,7 +115,6 @@ enum Role {
 }
 
 impl ApplySession {
-    /// Connects and sets the session up.
     pub async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
         let mut session = Session::connect_for_rows(spec).await?;
         session.execute(APPLY_SETTINGS).await?;
@@ -133,12 +128,10 @@ impl ApplySession {
         })
     }
 
-    /// The connection itself.
     pub fn session(&mut self) -> &mut Session {
         &mut self.session
     }
 
-    /// Gives the connection up.
     pub async fn close(self) {
         self.session.close().await;
     }
@@ -173,7 +166,6 @@ impl ApplySession {
         Ok(is_taken)
     }
 
-    /// Whether the server takes LOAD DATA LOCAL from here.
     pub async fn takes_load_data(&mut self) -> Result<bool, Error> {
         if let Some(known) = self.takes_load_data {
             return Ok(known);
@@ -183,7 +175,6 @@ impl ApplySession {
         Ok(is_taken)
     }
 
-    /// How large statements may grow here.
     #[must_use]
     pub fn limits(&self) -> StatementLimits {
         StatementLimits {
@@ -313,7 +304,6 @@ impl ApplySession {
             })
     }
 
-    /// Undoes an open transaction.
     pub async fn rollback(&mut self) -> Result<(), Error> {
         self.session.execute("ROLLBACK").await.map(drop)
     }

@@ -9,7 +9,6 @@ use crate::mysql::sink::rows::load_data::{self, LOAD_BYTES, Loaded};
 use crate::mysql::sink::rows::statement::{STATEMENT_ROWS_MAX, StatementLimits, TableSql};
 use crate::mysql::sink::target_tables::TargetTable;
 
-/// What became of LOAD DATA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LoadOutcome {
     /// It was not tried, or all rows were written as they are.

@@ -28,7 +28,6 @@ const PACKET_BYTES: usize = 256 << 10;
 /// What the server did with the rows of one statement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Loaded {
-    /// Rows it wrote.
     pub rows: u64,
     /// Its warnings; a row that it refused is one.
     pub warnings: u16,
@@ -141,9 +140,6 @@ fn push_escaped(text: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Returns whether the server lets clients send rows this way.
-///
-/// # Errors
-/// The connection failed.
 pub(crate) async fn is_allowed(session: &mut Session) -> Result<bool, Error> {
     Ok(session.first::<u64>("SELECT @@local_infile").await? == Some(1))
 }

@@ -11,7 +11,6 @@ use mysql_async::prelude::Queryable;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 
-/// Statements to be sent as one COM_QUERY.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Packet {
     sql: String,
@@ -22,9 +21,7 @@ pub(crate) struct Packet {
 /// is gone, `statement` is only a lower bound and the outcome is unknown.
 #[derive(Debug)]
 pub(crate) struct PacketError {
-    /// Index of the statement.
     pub statement: usize,
-    /// What happened.
     pub error: Error,
 }
 
@@ -39,13 +36,11 @@ impl Packet {
         self.statements - 1
     }
 
-    /// Bytes so far.
     #[must_use]
     pub(crate) fn bytes(&self) -> usize {
         self.sql.len()
     }
 
-    /// Nothing was pushed.
     #[must_use]
     pub(crate) fn is_empty(&self) -> bool {
         self.statements == 0

@@ -18,7 +18,6 @@ use crate::mysql::error::Error;
 use crate::mysql::sink::rows::statement::{ANY_COUNT, CheckedStatement, StatementLimits, TableSql};
 use crate::mysql::source::binlog::table_map::binlog_type;
 
-/// What every such statement begins with.
 const HEAD: &str = "BINLOG '";
 const TABLE_MAP: u8 = 19;
 const WRITE_ROWS: u8 = 30;
@@ -33,9 +32,7 @@ const ROWS_FLAGS: u16 = 1 | 2;
 const MAP_FLAGS: u16 = 1;
 /// Only its own length.
 const NO_EXTRA_DATA: [u8; 2] = [2, 0];
-/// Bytes of every event's header.
 const HEADER_BYTES: usize = 19;
-/// Where the length of the event stands in it.
 const LENGTH_AT: usize = 9;
 /// Of each kind of event, the bytes behind that header (libbinlogevents of 8.0).
 const POST_HEADER_BYTES: [u8; 40] = [
@@ -88,7 +85,6 @@ impl RowEvents {
         })
     }
 
-    /// The table.
     pub fn table(&self) -> &Arc<GroupTable> {
         self.sql.table()
     }
@@ -259,7 +255,6 @@ impl<'a> Packing<'a> {
     }
 }
 
-/// Body of the table map.
 fn table_map(table: &TableSchema) -> Option<Vec<u8>> {
     // A row of another table need not hold what a generated column is; a vector's dimension would have to be told.
     let is_foreign = |column: &Column| column.is_generated || matches!(column.kind, ColumnKind::Vector);

@@ -24,10 +24,8 @@ pub const STATEMENT_ROWS_MAX: usize = 5_000;
 /// Any number of affected rows is right.
 pub const ANY_COUNT: u64 = u64::MAX;
 
-/// How large a statement may grow.
 #[derive(Clone, Copy, Debug)]
 pub struct StatementLimits {
-    /// Rows.
     pub rows: usize,
     /// Bytes; exceeded by one row at most.
     pub bytes: usize,
@@ -41,10 +39,8 @@ impl StatementLimits {
     }
 }
 
-/// A statement and what it must do.
 #[derive(Clone, Debug)]
 pub struct CheckedStatement {
-    /// The text.
     pub sql: String,
     /// Affected rows when all went as it should, or `ANY_COUNT`.
     pub expected: u64,
@@ -76,7 +72,6 @@ pub struct TableSql {
 }
 
 impl TableSql {
-    /// Prepares a table.
     #[must_use]
     pub fn new(table: Arc<GroupTable>) -> Self {
         let schema = &table.schema;
@@ -130,7 +125,6 @@ impl TableSql {
         }
     }
 
-    /// The table it writes.
     #[must_use]
     pub fn name(&self) -> &TableName {
         &self.table.schema.name
@@ -141,7 +135,6 @@ impl TableSql {
         &self.table
     }
 
-    /// Its name as SQL.
     pub(crate) fn quoted_name(&self) -> &str {
         &self.name
     }

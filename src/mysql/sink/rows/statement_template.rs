@@ -5,7 +5,6 @@
 use crate::core::table::schema::{ColumnKind, TableSchema};
 use crate::mysql::quote;
 
-/// How the rows of one kind of statement are put together.
 #[derive(Clone, Debug)]
 pub(crate) struct StatementTemplate {
     pub(crate) operation: &'static str,
@@ -23,7 +22,6 @@ pub(crate) enum RowForm {
     Whole,
     /// The key as a tuple.
     Key,
-    /// The key as a condition.
     KeyCondition,
     /// The key and every column, byte by byte.
     Image,

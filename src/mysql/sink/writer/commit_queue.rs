@@ -47,7 +47,6 @@ const IDLE_MAX: Duration = Duration::from_secs(5);
 /// Between two pings on a connection whose transaction waits for those before it.
 const PING_EVERY: Duration = Duration::from_secs(5);
 
-/// What one transaction of the target writes.
 #[derive(Debug)]
 pub enum Work {
     /// Whole transactions of the source.
@@ -56,12 +55,9 @@ pub enum Work {
     Chunk(Chunk, Option<Group>),
 }
 
-/// What is committed now.
 #[derive(Debug)]
 pub struct CompletedWork {
-    /// Number of its commit.
     pub seq: Seq,
-    /// What was written.
     pub work: Work,
     /// What the source may send for it.
     pub credit: u64,
@@ -141,12 +137,10 @@ pub struct CommitQueue {
 }
 
 impl CommitQueue {
-    /// Nothing is in flight.
     pub fn is_empty(&self) -> bool {
         self.in_flight.is_empty() && self.ended.is_none()
     }
 
-    /// Chunks are in flight.
     pub(crate) fn has_chunks(&self) -> bool {
         self.newest().is_some_and(|ticket| ticket.next.copied.is_some())
     }
@@ -157,32 +151,26 @@ impl CommitQueue {
         in_flight.or_else(|| self.ended.as_ref().map(|(ticket, _)| ticket))
     }
 
-    /// Another group can be submitted now.
     pub fn has_room(&self) -> bool {
         self.in_flight.len() < GROUPS_MAX
     }
 
-    /// Another chunk can be submitted now.
     pub(crate) fn has_room_for_chunk(&self) -> bool {
         self.in_flight.len() < CHUNKS_MAX
     }
 
-    /// Groups had better be applied one by one.
     pub(crate) fn is_cautious(&self) -> bool {
         self.groups.one_by_one > 0
     }
 
-    /// Chunks had better be applied one by one.
     pub(crate) fn is_cautious_with_chunks(&self) -> bool {
         self.chunks.one_by_one > 0
     }
 
-    /// A group went by itself.
     pub(crate) fn group_went_alone(&mut self) {
         self.groups.one_by_one = self.groups.one_by_one.saturating_sub(1);
     }
 
-    /// A chunk went by itself.
     pub(crate) fn chunk_went_alone(&mut self) {
         self.chunks.one_by_one = self.chunks.one_by_one.saturating_sub(1);
     }
@@ -362,7 +350,6 @@ fn tables_of(work: &Work, writer: &mut TransactionWriter) -> Result<Vec<TargetTa
     }
 }
 
-/// What the task of a transaction needs.
 struct QueuedTransaction {
     tables: Vec<TargetTable>,
     check: RowCheck,

@@ -11,7 +11,6 @@ use crate::core::apply::group::Group;
 /// Shortest time between two commits of nothing but progress (docs/algorithms/fenced-commit.md#empty).
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
-/// Those that came since progress was last written.
 #[derive(Debug)]
 pub(crate) struct EmptyTransactions {
     /// All of them as one group without rows; `None` if there are none.
@@ -29,7 +28,6 @@ impl Default for EmptyTransactions {
 }
 
 impl EmptyTransactions {
-    /// Adds a group that has nothing to write.
     pub(crate) fn add(&mut self, group: Group) {
         let all = self.group.get_or_insert_default();
         all.added.union(&group.added);

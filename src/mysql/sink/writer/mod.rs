@@ -149,7 +149,6 @@ impl TransactionWriter {
         }
     }
 
-    /// The epoch it writes with.
     pub(crate) fn epoch(&self) -> Epoch {
         self.owner.epoch()
     }
@@ -159,7 +158,6 @@ impl TransactionWriter {
         self.owner.deaths_before()
     }
 
-    /// The target server.
     pub(crate) fn server_uuid(&self) -> &str {
         self.owner.server_uuid()
     }
@@ -169,17 +167,14 @@ impl TransactionWriter {
         self.owner.has_loop_guard() && origin.contains(self.server_uuid())
     }
 
-    /// Sets the transactions that an operator skipped.
     pub fn set_skips(&mut self, skips: Skips) {
         self.progress.set_skips(skips);
     }
 
-    /// The owner of the job.
     pub fn owner(&mut self) -> &mut Owner {
         &mut self.owner
     }
 
-    /// The connection that writes rows.
     pub(crate) fn session(&mut self) -> &mut ApplySession {
         &mut self.session
     }
@@ -189,7 +184,6 @@ impl TransactionWriter {
         std::mem::replace(&mut self.session, session)
     }
 
-    /// The tables of the job.
     pub fn tables(&mut self) -> &mut TargetTables {
         &mut self.tables
     }
@@ -202,12 +196,10 @@ impl TransactionWriter {
         Ok(())
     }
 
-    /// The server refused row events whose rows fit as SQL.
     pub(crate) fn row_events_were_refused(&mut self) {
         self.tables.row_events_were_refused(&self.owner);
     }
 
-    /// What is committed.
     pub(crate) fn committed(&self) -> &CommittedProgress {
         &self.progress
     }
@@ -243,7 +235,6 @@ impl TransactionWriter {
         self.tables.check_triggers(&mut self.owner).await
     }
 
-    /// Finds out which tables take row events.
     pub async fn find_row_event_tables(&mut self) -> Result<(), Error> {
         self.tables.find_row_event_tables(&mut self.owner, &mut self.session).await
     }
@@ -443,7 +434,6 @@ impl TransactionWriter {
         Ok(self.progress.commit(next, recorded))
     }
 
-    /// Commits a group of whole transactions.
     pub(crate) async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
         self.prepare_row_events().await?;
         let statements = self.tables.statements(group, GROUP_ROWS_MIN, self.session.limits())?;

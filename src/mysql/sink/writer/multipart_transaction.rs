@@ -127,7 +127,6 @@ impl<'a> MultipartTransaction<'a> {
         }
     }
 
-    /// Rolls it back.
     pub async fn abort(&mut self) -> Result<(), Error> {
         if let Some(PartInFlight { task, .. }) = self.state.in_flight.take() {
             let (session, _) = joined(task.await);

@@ -64,7 +64,6 @@ pub(crate) enum ReplayedRows<'a> {
     OfStream(&'a Group),
 }
 
-/// Where changes come from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SourceTransaction<'a> {
     /// The transaction; empty for a row of the copy.

@@ -29,7 +29,6 @@ use crate::mysql::source::binlog::statement::{Effect, Statement};
 use crate::mysql::source::binlog::table_map::{MapError, TableMaps, table_id};
 use crate::mysql::source::binlog::xid::{self, XaStatement, Xid};
 
-/// The transaction that is being read.
 #[derive(Debug)]
 struct OpenTransaction {
     gtid: Gtid,
@@ -45,14 +44,12 @@ struct OpenTransaction {
     origin: Origin,
 }
 
-/// The state between events.
 #[derive(Debug)]
 pub(crate) struct Assembler {
     /// `host:port` of the source, for errors.
     address: String,
     scope: Scope,
     maps: TableMaps,
-    /// The binlog file that is being read.
     file: String,
     open: Option<OpenTransaction>,
     prepared: PreparedTransactions,
@@ -118,7 +115,6 @@ impl Assembler {
         self.prepared.set_copied_until(position);
     }
 
-    /// The tables that are read.
     pub(crate) fn scope(&self) -> &Scope {
         &self.scope
     }
@@ -141,7 +137,6 @@ impl Assembler {
         }
     }
 
-    /// Takes the next event of the stream.
     pub(crate) fn take(&mut self, event: &Event) -> Assembled {
         let end = event.header().log_pos();
         if end != 0 {

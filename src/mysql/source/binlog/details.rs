@@ -30,12 +30,10 @@ impl DetailReader {
         }
     }
 
-    /// Returns who wrote the open transaction.
     pub(crate) fn author(&self) -> LogAuthor {
         self.author
     }
 
-    /// Takes note of the next event.
     pub(crate) fn note(&mut self, event: &Event) {
         let body = event.data();
         match event.header().event_type_raw() {

@@ -22,10 +22,8 @@ use crate::mysql::source::binlog::dump_feed::{Delivered, DumpFeed};
 const PACKET_BYTES_MAX: u32 = 1 << 30;
 /// What is read from the socket at once.
 const READ_BYTES: usize = 64 << 10;
-/// COM_QUERY.
 const QUERY: u8 = 3;
 
-/// A connection that dumps.
 pub(crate) struct DumpConnection {
     packets: PacketSocket,
     feed: DumpFeed,
@@ -41,7 +39,6 @@ impl std::fmt::Debug for DumpConnection {
 }
 
 impl DumpConnection {
-    /// Logs in.
     pub(crate) async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
         let terms = ClientTerms {
             capabilities: CapabilityFlags::CLIENT_PROTOCOL_41

@@ -17,9 +17,7 @@ const OTHER_BYTES_MAX: usize = 64 << 10;
 const PACKET_HEAD: usize = 4;
 /// A packet of this length goes on in the next.
 const PACKET_FULL: usize = 0xff_ffff;
-/// First byte of a packet with an event.
 const EVENT: u8 = 0;
-/// First byte of a packet with an error.
 const ERROR: u8 = 0xff;
 /// First byte of the packet that ends a dump, which is short.
 const END: u8 = 0xfe;
@@ -35,35 +33,23 @@ const HEAD_BYTES: usize = 1 + BinlogEventHeader::LEN;
 /// What a server says instead of an event.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FeedError {
-    /// The server refuses the dump.
     #[error("error {code}")]
-    Server {
-        /// Its number.
-        code: u16,
-        /// Its text.
-        message: String,
-    },
-    /// The bytes are no events.
+    Server { code: u16, message: String },
     #[error(transparent)]
     Damaged(#[from] Damaged),
 }
 
-/// What comes out of a dump, one at a time.
 #[derive(Debug)]
 pub(crate) enum Delivered {
-    /// An event.
     Event(Event),
     /// An event of a compressed transaction, which ends at this offset of the file. The last one comes when the checksum of all
     /// was found right.
     Inner(Event, u64),
-    /// The server ended the dump.
     End,
 }
 
-/// Takes bytes, gives events.
 #[derive(Debug)]
 pub(crate) struct DumpFeed {
-    /// As they came.
     raw: BytesMut,
     /// Content of the packets that were in `raw`, without their heads: one event, or a part of one.
     content: BytesMut,
@@ -79,7 +65,6 @@ pub(crate) struct DumpFeed {
 }
 
 impl DumpFeed {
-    /// Before the first byte.
     pub(crate) fn new() -> Self {
         Self {
             raw: BytesMut::new(),

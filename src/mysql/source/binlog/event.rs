@@ -49,12 +49,10 @@ pub(crate) mod kind {
 /// Header flag: an event that a reader who does not know it may skip.
 pub(crate) const FLAG_IGNORABLE: u16 = 0x80;
 
-/// Bytes that cannot be the event they claim to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("damaged binlog event: {0}")]
 pub(crate) struct Damaged(pub &'static str);
 
-/// Fails when the event carries a checksum that does not match its bytes.
 pub(crate) fn verify_checksum(event: &Event) -> Result<(), Damaged> {
     let algorithm = event
         .footer()
@@ -71,7 +69,6 @@ pub(crate) fn verify_checksum(event: &Event) -> Result<(), Damaged> {
     }
 }
 
-/// The head of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TransactionHead {
     pub gtid: Gtid,
@@ -101,7 +98,6 @@ pub(crate) fn transaction_head(event: &Event) -> Result<TransactionHead, Damaged
     })
 }
 
-/// A statement in the binlog.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Query<'a> {
     /// Default schema of the session.
@@ -113,7 +109,6 @@ pub(crate) struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Reads the body of a Query event.
     pub(crate) fn read(body: &'a [u8]) -> Result<Self, Damaged> {
         Self::read_behind(body, 0)
     }
@@ -168,7 +163,6 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
-    /// The verb of a statement.
     pub(crate) fn of(statement: &[u8]) -> Self {
         let starts = |word: &str| {
             statement
@@ -197,7 +191,6 @@ pub(crate) fn rotation(body: &[u8]) -> Result<(u64, String), Damaged> {
 /// What stands before a compressed transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PayloadFields {
-    /// Length of these fields.
     pub bytes: usize,
     /// Bytes that follow them.
     pub payload: u64,
@@ -248,24 +241,20 @@ pub(crate) struct ByteCursor<'a> {
 }
 
 impl<'a> ByteCursor<'a> {
-    /// At the first byte.
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: 0 }
     }
 
-    /// What was not read yet.
     pub(crate) fn rest(&self) -> &'a [u8] {
         &self.bytes[self.at..]
     }
 
-    /// The next bytes.
     pub(crate) fn take(&mut self, length: usize) -> Option<&'a [u8]> {
         let taken = self.rest().get(..length)?;
         self.at += length;
         Some(taken)
     }
 
-    /// Skips bytes.
     pub(crate) fn skip(&mut self, length: usize) -> Option<()> {
         self.take(length).map(drop)
     }

@@ -14,13 +14,9 @@ use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::source::session;
 
-/// Time between two questions.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// Asks until nobody listens any more. A server that does not answer is an error, which the stream would notice later only.
-///
-/// # Errors
-/// The connection failed.
 pub async fn run(spec: DatabaseSpec, heartbeats: &watch::Sender<SourceHeartbeat>) -> Result<(), Error> {
     let mut session = session::connect(&spec).await?;
     let mut ticks = tokio::time::interval(EVERY);

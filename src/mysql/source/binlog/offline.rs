@@ -8,7 +8,6 @@ use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::dump_feed::{Delivered, DumpFeed};
 use crate::mysql::source::binlog::scope::Scope;
 
-/// Reads a dump that is at hand.
 #[derive(Debug)]
 pub struct OfflineReader {
     feed: DumpFeed,
@@ -16,7 +15,6 @@ pub struct OfflineReader {
 }
 
 impl OfflineReader {
-    /// Before the first byte.
     #[must_use]
     pub fn new(scope: Scope) -> Self {
         Self {

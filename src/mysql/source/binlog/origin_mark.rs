@@ -19,11 +19,8 @@ use crate::mysql::source::binlog::scope::ScopeTable;
 
 /// Number of each table with progress. No table of a job has it.
 pub(crate) const PROGRESS: SchemaId = SchemaId(u32::MAX);
-/// Name of these tables.
 pub(crate) const TABLE_NAME: &[u8] = b"progress";
-/// Place of the column `gtid_set`.
 const GTID_SET_AT: usize = 5;
-/// Place of the column `origin`.
 const ORIGIN_AT: usize = 9;
 
 /// The table as `mysql::sink::ownership::meta` makes it.

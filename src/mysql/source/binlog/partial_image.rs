@@ -14,7 +14,6 @@ use crate::mysql::source::binlog::scope::{LeftOut, ScopeTable};
 /// Bit of the options before an image: JSON values may be changes.
 const PARTIAL_JSON_UPDATES: usize = 1;
 
-/// Reads all rows of an event.
 pub(crate) fn changes(event_kind: u8, head: &RowsHead<'_>, table: &ScopeTable) -> Result<Vec<Change>, RowsError> {
     let mut images = Images { rest: head.rows, table };
     let mut changes = Vec::new();

@@ -18,7 +18,6 @@ const FIELDS_BYTES_MAX: usize = 64;
 const ZSTD: u64 = 0;
 const PLAIN: u64 = 255;
 
-/// One compressed transaction.
 pub(crate) struct Payload {
     end: u64,
     checksum: Option<crc32fast::Hasher>,
@@ -165,7 +164,6 @@ impl Payload {
     }
 }
 
-/// Compressed bytes to events.
 struct Inflater {
     /// `None` if the bytes are not compressed.
     decoder: Option<Decoder<'static>>,

@@ -10,7 +10,6 @@ use crate::core::stream::gtid_set::Gtid;
 use crate::core::stream::position::BinlogPosition;
 use crate::mysql::source::binlog::xid::Xid;
 
-/// Those that wait, by name.
 #[derive(Debug, Default)]
 pub(crate) struct PreparedTransactions {
     waiting: BTreeMap<Xid, Gtid>,

@@ -23,18 +23,12 @@ const SEARCH_BYTES_MAX: u64 = 256 << 20;
 static NOT_FOUND: Mutex<Option<(String, Vec<String>)>> = Mutex::new(None);
 
 /// Statements about XA were run since the server started.
-///
-/// # Errors
-/// The connection failed.
 pub(crate) async fn is_xa_used(session: &mut Session) -> Result<bool, Error> {
     let counts: Vec<(String, u64)> = session.rows("SHOW GLOBAL STATUS LIKE 'Com\\_xa\\_%'").await?;
     Ok(counts.iter().any(|(name, count)| name != "Com_xa_recover" && *count > 0))
 }
 
 /// The GTIDs of these transactions; `None` if the XA PREPARE of one is not in the newest part of the binlog.
-///
-/// # Errors
-/// A query failed.
 pub(crate) async fn find(session: &mut Session, open: &[Xid]) -> Result<Option<GtidSet>, Error> {
     let mut missing: BTreeMap<String, Option<Gtid>> = open.iter().map(|xid| (format!("XA PREPARE {xid}"), None)).collect();
     let question = (session.server_uuid().to_owned(), missing.keys().cloned().collect::<Vec<_>>());

@@ -68,7 +68,6 @@ impl ReaderOptions {
     }
 }
 
-/// The stream of transactions of one server.
 #[derive(Debug)]
 pub struct BinlogReader {
     input: Input,
@@ -86,7 +85,6 @@ pub struct BinlogReader {
     is_over: bool,
 }
 
-/// Where the events come from.
 #[derive(Debug)]
 enum Input {
     Server(Box<DumpConnection>),
@@ -217,7 +215,6 @@ impl BinlogReader {
         }))
     }
 
-    /// UUID of the server that is read.
     #[must_use]
     pub fn server_uuid(&self) -> &str {
         &self.server_uuid
@@ -357,7 +354,6 @@ pub fn server_id(cluster: &ClusterId, job: &JobId, salt: u64) -> u32 {
     (1 << 31) | u32::try_from(hash >> 34).expect("30 bits are left")
 }
 
-/// The replica's UUID of the same.
 #[must_use]
 pub fn replica_uuid(cluster: &ClusterId, job: &JobId, salt: u64) -> String {
     let digits = hex256(format!("replica_uuid\n{cluster}\n{}\n{}\n{salt}", job.name, job.incarnation).as_bytes());

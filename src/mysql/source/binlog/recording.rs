@@ -76,7 +76,6 @@ impl DumpRecorder {
 /// What a reader gets from a relay log.
 #[derive(Debug)]
 pub(crate) enum Replayed {
-    /// The next event.
     Event(Delivered),
     /// The server has everything that follows, and sends it here.
     Live(Box<DumpConnection>),
@@ -99,7 +98,6 @@ impl<'a> DumpPlayer<'a> {
         }
     }
 
-    /// Takes the next bytes.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.feed.buffer().extend_from_slice(bytes);
     }

@@ -47,7 +47,6 @@ struct ServerCollation {
 }
 
 impl ServerCollations {
-    /// Asks the server.
     pub(crate) async fn read(session: &mut Session) -> Result<Self, Error> {
         let sql = "SELECT ID, COLLATION_NAME, CHARACTER_SET_NAME, MAXLEN FROM information_schema.COLLATIONS \
                    JOIN information_schema.CHARACTER_SETS USING (CHARACTER_SET_NAME)";

@@ -13,13 +13,11 @@ use crate::mysql::source::binlog::event::{ByteCursor, Damaged, kind};
 use crate::mysql::source::binlog::partial_image;
 use crate::mysql::source::binlog::scope::ScopeTable;
 
-/// Why the rows cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RowsError {
     /// The event's head is cut.
     #[error(transparent)]
     Damaged(#[from] Damaged),
-    /// A row is cut.
     #[error("damaged row: {0}")]
     Row(#[from] RowError),
     /// Columns are missing in the image, and the change is not known without them.
@@ -35,7 +33,6 @@ const NO_FOREIGN_KEY_CHECKS: u16 = 0x02;
 /// The server handles foreign keys above the engine, and logs what it does for them (9.6).
 const SQL_FOREIGN_KEYS: u16 = 0x10;
 
-/// Reads all rows of an event.
 pub(crate) fn changes(event_kind: u8, body: &[u8], table: &ScopeTable) -> Result<Vec<Change>, RowsError> {
     let head = RowsHead::read(event_kind, body, table)?;
     let changes = if head.is_whole(table) {
@@ -79,9 +76,7 @@ fn whole(event_kind: u8, bytes: Bytes, table: &ScopeTable) -> Result<Vec<Change>
     Ok(changes)
 }
 
-/// What stands before the rows.
 pub(crate) struct RowsHead<'a> {
-    /// Flags of the event.
     flags: u16,
     /// Columns of the first image of each change.
     pub present: &'a [u8],
@@ -89,7 +84,6 @@ pub(crate) struct RowsHead<'a> {
     pub present_after: &'a [u8],
     /// JSON values may be changes of documents.
     pub is_partial_json: bool,
-    /// The rows.
     pub rows: &'a [u8],
 }
 

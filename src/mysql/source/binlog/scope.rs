@@ -39,7 +39,6 @@ pub struct Scope {
     version: u32,
 }
 
-/// One table in scope.
 #[derive(Debug)]
 pub(crate) struct ScopeTable {
     pub id: SchemaId,
@@ -58,7 +57,6 @@ pub(crate) struct ScopeTable {
 pub(crate) enum LeftOut {
     Null,
     Value(Vec<u8>),
-    /// Not known.
     Unknown,
 }
 
@@ -83,10 +81,8 @@ impl ScopeTable {
     }
 }
 
-/// What a statement is to the job.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Meaning {
-    /// Nothing.
     Elsewhere,
     /// Nothing, but rows follow in its transaction.
     ElsewhereWithRows,
@@ -99,7 +95,6 @@ pub(crate) enum Meaning {
 }
 
 impl Scope {
-    /// The scope of these tables, and no others.
     #[must_use]
     pub fn new(tables: Vec<(SchemaId, TableSchema)>) -> Self {
         Self::of(tables, &[], None)

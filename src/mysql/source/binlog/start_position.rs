@@ -96,7 +96,6 @@ async fn explain(session: &mut Session, file: &str, error: Error) -> Error {
     }
 }
 
-/// What was read so far.
 #[derive(Default)]
 struct Walk {
     executed: GtidSet,

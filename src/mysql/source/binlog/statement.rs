@@ -32,7 +32,6 @@ pub(crate) struct Statement<'a> {
     end: u64,
 }
 
-/// What a statement does to the tables of a job.
 #[derive(Debug)]
 pub(crate) enum Effect {
     /// Nothing. `has_rows` if rows follow in the same transaction.
@@ -79,7 +78,6 @@ impl<'a> Statement<'a> {
         is_to_be_written_anew(&self.text, self.session.reading())
     }
 
-    /// The same statement in memory of its own.
     pub(crate) fn into_owned(self) -> Statement<'static> {
         Statement {
             text: Cow::Owned(self.text.into_owned()),

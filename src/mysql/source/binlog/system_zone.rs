@@ -29,7 +29,6 @@ pub(crate) struct Settled {
 }
 
 impl Settled {
-    /// Writes it into the statement.
     pub(crate) fn apply(self, ddl: &mut Ddl) {
         ddl.statement = self.statement;
         ddl.session.time_zone = self.time_zone;

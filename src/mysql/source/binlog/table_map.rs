@@ -15,13 +15,10 @@ use crate::mysql::source::binlog::scope::{Scope, ScopeTable};
 /// Maps kept before all are forgotten; each statement sends its maps again, so this only costs a check.
 const MAPS_MAX: usize = 1024;
 
-/// Why a table map cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MapError {
-    /// The bytes are no table map.
     #[error(transparent)]
     Damaged(#[from] Damaged),
-    /// The table has other columns than expected.
     #[error("{object}: found {found}, expected {expected}")]
     Mismatch {
         object: String,
@@ -30,7 +27,6 @@ pub(crate) enum MapError {
     },
 }
 
-/// What the ids of the stream stand for.
 #[derive(Debug, Default)]
 pub(crate) struct TableMaps {
     /// `None` if the table is out of scope.
@@ -50,7 +46,6 @@ impl TableMaps {
         self.known.get(&id).map(|known| known.table.as_ref())
     }
 
-    /// Whether the table of an id is in this schema.
     pub(crate) fn is_in_schema(&self, id: u64, schema: &str) -> bool {
         let map = self.known.get(&id).and_then(|known| TableMapEvent::read_parts(&known.body));
         map.is_some_and(|map| map.schema.eq_ignore_ascii_case(schema.as_bytes()))

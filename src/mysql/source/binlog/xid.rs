@@ -12,7 +12,6 @@ use crate::mysql::source::binlog::event::ByteCursor;
 /// Longest part of an xid in bytes (mysql: `MAXGTRIDSIZE`, `MAXBQUALSIZE`).
 const PART_BYTES_MAX: usize = 64;
 
-/// The name of an XA transaction.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Xid {
     format: u32,
@@ -64,7 +63,6 @@ fn hex(literal: &str) -> Option<Vec<u8>> {
     (bytes.len() <= PART_BYTES_MAX).then_some(bytes)
 }
 
-/// A statement about an XA transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum XaStatement {
     Start(Xid),

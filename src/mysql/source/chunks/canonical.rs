@@ -35,14 +35,11 @@ pub enum CanonicalError {
     /// The value has another type or is out of range.
     #[error("column `{column}`: expected {expected}, found {found}")]
     Value {
-        /// The column.
         column: String,
-        /// What its type sends.
         expected: &'static str,
         /// What came, by type only.
         found: &'static str,
     },
-    /// The values do not make a row.
     #[error(transparent)]
     Row(#[from] RowError),
 }
@@ -101,7 +98,6 @@ pub fn select_expression(column: &Column) -> String {
     }
 }
 
-/// Turns rows of one table into canonical bytes.
 #[derive(Debug)]
 pub struct RowEncoder<'a> {
     table: &'a TableSchema,

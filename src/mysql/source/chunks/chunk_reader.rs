@@ -57,7 +57,6 @@ pub struct KeyRange {
     pub high: Option<Key>,
 }
 
-/// What came of a read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ReadOutcome {
     /// The rows and the high mark.
@@ -68,10 +67,8 @@ pub enum ReadOutcome {
     Discarded,
 }
 
-/// What came of one SELECT.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Selected {
-    /// All rows.
     Rows(Vec<Row>),
     /// More bytes than allowed; the connection was replaced.
     TooLarge,
@@ -93,7 +90,6 @@ pub enum Waited {
     TimedOut,
 }
 
-/// One connection that reads chunks.
 #[derive(Debug)]
 pub struct ChunkReader {
     spec: DatabaseSpec,
@@ -117,7 +113,6 @@ impl ChunkReader {
         })
     }
 
-    /// The server this connection reads.
     #[must_use]
     pub fn server_uuid(&self) -> &str {
         self.session.server_uuid()
@@ -194,9 +189,6 @@ impl ChunkReader {
     }
 
     /// Runs a query over the rows of a table that answers with little. `None` if users of the table were waiting for it: ask again.
-    ///
-    /// # Errors
-    /// The query failed.
     pub async fn query(&mut self, table: &TableName, sql: String) -> Result<Option<Vec<mysql_async::Row>>, Error> {
         let asking = async |conn: &mut Conn| conn.exec(sql, ()).await;
         self.while_nobody_waits(table, "a comparison of rows", asking).await
@@ -299,9 +291,6 @@ impl ChunkReader {
     }
 
     /// Opens a consistent view.
-    ///
-    /// # Errors
-    /// The connection failed.
     pub async fn begin_view(&mut self) -> Result<(), Error> {
         self.session.execute(BEGIN_VIEW).await.map(drop)
     }
@@ -328,10 +317,6 @@ impl ChunkReader {
         self.select(table, sql, bytes_max).await
     }
 
-    /// Closes the view.
-    ///
-    /// # Errors
-    /// The connection failed.
     pub async fn end_view(&mut self) -> Result<(), Error> {
         self.session.execute("COMMIT").await.map(drop)
     }

@@ -25,14 +25,10 @@ const ANSWERS_MAX: usize = 20_000;
 /// The values of a filter's columns in one row, canonical bytes.
 pub type Constants = Vec<Option<Vec<u8>>>;
 
-/// A row that is to be judged.
 #[derive(Debug)]
 pub struct FilterQuestion<'a> {
-    /// Its table.
     pub table: SchemaId,
-    /// The filter.
     pub filter: &'a RowFilter,
-    /// The values.
     pub constants: Constants,
 }
 
@@ -45,7 +41,6 @@ pub struct FilterOracle {
 }
 
 impl FilterOracle {
-    /// Asks this server.
     #[must_use]
     pub fn new(spec: DatabaseSpec) -> Self {
         Self {

@@ -65,7 +65,6 @@ pub(crate) struct KeyOracle {
 }
 
 impl KeyOracle {
-    /// An oracle that has asked nothing yet.
     #[must_use]
     pub(crate) fn new(spec: DatabaseSpec) -> Self {
         Self {

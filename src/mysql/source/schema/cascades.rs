@@ -10,9 +10,6 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 
 /// The foreign keys of a table with CASCADE or SET NULL.
-///
-/// # Errors
-/// The query failed.
 pub(crate) async fn read(session: &mut Session, name: &TableName) -> Result<Vec<Cascade>, Error> {
     let sql = format!(
         "SELECT r.CONSTRAINT_NAME, k.REFERENCED_TABLE_SCHEMA, k.REFERENCED_TABLE_NAME, k.REFERENCED_COLUMN_NAME \
@@ -43,9 +40,6 @@ pub(crate) async fn read(session: &mut Session, name: &TableName) -> Result<Vec<
 }
 
 /// What the server's engine changes for a foreign key is in no log: servers before 9.6, and later ones with native foreign keys.
-///
-/// # Errors
-/// The query failed.
 pub(crate) async fn are_unlogged(session: &mut Session) -> Result<bool, Error> {
     let native = session
         .first::<(String, String)>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
@@ -55,9 +49,6 @@ pub(crate) async fn are_unlogged(session: &mut Session) -> Result<bool, Error> {
 
 /// The foreign keys of which the target cannot do by itself what the source's engine did and did not log, each as an `Unsuitable`: child
 /// and parent must be in the job, as they are. `is_chosen` tells whether the job asks for a table.
-///
-/// # Errors
-/// The query failed.
 pub(crate) async fn unfit(
     session: &mut Session,
     tables: &[TableSchema],

@@ -32,7 +32,6 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Tables that are read together. What a statement changes meanwhile is not lost with the others.
 const TABLES_AT_ONCE: usize = 100;
 
-/// Definitions at one moment.
 #[derive(Clone, Debug)]
 pub struct Definitions {
     /// The tables, in the order of the choice, each with its way to the target.
@@ -66,10 +65,8 @@ pub async fn of_table(session: &mut Session, spec: &JobSpec, table: &TableName) 
     reader.read(session, spec, Which::One(table)).await
 }
 
-/// Which tables of a job are read.
 #[derive(Clone, Copy, Debug)]
 pub enum Which<'a> {
-    /// All that it chooses.
     All,
     /// This one, if it chooses it and it is there.
     One(&'a TableName),

@@ -63,9 +63,6 @@ pub async fn readable(session: &mut Session, names: &[TableName]) -> Result<BTre
 }
 
 /// The server's estimates of row counts, in the order of `names`. `None` if it has none.
-///
-/// # Errors
-/// The query failed.
 pub async fn row_estimates(session: &mut Session, names: &[TableName]) -> Result<Vec<Option<u64>>, Error> {
     set_if_known(session, FRESH_ESTIMATES).await?;
     let mut estimates = BTreeMap::new();
@@ -84,9 +81,6 @@ pub async fn row_estimates(session: &mut Session, names: &[TableName]) -> Result
 }
 
 /// Those of these tables that are there, each with its default collation, under the names that were asked for.
-///
-/// # Errors
-/// The query failed.
 pub async fn collations(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, Option<String>>, Error> {
     let mut collations = BTreeMap::new();
     for some in names.chunks(TABLES_AT_ONCE) {
@@ -105,9 +99,6 @@ pub async fn collations(session: &mut Session, names: &[TableName]) -> Result<BT
 }
 
 /// Names of the columns that no row can do without: nothing stands in for a value that an INSERT leaves out.
-///
-/// # Errors
-/// The query failed.
 pub async fn needed_columns(session: &mut Session, name: &TableName) -> Result<Vec<String>, Error> {
     let sql = format!(
         "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE {} AND IS_NULLABLE = 'NO' AND COLUMN_DEFAULT IS NULL \
@@ -123,9 +114,6 @@ pub(crate) async fn show_hidden_keys(session: &mut Session) -> Result<(), Error>
 }
 
 /// The names of a table's indexes; none when there is no such table.
-///
-/// # Errors
-/// The query failed.
 pub async fn index_names(session: &mut Session, name: &TableName) -> Result<Vec<String>, Error> {
     let sql = format!(
         "SELECT DISTINCT INDEX_NAME FROM information_schema.STATISTICS WHERE {}",
@@ -287,9 +275,6 @@ pub(crate) async fn columns(session: &mut Session, name: &TableName) -> Result<V
 }
 
 /// The columns of these tables in their order. A table that is not there, or has a column of a type that nobody knows, is left out.
-///
-/// # Errors
-/// The connection failed.
 pub async fn known_columns(session: &mut Session, names: &[TableName]) -> Result<BTreeMap<TableName, Vec<Column>>, Error> {
     if names.is_empty() {
         return Ok(BTreeMap::new());
@@ -451,7 +436,6 @@ async fn unique_indexes(session: &mut Session, names: &[TableName]) -> Result<BT
     Ok(indexes)
 }
 
-/// The names of unique indexes, by the table that has them.
 #[derive(Debug, Default)]
 pub struct UniqueIndexNames(BTreeMap<TableName, Vec<String>>);
 
@@ -470,9 +454,6 @@ impl UniqueIndexNames {
 }
 
 /// The unique indexes of these tables, the primary key among them.
-///
-/// # Errors
-/// The query failed.
 pub async fn unique_index_names(session: &mut Session, names: &[TableName]) -> Result<UniqueIndexNames, Error> {
     let mut unique = UniqueIndexNames::default();
     for some in names.chunks(TABLES_AT_ONCE) {

@@ -28,7 +28,6 @@ use crate::mysql::source::schema::definitions;
 /// How often a table is looked up under a newer name. More than two happen only while somebody keeps renaming it.
 const LOOKUPS_MAX: usize = 5;
 
-/// A look at the binlog behind one schema change.
 #[derive(Debug)]
 pub(crate) struct Lookahead<'a> {
     session: &'a mut Session,

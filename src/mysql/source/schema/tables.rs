@@ -35,9 +35,6 @@ pub(crate) async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Resu
 }
 
 /// Tables that the job's rules would take if they did not look like those of an online schema change.
-///
-/// # Errors
-/// The query failed.
 pub(crate) async fn left_to_tools(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
     let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
     let found = if is_exact { Vec::new() } else { candidates(session).await? };
@@ -142,9 +139,6 @@ pub(crate) fn first(faults: Faults) -> Error {
 }
 
 /// Default collations by schema.
-///
-/// # Errors
-/// The query failed.
 pub(crate) async fn schema_collations(session: &mut Session) -> Result<BTreeMap<String, String>, Error> {
     let sql = "SELECT SCHEMA_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA";
     Ok(session.rows::<(String, String)>(sql).await?.into_iter().collect())

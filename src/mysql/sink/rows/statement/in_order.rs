@@ -125,7 +125,6 @@ impl TableSql {
         self.one(sql, "update", before)
     }
 
-    /// A statement about one row.
     fn one(&self, sql: String, operation: &'static str, row: &Row) -> Result<CheckedStatement, Error> {
         Ok(CheckedStatement {
             sql,
