@@ -42,7 +42,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 const REFUSED_PAUSE: Duration = Duration::from_secs(600);
 
 /// Returns the peer that watches a job's binlog; `None` if the job needs none.
-#[must_use]
 pub(crate) fn watcher(record: &JobRecord, view: &ClusterView) -> Option<NodeId> {
     let claim = record.claim.as_ref().filter(|_| needs_binlog(record))?;
     let best = || {

@@ -23,7 +23,6 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
-    #[must_use]
     pub fn of(membership: &Membership) -> Self {
         Self {
             roster: membership.roster().borrow().clone(),
@@ -31,13 +30,11 @@ impl ClusterView {
         }
     }
 
-    #[must_use]
     pub fn is_live(&self, id: &NodeId) -> bool {
         self.facts.iter().any(|peer| peer.id == *id && peer.is_live())
     }
 
     /// Whether the peer has ended after an operator told it to leave or to drain.
-    #[must_use]
     pub fn has_left_for_good(&self, id: &NodeId) -> bool {
         self.facts
             .iter()
@@ -45,19 +42,16 @@ impl ClusterView {
     }
 
     /// The number of known peers, this one included.
-    #[must_use]
     pub fn live_count(&self) -> usize {
         self.facts.iter().filter(|peer| peer.is_live()).count()
     }
 
     /// What is known of a job without asking its owner.
-    #[must_use]
     pub fn summary<'a>(&'a self, record: &'a JobRecord) -> JobSummary<'a> {
         JobSummary::new(record, &self.roster, self.sinks(&record.name).map(|(_, brief)| brief))
     }
 
     /// The peers to ask about a job: its owner, or without an owner every live peer, since each may have tried to run it.
-    #[must_use]
     pub fn reporters(&self, job: &JobSummary<'_>) -> Vec<NodeId> {
         match job.claim {
             Some(claim) => vec![claim.owner.clone()],

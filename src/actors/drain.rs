@@ -39,7 +39,6 @@ pub struct Drain {
 
 impl Drain {
     /// Creates the state on top of `store`. Nothing is published until `restore`.
-    #[must_use]
     pub fn new(me: PeerContext, store: Arc<Store>) -> Self {
         Self {
             me,
@@ -86,7 +85,6 @@ impl Drain {
 
     /// Asks this process to end soon. If it leaves for good, it hands its tasks over first, and its next start takes tasks again.
     /// If it restarts, its tasks wait for it. Only the first request counts: a later one returns false.
-    #[must_use]
     pub fn leave(&self, leaving: Leaving) -> bool {
         let is_first = self.leaving.send_if_modified(|asked| {
             let is_first = asked.is_none();

@@ -85,85 +85,70 @@ impl PeerHandle {
         }
     }
 
-    #[must_use]
     pub fn me(&self) -> &PeerContext {
         &self.me
     }
 
-    #[must_use]
     pub fn node(&self) -> &NodeId {
         self.me.node()
     }
 
-    #[must_use]
     pub fn name(&self) -> &str {
         self.me.name()
     }
 
     /// Returns the wall time in milliseconds since 1970.
-    #[must_use]
     pub fn wall_ms(&self) -> u64 {
         self.me.wall_ms()
     }
 
     /// Returns the wall time as RFC 3339 UTC with milliseconds.
-    #[must_use]
     pub fn wall_text(&self) -> String {
         self.me.wall_text()
     }
 
     /// Returns on whose behalf commands run: the peer itself, unless `for_caller` says otherwise.
-    #[must_use]
     pub fn caller(&self) -> &Caller {
         &self.caller
     }
 
     /// Returns the job table, which records the caller as the author of changes.
-    #[must_use]
     pub fn jobs(&self) -> &JobTable {
         &self.jobs
     }
 
-    #[must_use]
     pub fn reports(&self) -> &JobReports {
         &self.reports
     }
 
     /// Returns the last hour of each job.
-    #[must_use]
     pub fn timelines(&self) -> &Timelines {
         &self.timelines
     }
 
     /// Returns what jobs are judged against at this moment. It reads the whole job table, so get it once for all jobs.
-    #[must_use]
     pub fn health_context(&self) -> HealthContext {
         let table = self.jobs.view();
         HealthContext::new(table.alert_policy(), table.incidents(), self.me.clock().now(), self.wall_ms())
     }
 
-    #[must_use]
     pub fn verifications(&self) -> &Verifications {
         &self.verifications
     }
 
-    #[must_use]
     pub fn drain(&self) -> &Drain {
         &self.drain
     }
 
-    #[must_use]
     pub fn elections(&self) -> &Elections {
         &self.elections
     }
 
     /// Returns the state of the certificate and the alert receivers, which other peers ask for.
-    #[must_use]
     pub fn health(&self) -> &watch::Sender<PeerHealth> {
         &self.health
     }
 
-    #[must_use]
     pub fn access(&self) -> &SharedAccess {
         &self.access
     }
@@ -177,12 +162,10 @@ impl PeerHandle {
         readiness
     }
 
-    #[must_use]
     pub(super) fn tasks(&self) -> &ActorRef<TasksMsg> {
         &self.tasks
     }
 
-    #[must_use]
     pub fn view(&self) -> ClusterView {
         self.me.view()
     }
@@ -198,24 +181,20 @@ impl PeerHandle {
     }
 
     /// Returns the name under which a change that `caller` makes on this peer is recorded.
-    #[must_use]
     pub fn author_name(&self, caller: &Caller) -> String {
         format!("{}@{}", caller.name(), self.name())
     }
 
     /// Returns a new token: a recognisable prefix and 256 random bits.
-    #[must_use]
     pub fn new_token(&self) -> String {
         format!("{TOKEN_PREFIX}{}", self.ports.random_hex(64))
     }
 
     /// Returns 128 random bits as hexadecimal digits.
-    #[must_use]
     pub fn new_id(&self) -> String {
         self.ports.random_hex(32)
     }
 
-    #[must_use]
     pub fn new_instance(&self) -> JobInstanceId {
         JobInstanceId(self.new_id())
     }

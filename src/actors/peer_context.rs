@@ -72,7 +72,6 @@ pub struct PeerContext {
 
 impl PeerContext {
     /// Returns the context of a peer that starts. Its names and limits come from `config`.
-    #[must_use]
     pub fn new(config: &Config, args: PeerContextArgs) -> Self {
         Self {
             node: args.node,
@@ -93,101 +92,83 @@ impl PeerContext {
         }
     }
 
-    #[must_use]
     pub fn node(&self) -> &NodeId {
         &self.node
     }
 
-    #[must_use]
     pub fn is_self(&self, peer: &NodeId) -> bool {
         *peer == self.node
     }
 
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
     /// Returns which start of the store this is.
-    #[must_use]
     pub fn generation(&self) -> Generation {
         self.generation
     }
 
-    #[must_use]
     pub fn cluster_name(&self) -> &str {
         &self.cluster_name
     }
 
     /// Returns the digest of the cluster's CA.
-    #[must_use]
     pub fn cluster_id(&self) -> &ClusterId {
         &self.cluster_id
     }
 
     /// Returns the budget by which the windows of all jobs may grow.
-    #[must_use]
     pub fn windows(&self) -> &WindowBudget {
         &self.windows
     }
 
     /// Returns the rates at which this peer sends to other datacenters.
-    #[must_use]
     pub fn link_rates(&self) -> &LinkRates {
         &self.link_rates
     }
 
-    #[must_use]
     pub fn endpoint(&self) -> &Endpoint {
         &self.endpoint
     }
 
-    #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
     /// Returns the folder for rows that wait longer than memory should hold them.
-    #[must_use]
     pub fn spill(&self) -> &SpillFolder {
         &self.spill
     }
 
-    #[must_use]
     pub fn relays(&self) -> &RelayFolder {
         &self.relays
     }
 
     /// Returns what the sinks that run here tell the comparisons beside them.
-    #[must_use]
     pub fn verify_feeds(&self) -> &VerifyFeeds {
         &self.verify_feeds
     }
 
-    #[must_use]
     pub fn clock(&self) -> &Clock {
         &self.clock
     }
 
     /// Returns the wall time in milliseconds since 1970.
-    #[must_use]
     pub fn wall_ms(&self) -> u64 {
         self.clock.wall_ms()
     }
 
     /// Returns the wall time as RFC 3339 UTC with milliseconds.
-    #[must_use]
     pub fn wall_text(&self) -> String {
         self.clock.wall_text()
     }
 
     /// Returns whether this process has synchronised its job table with the cluster since it started.
-    #[must_use]
     pub fn first_sync(&self) -> FirstSync {
         *self.first_sync.borrow()
     }
 
-    #[must_use]
     pub fn watch_first_sync(&self) -> watch::Receiver<FirstSync> {
         self.first_sync.clone()
     }
@@ -202,19 +183,16 @@ impl PeerContext {
         Ok(())
     }
 
-    #[must_use]
     pub fn view(&self) -> ClusterView {
         ClusterView::of(&self.membership)
     }
 
     /// Everybody, as seen from here.
-    #[must_use]
     pub fn roster(&self) -> watch::Receiver<Arc<Roster>> {
         self.membership.roster()
     }
 
     /// Returns the address at which a peer is reached; `None` if it is not known.
-    #[must_use]
     pub fn address_of(&self, peer: &NodeId) -> Option<SocketAddr> {
         let facts = self.membership.facts().borrow().clone();
         facts.iter().find(|known| known.id == *peer).map(|known| known.address)
@@ -240,7 +218,6 @@ impl PeerContext {
     }
 
     /// Bytes of unacknowledged frames one sink grants its source, before its link is known.
-    #[must_use]
     pub fn window_bytes(&self) -> u64 {
         (self.memory_bytes / WINDOW_SHARE).max(1024 * 1024)
     }

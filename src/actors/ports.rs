@@ -31,33 +31,28 @@ impl Clock {
     }
 
     /// Monotonic time since the peer started.
-    #[must_use]
     pub fn now(&self) -> Duration {
         self.start.elapsed()
     }
 
     /// Wall time in milliseconds since 1970.
-    #[must_use]
     pub fn wall_ms(&self) -> u64 {
         let since = (self.wall)().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Wall time in microseconds since 1970.
-    #[must_use]
     pub fn wall_us(&self) -> i64 {
         let since = (self.wall)().duration_since(UNIX_EPOCH).unwrap_or_default();
         i64::try_from(since.as_micros()).unwrap_or(i64::MAX)
     }
 
     /// Wall time after `wait` as RFC 3339 UTC with milliseconds.
-    #[must_use]
     pub fn wall_text_in(&self, wait: Duration) -> String {
         rfc3339((self.wall)() + wait)
     }
 
     /// Wall time as RFC 3339 UTC with milliseconds.
-    #[must_use]
     pub fn wall_text(&self) -> String {
         rfc3339((self.wall)())
     }
@@ -72,7 +67,6 @@ pub struct Ports {
 
 impl Ports {
     /// `digits` random hex digits.
-    #[must_use]
     pub fn random_hex(&self, digits: usize) -> String {
         let mut text = String::new();
         while text.len() < digits {

@@ -24,12 +24,10 @@ pub struct Timelines(Arc<Mutex<BTreeMap<JobId, Timeline>>>);
 
 impl Timelines {
     /// Returns a job's timeline, which is empty before its first sample.
-    #[must_use]
     pub fn of(&self, record: &JobRecord) -> Timeline {
         self.lock().get(&id_of(record)).cloned().unwrap_or_default()
     }
 
-    #[must_use]
     pub fn judge(&self, job: &JobSummary<'_>, context: &HealthContext) -> JobHealth {
         let timelines = self.lock();
         judge(

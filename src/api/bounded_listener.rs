@@ -84,7 +84,6 @@ pub struct BoundedStream {
 
 impl BoundedListener {
     /// Limits the connections accepted from `listen_socket`.
-    #[must_use]
     pub fn new(listen_socket: ListenSocket, count_max: usize, wait_max: Duration) -> Self {
         let places = Places {
             count_max,
@@ -148,7 +147,6 @@ impl Taken {
 
 impl Place {
     /// The request is here and is being answered.
-    #[must_use]
     pub fn serve(&self) -> Serving {
         self.wait_since(None);
         Serving(self.clone())
@@ -227,12 +225,10 @@ impl Connected<IncomingStream<'_, BoundedListener>> for Connection {
 
 impl Connection {
     /// The connection's place, which is notified when a request is served.
-    #[must_use]
     pub fn place(&self) -> &Place {
         &self.place
     }
 
-    #[must_use]
     pub fn origin(&self) -> &ConnectionOrigin {
         &self.origin
     }
@@ -256,7 +252,6 @@ impl Connection {
 }
 
 impl BoundedStream {
-    #[must_use]
     pub fn connection(&self) -> Connection {
         self.connection.clone()
     }

@@ -50,7 +50,6 @@ pub enum ClientKey {
 
 impl ConnectionOrigin {
     /// Whether the client is on this machine, so that the kernel may know him.
-    #[must_use]
     pub fn is_local(&self) -> bool {
         match self {
             Self::Socket { .. } => true,
@@ -58,13 +57,11 @@ impl ConnectionOrigin {
         }
     }
 
-    #[must_use]
     pub fn is_tls(&self) -> bool {
         matches!(self, Self::Tcp { is_tls: true, .. })
     }
 
     /// Whose connection it counts as.
-    #[must_use]
     pub fn client(&self) -> ClientKey {
         match self {
             Self::Socket { uid } => ClientKey::User(*uid),

@@ -34,7 +34,6 @@ pub struct LocalCallers {
 
 impl LocalCallers {
     /// Lets in root, the user of this process, and the members of a group.
-    #[must_use]
     pub fn new(group: Option<(String, Role)>) -> Self {
         let (usual, path) = OVERFLOW_UID;
         let overflow = fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());

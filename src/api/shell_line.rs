@@ -71,7 +71,6 @@ pub(crate) enum ShellRequest {
 }
 
 /// The line that ends the text of a job, which follows this line; `None` if none follows. Also for a line that is refused.
-#[must_use]
 pub(crate) fn text_end(line: &str) -> Option<String> {
     // `<< EOF` is refused, but a text follows it all the same.
     let line = line.replace("<< ", "<<");
@@ -82,7 +81,6 @@ pub(crate) fn text_end(line: &str) -> Option<String> {
 }
 
 /// Whether the answer to this line is to be JSON.
-#[must_use]
 pub(crate) fn is_json(line: &str) -> bool {
     words(line).iter().any(|word| word == "--json")
 }

@@ -21,7 +21,6 @@ const SCANS_MAX: usize = 4;
 const CONNECTING: &str = "02";
 
 /// Whether this machine can tell at all.
-#[must_use]
 pub(crate) fn is_known_here() -> bool {
     Path::new(TABLES[0]).exists()
 }
@@ -45,7 +44,6 @@ impl OwnSocket {
         Ok(Self { own, other, inode })
     }
 
-    #[must_use]
     pub fn other(&self) -> SocketAddr {
         self.other
     }
@@ -57,7 +55,6 @@ impl OwnSocket {
     /// see this end. A client may send a command and cut the connection, and somebody else's process may get his port: once this end is gone,
     /// the port says nothing about who sent the command. Nothing promises that a look sees every socket, since the table goes on changing while
     /// it is read, so it is repeated.
-    #[must_use]
     pub fn other_user(&self) -> Option<u32> {
         let mut before = None;
         for _ in 0..SCANS_MAX {

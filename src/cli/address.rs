@@ -30,7 +30,6 @@ pub enum PeerAddress {
 impl PeerAddress {
     /// Reads `--address`: `unix:PATH` or any path, to a socket or to the data folder of a peer; `HOST[:PORT]`, which is HTTPS unless the host
     /// is this machine; or either after `http://` or `https://`.
-    #[must_use]
     pub fn parse(text: &str) -> Self {
         let (rest, is_tls) = match (text.strip_prefix("http://"), text.strip_prefix("https://")) {
             (Some(rest), _) => (rest, Some(false)),
@@ -60,7 +59,6 @@ impl PeerAddress {
 
     /// Where to look when nobody named a peer, the first that answers: the data folder of `PEER_CONFIG` and `PEER_DATA_DIR` or else the one
     /// that `peer start` makes here, the folder of an installed package, the usual port.
-    #[must_use]
     pub fn usual() -> Vec<Self> {
         let here = node::read_config(&NodeFlags::default()).ok().map(|config| config.socket());
         let is_named = ["PEER_CONFIG", "PEER_DATA_DIR"]
@@ -75,17 +73,14 @@ impl PeerAddress {
     }
 
     /// Whether somebody else may read what is sent there on the way.
-    #[must_use]
     pub fn is_readable_by_others(&self) -> bool {
         matches!(self, Self::Tcp { host, is_tls: false, .. } if !is_loopback(host))
     }
 
-    #[must_use]
     pub fn is_in_clear(&self) -> bool {
         matches!(self, Self::Tcp { is_tls: false, .. })
     }
 
-    #[must_use]
     pub fn host(&self) -> String {
         match self {
             Self::Socket { .. } => "localhost".to_owned(),

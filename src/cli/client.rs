@@ -129,7 +129,6 @@ impl Client {
         connect(address, &trust).await
     }
 
-    #[must_use]
     pub fn token(&self) -> Option<&str> {
         self.token.as_deref()
     }
@@ -217,7 +216,6 @@ impl Client {
     }
 
     /// The error when the answer is none of a peer of this version.
-    #[must_use]
     pub fn not_a_peer(&self, found: &str) -> CommandError {
         let fix = "check the port: 7422 is HTTP, 7421 the shell, 7420 (UDP) is for peers; `peer version` tells the version";
         let what = format!("answer of {}", self.addresses[0]);

@@ -28,7 +28,6 @@ pub(crate) enum ProgressDisplay {
 
 impl ProgressDisplay {
     /// Bars when stderr is a terminal.
-    #[must_use]
     pub(crate) fn new() -> Self {
         if std::io::stderr().is_terminal() {
             Self::Bars(Box::new(Bars::new()))

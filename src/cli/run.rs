@@ -39,7 +39,6 @@ const HELP_MORE: &str = "\
 Exit codes: 0 done, 1 refused or failed, 2 wrong usage, 3 no peer answered.
 ";
 
-#[must_use]
 pub fn main() -> ExitCode {
     let arguments = Cli::command().override_help(overview()).try_get_matches();
     let cli = match arguments.and_then(|arguments| Cli::from_arg_matches(&arguments)) {

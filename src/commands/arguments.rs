@@ -105,7 +105,6 @@ pub struct JobText {
 
 impl JobText {
     /// A text that is still to be read from there.
-    #[must_use]
     pub fn from_argument(from: &str) -> Self {
         Self {
             from: from.to_owned(),
@@ -113,7 +112,6 @@ impl JobText {
         }
     }
 
-    #[must_use]
     pub fn of(text: String) -> Self {
         Self { text, ..Self::default() }
     }
@@ -124,14 +122,12 @@ impl JobText {
     }
 
     /// The line that ends the text in the shell: `EOF` for `<<EOF`. `None` if the text is not typed there.
-    #[must_use]
     pub fn end_line(&self) -> Option<&str> {
         let end = self.from.strip_prefix("<<")?.trim_matches(['\'', '"']);
         (!end.is_empty()).then_some(end)
     }
 
     /// The name that the text gives its job, whether or not the rest is one; `None` if it gives none.
-    #[must_use]
     pub fn job_name(&self) -> Option<JobName> {
         let table: toml::Table = self.text.parse().ok()?;
         job_name(table.get("name")?.as_str()?).ok()
@@ -152,7 +148,6 @@ impl JobText {
         Ok(spec)
     }
 
-    #[must_use]
     pub fn unfit(what: &str, found: String) -> CommandError {
         let expected = format!("a job.toml of at most {JOB_TEXT_BYTES_MAX} bytes");
         CommandError::invalid(Fault::new(

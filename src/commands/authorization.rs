@@ -42,42 +42,35 @@ pub struct Access<'a> {
 impl<'a> Access<'a> {
     /// For a command that changes nothing and connects to no server. Whoever tricks another program into sending it to the shell gains
     /// nothing.
-    #[must_use]
     pub fn to_view(role: Role, scope: AccessScope<'a>) -> Self {
         let effect = Effect::Views;
         Self { role, effect, scope }
     }
 
     /// For a command that changes nothing but connects to databases, or shows rows.
-    #[must_use]
     pub fn to_ask(role: Role, scope: AccessScope<'a>) -> Self {
         let effect = Effect::Asks;
         Self { role, effect, scope }
     }
 
-    #[must_use]
     pub fn to_change(role: Role, scope: AccessScope<'a>) -> Self {
         let effect = Effect::Changes;
         Self { role, effect, scope }
     }
 
-    #[must_use]
     pub fn only_views(&self) -> bool {
         self.effect == Effect::Views
     }
 
     /// Whether the command stands in the audit.
-    #[must_use]
     pub fn is_change(&self) -> bool {
         self.effect == Effect::Changes
     }
 
-    #[must_use]
     pub fn is_about_text(&self) -> bool {
         self.scope == AccessScope::Text
     }
 
-    #[must_use]
     pub fn job(&self) -> Option<&'a JobName> {
         match self.scope {
             AccessScope::Job(job) => Some(job),
@@ -142,7 +135,6 @@ fn without_role(caller: &Caller, command: &str, role: Role) -> CommandError {
     CommandError::new(CommandErrorKind::Unauthenticated, fault)
 }
 
-#[must_use]
 pub(crate) fn bad_token(refusal: &TokenRefusal) -> CommandError {
     let found = match refusal {
         TokenRefusal::Unknown => "no token of this cluster; it may have been removed".to_owned(),

@@ -34,7 +34,6 @@ pub enum CommandErrorKind {
 }
 
 impl CommandErrorKind {
-    #[must_use]
     pub fn status(self) -> u16 {
         match self {
             Self::Usage | Self::Invalid => 400,
@@ -48,7 +47,6 @@ impl CommandErrorKind {
     }
 
     /// The kind behind the HTTP status of a peer's refusal. Where several have one status, their exit codes are the same, too.
-    #[must_use]
     pub fn of_refusal(status: u16) -> Self {
         let kinds = [
             Self::Invalid,
@@ -62,13 +60,11 @@ impl CommandErrorKind {
     }
 
     /// Whether the same question may be answered in a moment: the peer starts, is busy, or moves.
-    #[must_use]
     pub fn may_pass(self) -> bool {
         matches!(self, Self::NotReady | Self::NoPeer)
     }
 
     /// The exit code of the command line; 130 is what shells make of SIGINT.
-    #[must_use]
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Usage => 2,
@@ -116,7 +112,6 @@ impl CommandError {
         Self::new(CommandErrorKind::Failed, faults)
     }
 
-    #[must_use]
     pub fn unknown_job(name: &str) -> Self {
         let fix = "see `peer jobs` for the names; a job submitted elsewhere may still be on its way to this peer";
         let fault = Fault::new(
@@ -129,7 +124,6 @@ impl CommandError {
         Self::new(CommandErrorKind::Unknown, fault)
     }
 
-    #[must_use]
     pub fn unknown_peer(name: &str) -> Self {
         let fix = "see `peer members` for the names and, with --json, the ids";
         let fault = Fault::new(
@@ -160,14 +154,12 @@ impl CommandError {
         self
     }
 
-    #[must_use]
     pub fn not_ready(what: &str, found: &str) -> Self {
         let fix = "try again in a few seconds, or ask another peer with --address";
         let fault = Fault::new(ErrorCode::PeerNotReady, what, found, "a peer that is ready", fix);
         Self::new(CommandErrorKind::NotReady, fault)
     }
 
-    #[must_use]
     pub fn usage(what: &str, found: &str, expected: &str, fix: &str) -> Self {
         Self::new(
             CommandErrorKind::Usage,
@@ -176,7 +168,6 @@ impl CommandError {
     }
 
     /// Something on this machine failed: a file, a terminal.
-    #[must_use]
     pub fn local(what: &str, found: &str, expected: &str, fix: &str) -> Self {
         Self::failed(Fault::new(ErrorCode::LocalFailure, what, found, expected, fix))
     }

@@ -25,7 +25,6 @@ pub(crate) enum HelpTitles {
 
 /// The commands in groups, each with what it does. Names are those of `root`'s subcommands, in any case. `file` is how a job's text is named:
 /// `FILE`, or `<<EOF` in the shell.
-#[must_use]
 pub(crate) fn overview(root: &Command, groups: &[(&str, &[&str])], file: &str, titles: HelpTitles) -> String {
     let mut text = String::new();
     for group in groups.chunk_by(|one, next| one.0 == next.0) {
@@ -84,7 +83,6 @@ pub(crate) fn details(mut root: Command, name: &str) -> Result<String, CommandEr
 }
 
 /// The error about a word that is no command of `root` in this version, with the one that was probably meant.
-#[must_use]
 pub(crate) fn no_such_command(name: &str, root: &Command) -> CommandError {
     let what = format!("`{name}`");
     let error = CommandError::usage(&what, "no such command", "a command", "`help` lists the commands");
@@ -92,7 +90,6 @@ pub(crate) fn no_such_command(name: &str, root: &Command) -> CommandError {
 }
 
 /// What clap refuses about a command, in the form of all other errors. `file` is that of [`overview`].
-#[must_use]
 pub(crate) fn usage_error(error: &clap::Error, command: &Command, file: &str) -> CommandError {
     if let Some(own) = own_error(error) {
         return own;
@@ -118,7 +115,6 @@ pub(crate) fn usage_error(error: &clap::Error, command: &Command, file: &str) ->
 }
 
 /// The error of an argument that was read by one of our own functions; `None` if clap found the fault itself.
-#[must_use]
 pub(crate) fn own_error(error: &clap::Error) -> Option<CommandError> {
     error.source()?.downcast_ref::<CommandError>().cloned()
 }

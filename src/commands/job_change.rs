@@ -68,7 +68,6 @@ pub fn refuse_after_switch(record: &JobRecord) -> Result<(), CommandError> {
 }
 
 /// The error about a name that no job has, with the one that was probably meant.
-#[must_use]
 pub fn no_such_job(peer: &PeerHandle, name: &JobName) -> CommandError {
     let table = peer.jobs().view();
     let living = table
@@ -102,7 +101,6 @@ pub async fn change_job(
     })
 }
 
-#[must_use]
 pub fn table_error(name: &JobName, error: JobTableError) -> CommandError {
     match error {
         JobTableError::Refused(OperationError::Absent) => CommandError::unknown_job(&name.0),

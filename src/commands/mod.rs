@@ -308,7 +308,6 @@ macro_rules! commands {
                 }
             }
 
-            #[must_use]
             pub fn access(&self) -> Access<'_> {
                 match self {
                     $($(Self::$name(command) => command.access(),)+)+
@@ -316,7 +315,6 @@ macro_rules! commands {
             }
 
             /// Its name as it is typed.
-            #[must_use]
             pub fn name(&self) -> String {
                 let name = match self {
                     $($(Self::$name(_) => stringify!($name),)+)+
@@ -324,7 +322,6 @@ macro_rules! commands {
                 name.to_lowercase()
             }
 
-            #[must_use]
             pub fn time_max(&self) -> Duration {
                 match self {
                     $($(Self::$name(_) => <$arguments>::TIME_MAX,)+)+

@@ -7,7 +7,6 @@ use crate::commands::text::UNKNOWN;
 use crate::core::wall_time::parse_rfc3339;
 
 /// Returns the minute of a moment, with the day if `now` is another one: `07:22 UTC`, `2026-12-22 07:22 UTC`. Both are RFC 3339 UTC.
-#[must_use]
 pub(crate) fn clock_time(at: &str, now: &str) -> String {
     let (Some(day), Some(minute)) = (at.get(..10), at.get(11..16)) else {
         return UNKNOWN.to_owned();
@@ -20,7 +19,6 @@ pub(crate) fn clock_time(at: &str, now: &str) -> String {
 }
 
 /// Returns since when something is so and for how long: `07:22 UTC (12 min)`.
-#[must_use]
 pub(crate) fn since(at: &str, now: &str) -> String {
     let span = parse_rfc3339(at)
         .zip(parse_rfc3339(now))
@@ -30,7 +28,6 @@ pub(crate) fn since(at: &str, now: &str) -> String {
 }
 
 /// Returns a time in its largest unit: `12 s`, `5 min`, `3 h`, `2 days`.
-#[must_use]
 pub(crate) fn span(ms: u64) -> String {
     let seconds = ms / 1000;
     match seconds {

@@ -92,7 +92,6 @@ impl From<Explanation> for ExplanationView {
 }
 
 /// Every peer's verdict, the source's before the sink's.
-#[must_use]
 pub fn placement_rows(placed: &Placed) -> Vec<PlacementView> {
     let line = |task: Task, verdict: &PeerVerdict| {
         let is_candidate = matches!(verdict.verdict, Outcome::Eligible | Outcome::Avoided);
@@ -111,7 +110,6 @@ pub fn placement_rows(placed: &Placed) -> Vec<PlacementView> {
 }
 
 /// VerdictTotals and choice of both tasks; `owner` and `source` run them now.
-#[must_use]
 pub fn placement_summary(
     placed: &Placed,
     roster: &[Member],
@@ -142,7 +140,6 @@ fn in_ones(thousandths: i32) -> f64 {
 
 /// Who may run what, and which rule keeps the others out; the peer that is or would be chosen has a `*`. Below it the totals
 /// and the choice of each task.
-#[must_use]
 pub fn placement_text(rows: &[PlacementView], summaries: &[PlacementSummaryView], width: u16) -> String {
     let is_chosen = |row: &PlacementView| {
         let mut of_task = summaries.iter().filter(|summary| summary.task == row.task);

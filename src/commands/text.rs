@@ -14,7 +14,6 @@ pub(crate) const LABEL_WIDTH: usize = 10;
 pub(crate) const LIST_MAX: usize = 10;
 pub(crate) const UNKNOWN: &str = "-";
 
-#[must_use]
 pub(crate) fn or_unknown(text: Option<&str>) -> String {
     match text {
         Some(text) if !text.is_empty() => text.to_owned(),
@@ -42,7 +41,6 @@ pub(crate) fn put_names<'a>(text: &mut String, label: &str, names: impl IntoIter
 }
 
 /// Breaks a text into rows of at most `room` characters, as far as its words allow. Returns at least one row.
-#[must_use]
 pub(crate) fn wrapped(text: &str, room: usize) -> Vec<String> {
     let mut rows = vec![String::new()];
     for word in text.split_whitespace() {
@@ -60,7 +58,6 @@ pub(crate) fn wrapped(text: &str, room: usize) -> Vec<String> {
 }
 
 /// Lays out `rows` below `header` within `width` columns; long cells break over lines. Ends with a line end.
-#[must_use]
 pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>, width: u16) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING);
@@ -77,25 +74,21 @@ pub(crate) fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>
 }
 
 /// `950`, `12.3k`, `4.56M`, `7.8G`.
-#[must_use]
 pub(crate) fn count(number: u64) -> String {
     scaled(number as f64, 1000.0, &["", "k", "M", "G", "T"])
 }
 
 /// `512 B`, `256 KiB`, `1.5 MiB`.
-#[must_use]
 pub(crate) fn bytes(number: u64) -> String {
     scaled(number as f64, 1024.0, &[" B", " KiB", " MiB", " GiB", " TiB"])
 }
 
 /// `0 rows/s`, `12.3k rows/s`.
-#[must_use]
 pub(crate) fn rate(rows_per_s: f64) -> String {
     format!("{} rows/s", scaled(rows_per_s.max(0.0), 1000.0, &["", "k", "M", "G", "T"]))
 }
 
 /// `12 ms`, `1.2 s`, `3 min 5 s`, `2 h 10 min`, `3 d 4 h`.
-#[must_use]
 pub(crate) fn duration_ms(ms: u64) -> String {
     let seconds = ms / 1000;
     match seconds {

@@ -65,7 +65,6 @@ pub struct Config {
 }
 
 impl Config {
-    #[must_use]
     pub fn socket(&self) -> PathBuf {
         self.data_dir.join(SOCKET_NAME)
     }

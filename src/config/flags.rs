@@ -30,7 +30,6 @@ pub struct Override {
 
 impl Override {
     /// Returns the text of a flag, `--name`.
-    #[must_use]
     pub fn flag(name: &str, text: impl Into<String>) -> Self {
         Self {
             origin: format!("--{name}"),

@@ -19,7 +19,6 @@ pub struct LinkLimit {
 
 impl LinkLimit {
     /// The rate that congestion control keeps; 0: Cubic.
-    #[must_use]
     pub fn kept_rate(self) -> u64 {
         if self.is_capped { self.rate_bytes } else { 0 }
     }
@@ -33,13 +32,11 @@ pub struct LinkLimits {
 }
 
 impl LinkLimits {
-    #[must_use]
     pub fn to(&self, datacenter: &str) -> LinkLimit {
         self.named.get(datacenter).copied().unwrap_or(self.others)
     }
 
     /// The fastest link whose rate is known, in bytes per second; 0: none is.
-    #[must_use]
     pub fn rate_bytes_max(&self) -> u64 {
         let named = self.named.values().map(|link| link.rate_bytes).max();
         self.others.rate_bytes.max(named.unwrap_or(0))

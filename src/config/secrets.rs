@@ -66,7 +66,6 @@ pub enum SecretError {
 
 impl SecretError {
     /// Stable number of this kind of error.
-    #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Missing { .. } => ErrorCode::SecretMissing,
@@ -75,7 +74,6 @@ impl SecretError {
         }
     }
 
-    #[must_use]
     pub fn fix(&self) -> String {
         match self {
             Self::Unusable { fix, .. } => fix.clone(),
@@ -88,7 +86,6 @@ impl SecretError {
         }
     }
 
-    #[must_use]
     pub fn fault(&self, object: impl Into<String>) -> Fault {
         let expected = match self {
             Self::Missing { .. } | Self::NotFor { .. } => "a secret that is bound to this endpoint",
@@ -139,12 +136,10 @@ struct SecretFile {
 
 impl SecretStore {
     /// `variables` is the prefix of the variables that may hold secrets; empty: none may.
-    #[must_use]
     pub fn new(folder: PathBuf, variables: String) -> Self {
         Self { folder, variables }
     }
 
-    #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
     }
@@ -464,7 +459,6 @@ fn is_for(endpoints: &[String], endpoint: &str) -> bool {
     endpoints.iter().any(|one| parse_endpoint(one).as_deref() == Some(endpoint))
 }
 
-#[must_use]
 pub(crate) fn is_name(name: &str) -> bool {
     name.len() <= 64
         && name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -472,7 +466,6 @@ pub(crate) fn is_name(name: &str) -> bool {
 }
 
 /// The one way to write an endpoint: lower case, an IPv6 address in brackets.
-#[must_use]
 pub(crate) fn endpoint(host: &str, port: u16) -> String {
     match host.trim_start_matches('[').trim_end_matches(']').parse::<Ipv6Addr>() {
         Ok(address) => format!("[{address}]:{port}"),
@@ -481,7 +474,6 @@ pub(crate) fn endpoint(host: &str, port: u16) -> String {
 }
 
 /// Reads `HOST:PORT`; `None` if it is something else.
-#[must_use]
 pub(crate) fn parse_endpoint(text: &str) -> Option<String> {
     let (host, port) = text.trim().rsplit_once(':')?;
     let is_bare_v6 = host.contains(':') && !host.starts_with('[');

@@ -18,7 +18,6 @@ pub enum Disposition {
 }
 
 impl Disposition {
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Retry => "retry",

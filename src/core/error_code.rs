@@ -21,7 +21,6 @@ macro_rules! error_codes {
             /// Every code of this build, in ascending order.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
 
-            #[must_use]
             pub fn number(self) -> u16 {
                 match self {
                     $(Self::$name => $number,)+
@@ -311,7 +310,6 @@ error_codes! {
 impl ErrorCode {
     /// Whether the error can end without a change to the job: a refused login, a missing privilege, a read-only target or an unproven
     /// server identity. A running job retries these, because a password never changes in two places at the same moment.
-    #[must_use]
     pub fn is_fixable_on_server(self) -> bool {
         matches!(
             self,
@@ -328,7 +326,6 @@ impl ErrorCode {
     }
 
     /// Whether a database was unreachable, dropped the connection or did not answer.
-    #[must_use]
     pub fn is_connection_failure(self) -> bool {
         matches!(
             self,
@@ -337,7 +334,6 @@ impl ErrorCode {
     }
 
     /// Whether the error concerns a secret, or the proof that a server must give before it is sent one.
-    #[must_use]
     pub fn is_about_secrets(self) -> bool {
         matches!(
             self,

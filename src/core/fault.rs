@@ -23,7 +23,6 @@ pub struct Fault {
 }
 
 impl Fault {
-    #[must_use]
     pub fn new(
         code: ErrorCode,
         object: impl Into<String>,
@@ -64,7 +63,6 @@ impl Faults {
         self.0.push(fault);
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -75,7 +73,6 @@ impl Faults {
     }
 
     /// Returns the body of `{"error": …}` of an HTTP answer: the first fault's fields, and all of them in `faults`.
-    #[must_use]
     pub fn to_json(&self) -> serde_json::Value {
         serde_json::to_value(self).expect("strings always serialize")
     }

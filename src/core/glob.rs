@@ -1,7 +1,6 @@
 //! Names with `*` and `?`, as job.toml has them for datacenters and tokens for jobs.
 
 /// Matches `*` (any run) and `?` (any one character) against the whole text.
-#[must_use]
 pub(crate) fn matches_glob(glob: &str, text: &str) -> bool {
     let (glob, text): (Vec<char>, Vec<char>) = (glob.chars().collect(), text.chars().collect());
     let (mut g, mut t) = (0, 0);

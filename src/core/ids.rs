@@ -95,7 +95,6 @@ impl fmt::Display for JobId {
 
 impl JobName {
     /// Whether it matches `[a-z0-9][a-z0-9_-]{0,63}`. Other records of the job table have other names.
-    #[must_use]
     pub fn is_valid(&self) -> bool {
         let is_head = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
         self.0.len() <= 64 && self.0.starts_with(is_head) && self.0.chars().all(|c| is_head(c) || c == '_' || c == '-')

@@ -33,7 +33,6 @@ pub struct TaskCounts {
 }
 
 impl TaskCounts {
-    #[must_use]
     pub fn total(self) -> u32 {
         self.source.saturating_add(self.sink)
     }
@@ -71,20 +70,17 @@ pub struct Member {
 
 impl Member {
     /// Whether it says that its key file is a peer key instead of the cluster key.
-    #[must_use]
     pub fn has_peer_key(&self) -> bool {
         self.attributes.contains_key("peer_key")
     }
 
     /// True when tasks may be given to it as far as its life goes. A suspect peer still counts: suspicion often clears.
-    #[must_use]
     pub fn is_live(&self) -> bool {
         matches!(self.state, MemberState::Alive | MemberState::Suspect)
     }
 
     /// Returns everything constraints may ask about, each fact under its one full name (aliases are resolved when a
     /// constraint is compiled).
-    #[must_use]
     pub fn attributes(&self) -> Attributes {
         let mut all = Attributes::new();
         all.insert("node.id".into(), self.id.0.clone());
@@ -108,18 +104,15 @@ impl Member {
 /// What one peer sees of the whole cluster, itself included, in the order of ids.
 pub type Roster = Vec<Member>;
 
-#[must_use]
 pub fn find<'a>(roster: &'a [Member], id: &NodeId) -> Option<&'a Member> {
     roster.iter().find(|member| member.id == *id)
 }
 
-#[must_use]
 pub fn name_of(roster: &[Member], id: &NodeId) -> String {
     find(roster, id).map_or_else(|| id.0.clone(), |member| member.name.clone())
 }
 
 /// Returns a text with the names of peers in the place of their ids, which say nothing to people.
-#[must_use]
 pub fn with_names(roster: &[Member], text: &str) -> String {
     let is_in = |member: &&Member| !member.id.0.is_empty() && text.contains(&member.id.0);
     let named = |text: String, member: &Member| text.replace(&member.id.0, &member.name);

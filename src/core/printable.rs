@@ -6,7 +6,6 @@
 use std::borrow::Cow;
 
 /// The text without control characters other than line feeds and tabs; `�` stands in their place.
-#[must_use]
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     let is_harmful = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
     if text.chars().any(is_harmful) {
@@ -17,7 +16,6 @@ pub(crate) fn printable(text: &str) -> Cow<'_, str> {
 }
 
 /// The text in one line, with all control characters written out: `\\n` for a line feed.
-#[must_use]
 pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
     if !text.chars().any(char::is_control) {
         return Cow::Borrowed(text);
@@ -30,7 +28,6 @@ pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
 }
 
 /// Returns the first names of a list with commas between them, and how many more there are.
-#[must_use]
 pub(crate) fn some_of(names: &[String]) -> String {
     const SHOWN_MAX: usize = 12;
     match names.split_at_checked(SHOWN_MAX) {

@@ -45,13 +45,11 @@ struct BothForms {
 
 impl Redactable {
     /// Marks the whole text as sensitive.
-    #[must_use]
     pub fn sensitive(text: impl Into<String>) -> Self {
         Self::new(PLACEHOLDER.to_owned(), text.into())
     }
 
     /// Pairs the form that anyone may see with the full text.
-    #[must_use]
     pub fn new(redacted: String, revealed: String) -> Self {
         if redacted == revealed {
             return redacted.into();
@@ -60,7 +58,6 @@ impl Redactable {
     }
 
     /// Returns the full text. It must not reach a log, a metric, an alert, the audit or a viewer.
-    #[must_use]
     pub fn reveal(&self) -> &str {
         match &self.0 {
             Forms::Plain(text) => text,
@@ -69,7 +66,6 @@ impl Redactable {
     }
 
     /// Returns the redacted text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         match &self.0 {
             Forms::Plain(text) => text,
@@ -84,7 +80,6 @@ impl Redactable {
     }
 
     /// Describes `value` once for each audience. `describe` can format the `Redactable` fields of `value` as ordinary text.
-    #[must_use]
     pub(crate) fn describing<T: Serialize + DeserializeOwned>(value: &T, describe: impl Fn(&T) -> String) -> Self {
         let redacted = describe(value);
         match rendered(value, Audience::Operator).and_then(|json| serde_json::from_value(json).ok()) {
@@ -93,7 +88,6 @@ impl Redactable {
         }
     }
 
-    #[must_use]
     pub(crate) fn join(parts: &[Self], separator: &str) -> Self {
         let joined = |form: fn(&Self) -> &str| parts.iter().map(form).collect::<Vec<_>>().join(separator);
         Self::new(joined(Self::as_str), joined(Self::reveal))
@@ -109,7 +103,6 @@ pub(crate) enum Audience {
 }
 
 /// Returns `value` as JSON in which every [`Redactable`] is the plain string for `audience`; `None` if it has no sensitive parts.
-#[must_use]
 pub(crate) fn rendered(value: &impl Serialize, audience: Audience) -> Option<Value> {
     let mut json = serde_json::to_value(value).ok()?;
     render(&mut json, audience).then_some(json)

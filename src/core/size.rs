@@ -36,7 +36,6 @@ pub(crate) const RATE_FORM: &str = "a size per second, such as `20 MB/s`, or 0 f
 pub(crate) const TIME_FORM: &str = "a number and ms, s, m, h or d";
 
 /// Returns the bytes that `text` names. `None` if it names no size, or more bytes than fit.
-#[must_use]
 pub(crate) fn parse_size(text: &str) -> Option<u64> {
     let (number, unit) = split(text)?;
     if unit.is_empty() {
@@ -47,7 +46,6 @@ pub(crate) fn parse_size(text: &str) -> Option<u64> {
 }
 
 /// Returns bytes per second; `0` is no limit. Any other number needs a unit: who writes `5` hardly means five bytes.
-#[must_use]
 pub(crate) fn parse_rate(text: &str) -> Option<u64> {
     match text.trim().strip_suffix("/s") {
         Some(size) => parse_size(size).filter(|_| split(size).is_some_and(|(_, unit)| !unit.is_empty())),
@@ -56,7 +54,6 @@ pub(crate) fn parse_rate(text: &str) -> Option<u64> {
 }
 
 /// Returns the time that `text` names, to the millisecond.
-#[must_use]
 pub(crate) fn parse_time(text: &str) -> Option<Duration> {
     let (number, unit) = split(text)?;
     if unit.is_empty() {
@@ -67,13 +64,11 @@ pub(crate) fn parse_time(text: &str) -> Option<Duration> {
 }
 
 /// Returns the milliseconds that `text` names.
-#[must_use]
 pub(crate) fn parse_time_ms(text: &str) -> Option<u64> {
     u64::try_from(parse_time(text)?.as_millis()).ok()
 }
 
 /// Returns the largest binary unit that divides `bytes`, as `parse_size` reads it.
-#[must_use]
 pub(crate) fn show_size(bytes: u64) -> String {
     show(
         bytes,
@@ -83,7 +78,6 @@ pub(crate) fn show_size(bytes: u64) -> String {
 }
 
 /// Returns the largest decimal unit that divides the rate, as `parse_rate` reads it; `0` for no limit.
-#[must_use]
 pub(crate) fn show_rate(bytes_per_s: u64) -> String {
     if bytes_per_s == 0 {
         return "0".to_owned();
@@ -101,7 +95,6 @@ pub(crate) fn show_rate(bytes_per_s: u64) -> String {
 }
 
 /// Returns the largest unit that divides the time, as `parse_time` reads it. Below a millisecond is cut.
-#[must_use]
 pub(crate) fn show_time(time: Duration) -> String {
     let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     show(ms, &[("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)], "ms")

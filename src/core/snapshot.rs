@@ -47,7 +47,6 @@ pub(crate) struct ClusterSnapshot {
 
 impl ClusterSnapshot {
     /// Takes a snapshot. It leaves out what would be wrong later: incidents, and the last known positions.
-    #[must_use]
     pub(crate) fn new(
         origin: SnapshotOrigin,
         mut records: Vec<JobRecord>,
@@ -84,7 +83,6 @@ impl ClusterSnapshot {
     }
 
     /// Returns the text of its file.
-    #[must_use]
     pub(crate) fn encode(&self) -> String {
         let body = serde_json::to_string(self).expect("it has only text keys") + "\n";
         format!("{HEADER}{}\n{body}", hex256(body.as_bytes()))
@@ -137,30 +135,25 @@ impl ClusterSnapshot {
         Ok(())
     }
 
-    #[must_use]
     pub(crate) fn origin(&self) -> &SnapshotOrigin {
         &self.origin
     }
 
     /// Returns the records of the job table, tombstones included.
-    #[must_use]
     pub(crate) fn records(&self) -> &[JobRecord] {
         &self.records
     }
 
     /// Returns the tokens, of which only digests are kept.
-    #[must_use]
     pub(crate) fn tokens(&self) -> &TokenTable {
         &self.tokens
     }
 
-    #[must_use]
     pub(crate) fn revocations(&self) -> &RevocationList {
         &self.revocations
     }
 
     /// Returns the names of the secrets that stand in for passwords.
-    #[must_use]
     pub(crate) fn secrets(&self) -> &BTreeSet<String> {
         &self.secrets
     }
@@ -185,7 +178,6 @@ pub(crate) enum RestoreOutcome {
 
 impl RestoreOutcome {
     /// Returns what becomes of a saved record; `current` is `None` if the cluster does not know its name.
-    #[must_use]
     pub(crate) fn of(saved: &JobRecord, current: Option<&JobRecord>) -> Self {
         match current {
             Some(current) if saved.is_alive() && current.incarnation > saved.incarnation => Self::Purged,
@@ -199,7 +191,6 @@ impl RestoreOutcome {
 }
 
 /// Ends a cut-over that was under way. A peer would otherwise go on with it, and make a source read-only days later.
-#[must_use]
 pub(crate) fn without_running_cutover(mut record: JobRecord) -> JobRecord {
     let Some(mut cutover) = running_cutover(&record) else {
         return record;

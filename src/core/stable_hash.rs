@@ -7,7 +7,6 @@ use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
 
 /// Returns 64 bits of SHA-256 over the parts. Each part is preceded by its length, so ("ab","c") and ("a","bc") differ.
-#[must_use]
 pub fn hash64(parts: &[&[u8]]) -> u64 {
     let mut hasher = Sha256::new();
     for part in parts {
@@ -20,7 +19,6 @@ pub fn hash64(parts: &[&[u8]]) -> u64 {
 }
 
 /// Returns SHA-256 of the bytes as 64 lower-case hex digits.
-#[must_use]
 pub fn hex256(bytes: &[u8]) -> String {
     HEXLOWER.encode(&Sha256::digest(bytes))
 }

@@ -6,7 +6,6 @@ use time::{Date, Month, OffsetDateTime};
 const SECONDS_MAX: u64 = 253_402_300_799;
 
 /// Returns milliseconds since 1970 as RFC 3339 in UTC.
-#[must_use]
 pub(crate) fn rfc3339(wall_ms: u64) -> String {
     let at =
         OffsetDateTime::from_unix_timestamp((wall_ms / 1000).min(SECONDS_MAX).cast_signed()).expect("it is within the calendar");
@@ -15,7 +14,6 @@ pub(crate) fn rfc3339(wall_ms: u64) -> String {
 }
 
 /// Reads RFC 3339 UTC as milliseconds since 1970, to the second; `None` for any other text.
-#[must_use]
 pub(crate) fn parse_rfc3339(text: &str) -> Option<u64> {
     let part = |at: usize| text.get(at..at + 2)?.parse::<u8>().ok();
     let date = Date::from_calendar_date(text.get(..4)?.parse().ok()?, Month::try_from(part(5)?).ok()?, part(8)?).ok()?;

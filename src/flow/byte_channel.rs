@@ -60,7 +60,6 @@ pub struct Depth {
 /// A channel of at most `bytes_max` bytes and `items_max` items.
 ///
 /// `bytes_max` is cut to 1 ..= 4 GiB, `items_max` to at least 1.
-#[must_use]
 pub fn channel<T>(bytes_max: usize, items_max: usize) -> (ByteSender<T>, ByteReceiver<T>) {
     let bytes_max = u32::try_from(bytes_max.max(1)).unwrap_or(u32::MAX);
     let room = Arc::new(Semaphore::new(bytes_max as usize));
@@ -112,7 +111,6 @@ impl<T> ByteSender<T> {
             .map_err(|_| ChannelClosed)
     }
 
-    #[must_use]
     pub fn depth(&self) -> Depth {
         Depth {
             bytes: self.bytes_max as usize - self.room.available_permits(),
@@ -120,7 +118,6 @@ impl<T> ByteSender<T> {
         }
     }
 
-    #[must_use]
     pub fn is_closed(&self) -> bool {
         self.sender.is_closed()
     }
@@ -143,12 +140,10 @@ impl<T> ByteReceiver<T> {
         self.receiver.try_recv().ok()
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.receiver.is_empty()
     }
 
-    #[must_use]
     pub fn depth(&self) -> Depth {
         Depth {
             bytes: self.bytes_max as usize - self.room.available_permits(),

@@ -125,7 +125,6 @@ impl From<FoldError> for FlowError {
 }
 
 impl FlowError {
-    #[must_use]
     pub fn out_of_order(found: impl Into<String>, expected: &'static str) -> Self {
         Self::OutOfOrder {
             found: found.into(),
@@ -134,7 +133,6 @@ impl FlowError {
     }
 
     /// Returns the original error of a database if it has the type `E`.
-    #[must_use]
     pub fn database_error<E: std::error::Error + 'static>(&self) -> Option<&E> {
         match self {
             Self::Database(failure) => failure.cause.downcast_ref(),
@@ -153,7 +151,6 @@ impl FlowError {
     }
 
     /// Returns whether every fault can be fixed at the server, without a change of the job.
-    #[must_use]
     pub fn is_fixable_on_server(&self) -> bool {
         let all = |faults: &[Fault]| faults.iter().all(|fault| fault.code.is_fixable_on_server());
         match self {
@@ -165,7 +162,6 @@ impl FlowError {
         }
     }
 
-    #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::FirstStart(_) => Disposition::Fatal,
@@ -187,7 +183,6 @@ impl FlowError {
     }
 
     /// Stable number of this kind of error.
-    #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::FirstStart(error) => error.code(),
@@ -211,7 +206,6 @@ impl FlowError {
     }
 
     /// Returns the text of the error with its sensitive parts.
-    #[must_use]
     pub fn message(&self) -> Redactable {
         match self {
             Self::FirstStart(error) => error.message(),
@@ -224,7 +218,6 @@ impl FlowError {
     }
 
     /// What an operator can do.
-    #[must_use]
     pub fn fix(&self) -> Redactable {
         match self {
             Self::FirstStart(error) => error.fix(),
@@ -250,7 +243,6 @@ impl FlowError {
     }
 
     /// The error as operators see it; `at` is the wall clock, RFC 3339 UTC.
-    #[must_use]
     pub fn report(&self, at: String) -> ErrorReport {
         ErrorReport {
             at,

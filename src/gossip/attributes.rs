@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::fs;
 
 /// Returns the attributes of this machine and program, without `attr.` before them.
-#[must_use]
 pub(crate) fn fingerprint() -> BTreeMap<String, String> {
     let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();

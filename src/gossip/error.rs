@@ -54,7 +54,6 @@ pub enum GossipError {
 
 impl GossipError {
     /// Returns what the error means: an exchange is tried again, a fact that is too long needs an operator.
-    #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::Protocol { .. } | Self::Silent { .. } | Self::Transport(_) => Disposition::Retry,
@@ -64,7 +63,6 @@ impl GossipError {
         }
     }
 
-    #[must_use]
     pub fn fault(&self) -> Fault {
         match self {
             Self::ValueTooLong { key, found, expected } => Fault::new(

@@ -145,7 +145,6 @@ pub struct PublishedFacts {
 }
 
 impl Profile {
-    #[must_use]
     pub fn encode(&self) -> BTreeMap<String, String> {
         let json = |map: &BTreeMap<String, String>| serde_json::to_string(map).expect("a map of strings serializes");
         BTreeMap::from([
@@ -162,7 +161,6 @@ impl Profile {
 }
 
 impl Fact {
-    #[must_use]
     pub fn encode(&self) -> (String, String) {
         match self {
             Self::Capacity(capacity) => (CAPACITY.to_owned(), capacity.to_string()),
@@ -191,13 +189,11 @@ impl Fact {
 
 impl Leaving {
     /// Whether no restart is announced.
-    #[must_use]
     pub fn is_final(self) -> bool {
         self != Self::Restart
     }
 
     /// A restart, or for good.
-    #[must_use]
     pub fn of(is_restart: bool) -> Self {
         if is_restart { Self::Restart } else { Self::ForGood }
     }
@@ -220,7 +216,6 @@ impl Leaving {
 }
 
 /// Returns the key of one task, `task.<job>.<kind>`; names of jobs hold no dot.
-#[must_use]
 pub fn task_key(job: &JobName, kind: Task) -> String {
     format!("{TASK}{job}.{}", kind.as_str())
 }
@@ -265,7 +260,6 @@ pub fn check_total(own: &BTreeMap<String, String>) -> Result<(), GossipError> {
 
 /// Reads a peer's keys. `None` if its profile has not arrived whole; unknown keys are skipped, an unreadable value
 /// counts as its default.
-#[must_use]
 pub fn decode(pairs: &BTreeMap<String, String>) -> Option<PublishedFacts> {
     let text = |key: &str| pairs.get(key).cloned();
     let map = |key: &str| pairs.get(key).map(|json| serde_json::from_str(json).unwrap_or_default());

@@ -147,31 +147,26 @@ impl Membership {
     }
 
     /// Returns the roster: own entry first, then in the order of ids; empty until the first look, within half an interval.
-    #[must_use]
     pub fn roster(&self) -> watch::Receiver<Arc<Vec<Member>>> {
         self.shared.roster.clone()
     }
 
     /// Returns the facts beside the roster, of the same peers.
-    #[must_use]
     pub fn facts(&self) -> watch::Receiver<Arc<Vec<PeerFacts>>> {
         self.shared.facts.clone()
     }
 
     /// Returns how many heartbeats came from each other peer since the start; at most four a second are counted.
-    #[must_use]
     pub fn heartbeats(&self) -> Arc<BTreeMap<NodeId, u64>> {
         Arc::clone(&self.shared.heartbeats.borrow())
     }
 
     /// Returns the last time this peer itself was not running.
-    #[must_use]
     pub fn late(&self) -> watch::Receiver<Late> {
         self.shared.late.clone()
     }
 
     /// Returns the addresses of all other peers that are alive or suspect.
-    #[must_use]
     pub fn live_addresses(&self) -> Vec<SocketAddr> {
         let facts = self.shared.facts.borrow();
         let others = facts.iter().filter(|peer| !peer.is_self && peer.is_live());

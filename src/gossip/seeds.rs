@@ -17,7 +17,6 @@ const RESOLVE_WITHIN: Duration = Duration::from_secs(5);
 /// Addresses taken of one name: a name for a whole site has a few.
 const PER_NAME_MAX: usize = 16;
 
-#[must_use]
 pub(crate) fn parse(seeds: &[String]) -> (Vec<SocketAddr>, Vec<String>) {
     let mut addresses = Vec::new();
     let mut names = Vec::new();

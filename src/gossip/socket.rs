@@ -73,7 +73,6 @@ struct Packet {
 }
 
 impl Carrier {
-    #[must_use]
     pub(crate) fn new(endpoint: Endpoint, cancel: CancellationToken) -> Self {
         let (inbound, received) = mpsc::channel(INBOUND_PACKETS_MAX);
         let own = endpoint.advertise_addr();

@@ -55,7 +55,6 @@ pub struct PeerFacts {
 
 impl PeerFacts {
     /// True when it can be talked to, as `Member::is_live`.
-    #[must_use]
     pub fn is_live(&self) -> bool {
         matches!(self.state, MemberState::Alive | MemberState::Suspect)
     }
@@ -72,7 +71,6 @@ pub(crate) struct View {
 
 /// Returns the generation of one run of the library, made of the store's generation and the number of library restarts since. The
 /// library takes a larger value for a newer run of the same peer, so it must grow even when only the library restarts.
-#[must_use]
 pub(crate) fn library_generation(generation: Generation, restarts: u16) -> u64 {
     generation.0 << 16 | u64::from(restarts)
 }
@@ -110,7 +108,6 @@ struct Entry {
 
 impl Tracker {
     /// Returns a tracker that knows nobody. `interval` is the gossip interval.
-    #[must_use]
     pub(crate) fn new(own: NodeId, interval: Duration) -> Self {
         Self {
             own,
@@ -167,7 +164,6 @@ impl Tracker {
         self.forgotten.retain(|id, _| entries.keys().any(|(known, _)| known == id));
     }
 
-    #[must_use]
     pub(crate) fn view(&self, now: Duration) -> View {
         let mut newest: BTreeMap<&NodeId, (u64, &Entry)> = BTreeMap::new();
         for ((id, generation), entry) in &self.entries {
@@ -191,7 +187,6 @@ impl Tracker {
     }
 
     /// Returns how many heartbeats came from each peer; grows.
-    #[must_use]
     pub(crate) fn heartbeats(&self) -> BTreeMap<NodeId, u64> {
         let mut heartbeats = BTreeMap::new();
         for ((id, _), entry) in &self.entries {
@@ -202,7 +197,6 @@ impl Tracker {
     }
 
     /// Returns the addresses of peers that are not live, longest silent first: gossip calls them so that a partition heals.
-    #[must_use]
     pub(crate) fn silent_addresses(&self) -> Vec<SocketAddr> {
         let mut silent: Vec<&Entry> = self.entries.values().filter(|entry| !entry.is_live).collect();
         silent.sort_by_key(|entry| entry.last_heartbeat);

@@ -62,7 +62,6 @@ pub enum KafkaError {
 }
 
 impl KafkaError {
-    #[must_use]
     pub fn fault(&self) -> Fault {
         let fault = |code, object: &str, expected: &str, fix: &str| Fault::new(code, object, self.to_string(), expected, fix);
         match self {
@@ -132,7 +131,6 @@ impl KafkaError {
         }
     }
 
-    #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::Common(error) => error.disposition(),

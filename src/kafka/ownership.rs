@@ -24,7 +24,6 @@ pub(crate) struct KafkaOwnership {
 }
 
 impl KafkaOwnership {
-    #[must_use]
     pub(crate) fn of(sink: &KafkaSink) -> Self {
         Self {
             sink: Box::new(sink.clone()),

@@ -255,7 +255,6 @@ impl MismatchedRow {
 
 impl Error {
     /// Wraps an error packet of the server. Its message is sensitive unless the error number is known to name no values.
-    #[must_use]
     pub fn server(address: String, operation: &'static str, code: u16, message: String) -> Self {
         let names_no_values = [&WITHOUT_VALUES[..], &RIGHTS, &LOGIN_REFUSED]
             .iter()
@@ -274,7 +273,6 @@ impl Error {
     }
 
     /// Returns the text of the error with its sensitive parts.
-    #[must_use]
     pub fn message(&self) -> Redactable {
         match self {
             Self::Server {
@@ -354,7 +352,6 @@ impl Error {
     }
 
     /// What a rule of the job or of peer refuses, as an error of the server it is about.
-    #[must_use]
     pub fn unsuitable(fault: Fault) -> Self {
         Self::Unsuitable {
             object: fault.object,
@@ -364,7 +361,6 @@ impl Error {
         }
     }
 
-    #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::Unreachable { .. } | Self::Secret { .. } => Disposition::Replace,
@@ -394,7 +390,6 @@ impl Error {
         }
     }
 
-    #[must_use]
     pub fn is_missing_right(&self) -> bool {
         self.server_code().is_some_and(|code| RIGHTS.contains(&code))
     }
@@ -421,7 +416,6 @@ impl Error {
         }
     }
 
-    #[must_use]
     pub fn server_code(&self) -> Option<u16> {
         match self {
             Self::Server { code, .. } => Some(*code),
@@ -431,7 +425,6 @@ impl Error {
     }
 
     /// The session cannot be used any more; the outcome of what was in flight is unknown.
-    #[must_use]
     pub fn is_connection_gone(&self) -> bool {
         match self {
             Self::Lost { .. } | Self::TimedOut { .. } | Self::Unreachable { .. } => true,
@@ -441,13 +434,11 @@ impl Error {
     }
 
     /// A lock wait ended or a deadlock was broken: the same work may succeed now.
-    #[must_use]
     pub fn is_lock_conflict(&self) -> bool {
         matches!(self.server_code(), Some(1205 | 1213))
     }
 
     /// Stable number of this kind of error.
-    #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Unreachable { .. } => ErrorCode::DatabaseUnreachable,
@@ -483,7 +474,6 @@ impl Error {
         }
     }
 
-    #[must_use]
     pub fn fault(&self) -> Fault {
         let object = match self {
             Self::Server { table: Some(table), .. } => format!("table {table}"),

@@ -17,7 +17,6 @@ pub(crate) const PRINT_FINGERPRINT: &str =
 
 impl Error {
     /// What an operator can do.
-    #[must_use]
     pub fn fix(&self) -> Redactable {
         match self {
             Self::Unreachable { .. } => {
@@ -104,7 +103,6 @@ fn mismatch_fix(gtid: &str) -> String {
 
 /// What lets the server take what it refused: SQL for the target where there is some, ` -- ` and words behind it. `table` is the one it
 /// was about, if that is known; the server's text names columns and constraints.
-#[must_use]
 pub(crate) fn way_out(code: u16, message: &str, table: Option<&TableName>) -> String {
     let table = table.map_or_else(|| "the table".to_owned(), quote::table);
     let named = server_message::first_quoted(message).unwrap_or("…");

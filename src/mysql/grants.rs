@@ -58,24 +58,20 @@ impl Grants {
     }
 
     /// The account as GRANT names it, `'user'@'host'`.
-    #[must_use]
     pub(crate) fn account(&self) -> &str {
         &self.account
     }
 
-    #[must_use]
     pub(crate) fn has_global(&self, privilege: &str) -> bool {
         self.grants(privilege, |object| object == "*.*")
     }
 
     /// This administrative privilege is granted, or SUPER, which includes it.
-    #[must_use]
     pub(crate) fn has_or_super(&self, privilege: &str) -> bool {
         self.has_global(privilege) || self.has_global("SUPER")
     }
 
     /// The privilege is granted on all of this schema.
-    #[must_use]
     pub(crate) fn has(&self, privilege: &str, schema: &str) -> bool {
         let revoked = format!("{}.*", quoted_name(schema));
         let is_revoked = self
@@ -90,7 +86,6 @@ impl Grants {
     }
 
     /// All of a schema as GRANT must name it, so that the new right joins those that the account has there.
-    #[must_use]
     pub(crate) fn scope(&self, schema: &str) -> String {
         let exact = || format!("{}.*", quoted_name(&schema_pattern(schema)));
         self.schema_entry(schema).map_or_else(exact, str::to_owned)
@@ -106,14 +101,12 @@ impl Grants {
         entries.max_by_key(|entry| exactness(entry))
     }
 
-    #[must_use]
     pub(crate) fn has_on_table(&self, privilege: &str, table: &TableName) -> bool {
         let name = format!("{}.{}", quoted_name(&table.schema), quoted_name(&table.table));
         self.has(privilege, &table.schema) || self.grants(privilege, |object| object == name)
     }
 
     /// Something is granted on single tables of this schema.
-    #[must_use]
     pub(crate) fn has_any_on_tables(&self, schema: &str) -> bool {
         let of_schema = format!("{}.`", quoted_name(schema));
         self.lines
@@ -122,7 +115,6 @@ impl Grants {
     }
 
     /// The privilege is granted on a scope as GRANT names it, `*.*` or `` `pattern`.* ``.
-    #[must_use]
     pub(crate) fn has_scope(&self, privilege: &str, scope: &str) -> bool {
         let pattern = scope
             .strip_suffix(".*")
@@ -133,7 +125,6 @@ impl Grants {
     }
 
     /// The statements that grant all these privileges on the schemas of tables for which one is missing; `None` if none is.
-    #[must_use]
     pub(crate) fn lacking(&self, privileges: &[&str], tables: &[TableName]) -> Option<String> {
         let lacks = |table: &&TableName| privileges.iter().any(|privilege| !self.has_on_table(privilege, table));
         let schemas: BTreeSet<&str> = tables.iter().filter(lacks).map(|table| table.schema.as_str()).collect();

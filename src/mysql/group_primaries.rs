@@ -39,7 +39,6 @@ pub(crate) fn resolve(spec: &DatabaseSpec) -> Result<DatabaseSpec, Error> {
 }
 
 /// Returns the job with the present primaries in place of its groups, to compare it with jobs that name the same servers by their addresses.
-#[must_use]
 pub(crate) fn with_primaries(mut job: JobSpec) -> JobSpec {
     for database in [&mut job.source.endpoint, job.sink.endpoint_mut()] {
         if let Ok(primary) = resolve(database) {

@@ -7,7 +7,6 @@ use data_encoding::HEXLOWER;
 use crate::core::table::schema::TableName;
 
 /// A name in backticks: `` a`b `` becomes `` `a``b` ``.
-#[must_use]
 pub(crate) fn identifier(name: &str) -> String {
     let mut quoted = String::with_capacity(name.len() + 2);
     quoted.push('`');
@@ -22,26 +21,22 @@ pub(crate) fn identifier(name: &str) -> String {
 }
 
 /// `` `schema`.`table` ``.
-#[must_use]
 pub(crate) fn table(name: &TableName) -> String {
     qualified(&name.schema, &name.table)
 }
 
 /// `` `schema`.`name` ``.
-#[must_use]
 pub(crate) fn qualified(schema: &str, name: &str) -> String {
     format!("{}.{}", identifier(schema), identifier(name))
 }
 
 /// `` `schema`.`table`.`column` ``.
-#[must_use]
 pub(crate) fn column(table_name: &TableName, name: &str) -> String {
     format!("{}.{}", table(table_name), identifier(name))
 }
 
 /// Text as a literal that no sql_mode can read differently: `'` doubled, and hex where a backslash or a control
 /// character occurs (NO_BACKSLASH_ESCAPES changes what `\` means).
-#[must_use]
 pub(crate) fn text(value: &str) -> String {
     if value.chars().any(|character| character == '\\' || character.is_control()) {
         let mut quoted = String::with_capacity(value.len() * 2 + 12);
@@ -53,7 +48,6 @@ pub(crate) fn text(value: &str) -> String {
 }
 
 /// `x'…'`.
-#[must_use]
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let mut sql = String::new();
     push_hex(&mut sql, bytes);

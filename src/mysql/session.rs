@@ -133,7 +133,6 @@ impl Session {
         self.origin = origin;
     }
 
-    #[must_use]
     pub fn origin(&self) -> &Origin {
         &self.origin
     }
@@ -165,7 +164,6 @@ impl Session {
     }
 
     /// How long `execute`, `rows` and `first` wait for an answer.
-    #[must_use]
     pub fn call_limit(&self) -> Duration {
         self.call_limit
     }
@@ -255,30 +253,25 @@ impl Session {
     }
 
     /// The server's `@@server_uuid` at connect.
-    #[must_use]
     pub fn server_uuid(&self) -> &str {
         &self.server_uuid
     }
 
     /// The server's `VERSION()` at connect.
-    #[must_use]
     pub fn version(&self) -> &str {
         &self.version
     }
 
     /// `host:port`, for errors.
-    #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
     /// Whether the server is known to be the right one; `None` if no password depended on it.
-    #[must_use]
     pub fn identity(&self) -> Option<&Identity> {
         self.passage.identity()
     }
 
-    #[must_use]
     pub fn connection_id(&self) -> u32 {
         self.conn.id()
     }
@@ -295,13 +288,11 @@ impl Session {
         drop(timeout(Duration::from_secs(1), disconnecting).await);
     }
 
-    #[must_use]
     pub fn explain(&self, operation: &'static str, error: mysql_async::Error) -> Error {
         classify(&self.address, operation, error)
     }
 
     /// An `Error::Unexpected` about this server.
-    #[must_use]
     pub fn unexpected(&self, found: impl Into<Redactable>, expected: impl Into<String>) -> Error {
         Error::Unexpected {
             address: self.address.clone(),

@@ -12,7 +12,6 @@ const ASIDE: &str = "_before_peer";
 
 /// Gives a table a primary key that applications do not see: `INSERT INTO t VALUES (…)` and `SELECT *` go on as they are. The name of the new
 /// column is none of `columns`.
-#[must_use]
 pub(crate) fn add_key(table: &TableName, columns: &[Column]) -> String {
     let is_free = |name: &String| !columns.iter().any(|column| column.name.eq_ignore_ascii_case(name));
     let mut names = std::iter::once("row_id".to_owned()).chain((2..).map(|n| format!("row_id_{n}")));
@@ -26,7 +25,6 @@ pub(crate) fn add_key(table: &TableName, columns: &[Column]) -> String {
 
 /// Moves a table out of the way and keeps its rows. It goes into a schema of its own: names of constraints count in a whole schema, and beside the
 /// new table they would be taken.
-#[must_use]
 pub(crate) fn move_aside(table: &TableName) -> String {
     let kept: String = table.schema.chars().take(NAME_CHARS_MAX - ASIDE.len()).collect();
     let schema = format!("{kept}{ASIDE}");

@@ -29,7 +29,6 @@ pub struct AccessStore {
 }
 
 impl AccessStore {
-    #[must_use]
     pub fn of(store: &Store) -> Self {
         Self { store: store.clone() }
     }

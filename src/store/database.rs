@@ -70,7 +70,6 @@ impl Store {
         })
     }
 
-    #[must_use]
     pub fn identity(&self) -> (NodeId, Generation) {
         (self.node_id.clone(), self.generation)
     }

@@ -37,12 +37,10 @@ pub enum StoreError {
 
 impl StoreError {
     /// Returns what the error means for the caller: an operator must act, always.
-    #[must_use]
     pub fn disposition(&self) -> Disposition {
         Disposition::Fatal
     }
 
-    #[must_use]
     pub fn fault(&self) -> Fault {
         match self {
             Self::InUse { path } => Fault::new(

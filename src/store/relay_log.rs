@@ -43,7 +43,6 @@ impl RelayFolder {
     }
 
     /// Returns the log of a job, which may be empty.
-    #[must_use]
     pub fn of(&self, job: &JobId) -> RelayLog {
         RelayLog {
             path: self
@@ -54,7 +53,6 @@ impl RelayFolder {
     }
 
     /// Returns the jobs that have a log here.
-    #[must_use]
     pub fn jobs(&self) -> Vec<JobId> {
         let job = |file: &str| {
             file.rsplit_once('.').and_then(|(name, number)| {
@@ -91,7 +89,6 @@ pub struct RelayLog {
 
 impl RelayLog {
     /// Returns the segments, oldest first. One whose index cannot be read counts as missing.
-    #[must_use]
     pub fn segments(&self) -> Vec<RelaySegment> {
         let indexes = files(&self.path)
             .map(|file| file.path())
@@ -103,7 +100,6 @@ impl RelayLog {
         segments
     }
 
-    #[must_use]
     pub fn disk_bytes(&self) -> u64 {
         files(&self.path)
             .filter_map(|file| file.metadata().ok())

@@ -52,7 +52,6 @@ impl SpillFolder {
         Ok(file)
     }
 
-    #[must_use]
     pub fn explain(&self, operation: &'static str, error: &std::io::Error) -> StoreError {
         failed(operation, &self.path, error)
     }

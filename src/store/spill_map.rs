@@ -26,7 +26,6 @@ pub(crate) struct SpillMap {
 
 impl SpillMap {
     /// Makes an empty map, which has no file yet.
-    #[must_use]
     pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {
             folder,

@@ -348,7 +348,6 @@ impl Metrics {
     }
 
     /// A recorder that is not the process's: for tests, with `metrics::with_local_recorder`.
-    #[must_use]
     pub fn detached() -> (PrometheusRecorder, Self) {
         let recorder = PrometheusBuilder::new().build_recorder();
         let handle = recorder.handle();
@@ -356,7 +355,6 @@ impl Metrics {
     }
 
     /// The text of `/metrics`.
-    #[must_use]
     pub fn render(&self) -> String {
         self.0.run_upkeep();
         self.0.render()

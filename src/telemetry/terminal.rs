@@ -37,7 +37,6 @@ pub(crate) struct LiveScreen {
 
 impl LiveScreen {
     /// A screen below what was printed so far; `None` if stdout is no terminal.
-    #[must_use]
     pub(crate) fn of_stdout() -> Option<Self> {
         io::stdout().is_terminal().then_some(Self { lines: 0 })
     }

@@ -54,7 +54,6 @@ struct AcceptContext {
 }
 
 impl Acceptor {
-    #[must_use]
     pub fn new(
         endpoint: quinn::Endpoint,
         local: Local,

@@ -69,7 +69,6 @@ pub struct EndpointConfig {
 
 impl EndpointConfig {
     /// A configuration of this build's wire version, advertised as it listens.
-    #[must_use]
     pub fn new(listen: SocketAddr, node_id: NodeId, key: ClusterKey, cluster_name: impl Into<String>) -> Self {
         let cluster_name = cluster_name.into();
         Self {
@@ -210,18 +209,15 @@ impl Endpoint {
         self.shared.stop.clone().cancelled_owned()
     }
 
-    #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
         self.shared.local_addr
     }
 
     /// The address others should use.
-    #[must_use]
     pub fn advertise_addr(&self) -> SocketAddr {
         self.shared.advertise.unwrap_or(self.shared.local_addr)
     }
 
-    #[must_use]
     pub fn node_id(&self) -> &NodeId {
         &self.shared.local.node_id
     }
@@ -293,13 +289,11 @@ impl Endpoint {
     }
 
     /// Returns what keeps revoked peers out.
-    #[must_use]
     pub fn revocations(&self) -> &RevocationFilter {
         &self.shared.local.revocations
     }
 
     /// Connections that are open now, in both directions.
-    #[must_use]
     pub fn connections(&self) -> usize {
         self.shared.endpoint.open_connections()
     }

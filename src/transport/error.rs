@@ -69,7 +69,6 @@ pub enum TransportError {
 }
 
 impl TransportError {
-    #[must_use]
     pub fn from_connection(addr: SocketAddr, error: &quinn::ConnectionError) -> Self {
         use quinn::ConnectionError as Cause;
         let code = match error {
@@ -98,12 +97,10 @@ impl TransportError {
     }
 
     /// Whether a new connection may do what this one could not.
-    #[must_use]
     pub fn is_loss(&self) -> bool {
         matches!(self, Self::TimedOut { .. } | Self::Lost { .. } | Self::Ended { .. })
     }
 
-    #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::Key(_) => Disposition::Fatal,
@@ -115,7 +112,6 @@ impl TransportError {
         }
     }
 
-    #[must_use]
     pub fn fault(&self) -> Fault {
         let peer = |addr: &SocketAddr| format!("peer {addr}");
         match self {
@@ -186,7 +182,6 @@ const BIND_FIX: &str = "set listen.peer to an address of this host and a free po
 const KEY_FIX: &str = "copy cluster.key from a member to this peer and start it again";
 
 /// Why a peer ends that has learnt of its own revocation.
-#[must_use]
 pub fn own_revocation() -> Fault {
     refusal("this peer".into(), ErrorCode::PeerRevoked, "the cluster has revoked it")
 }

@@ -58,7 +58,6 @@ pub struct Handshake {
 
 impl Handshakes {
     /// Decides about a first packet from `addr`; `is_proven`: it answered a Retry.
-    #[must_use]
     pub fn admit(&self, addr: SocketAddr, is_proven: bool) -> Admission {
         let mut counts = lock(&self.shared);
         if !is_proven && counts.strangers + counts.members >= UNPROVEN_MAX {

@@ -87,7 +87,6 @@ impl HttpsCertificate {
     }
 
     /// Returns when it expires, in milliseconds since 1970; `None` if that cannot be read.
-    #[must_use]
     pub fn end_ms(&self) -> Option<u64> {
         let shown = self.shown();
         let (_, parsed) = x509_parser::parse_x509_certificate(shown.cert.first()?).ok()?;

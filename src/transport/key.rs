@@ -96,12 +96,10 @@ pub enum KeyError {
 
 impl KeyError {
     /// Nobody can go on without a key.
-    #[must_use]
     pub fn disposition(&self) -> Disposition {
         Disposition::Fatal
     }
 
-    #[must_use]
     pub fn fault(&self) -> Fault {
         let object = |path: &Path| format!("key_file {}", path.display());
         let copy = "copy cluster.key from a member, or make one with `peer keygen`";
@@ -313,7 +311,6 @@ impl ClusterKey {
     }
 
     /// Returns the peer that it was made for; `None` if it is the cluster key.
-    #[must_use]
     pub fn peer_name(&self) -> Option<String> {
         self.inner.signers[0].intermediate.as_ref().and_then(peer_name_in)
     }
@@ -448,36 +445,30 @@ impl ClusterKey {
     }
 
     /// What the targets know the cluster's jobs by: SHA-256 of its first CA certificate, the same after every rotation.
-    #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
         self.inner.cluster_id.clone()
     }
 
     /// Tells this key from those before and after it, and tells nothing else: the first digits of the hash of the newest certificate.
-    #[must_use]
     pub fn fingerprint(&self) -> String {
         hex256(&self.inner.authorities[0])[..FINGERPRINT_DIGITS].to_owned()
     }
 
     /// Whether both come from files with the same text.
-    #[must_use]
     pub fn is_same_file(&self, other: &Self) -> bool {
         self.inner.pem == other.inner.pem
     }
 
     /// Returns the certificates of the CAs in PEM form. They are no secret.
-    #[must_use]
     pub fn certificates(&self) -> String {
         self.inner.authorities.iter().map(certificate_pem).collect()
     }
 
-    #[must_use]
     pub fn authorities(&self) -> &[CertificateDer<'static>] {
         &self.inner.authorities
     }
 
     /// Returns 32 secret bytes that depend on this file and on the purpose only.
-    #[must_use]
     pub fn derive(&self, purpose: &[&[u8]]) -> [u8; 32] {
         let mut hash = Sha256::new();
         hash.update(self.newest_signer().serialized_der());
@@ -576,7 +567,6 @@ fn certificate_pem(certificate: &CertificateDer<'_>) -> String {
 }
 
 /// The node id in a peer's certificate; `None` when it is not one of ours.
-#[must_use]
 pub fn node_id_in(certificate: &CertificateDer<'_>) -> Option<NodeId> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let names = parsed.subject_alternative_name().ok()??;
@@ -590,7 +580,6 @@ pub fn node_id_in(certificate: &CertificateDer<'_>) -> Option<NodeId> {
 }
 
 /// Returns the name in the certificate of a peer key; `None` for any other certificate.
-#[must_use]
 pub fn peer_name_in(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     let subject = parsed.subject().iter_common_name().next()?.as_str().ok()?;

@@ -32,7 +32,6 @@ pub(crate) struct Link {
 
 impl Links {
     /// No connection yet. `handshakes` hears which addresses have shown the cluster's key.
-    #[must_use]
     pub(crate) fn new(handshakes: Handshakes) -> Self {
         Self {
             slots: Mutex::default(),

@@ -66,7 +66,6 @@ pub struct Windows {
 
 impl Windows {
     /// Their ceilings under a memory limit.
-    #[must_use]
     pub fn of(memory_bytes: u64) -> Self {
         let (min, max) = STREAM_WINDOW_BYTES;
         let stream_bytes = (memory_bytes / STREAM_SHARE).clamp(min, max - 1);

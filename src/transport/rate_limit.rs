@@ -29,7 +29,6 @@ pub struct SendPermit {
 
 impl RateLimit {
     /// A limit of `rate` bytes per second; 0: unlimited.
-    #[must_use]
     pub fn new(rate: u64) -> Self {
         Self {
             bucket: Arc::new(Mutex::new(TokenBucket::of_rate(rate))),
@@ -40,7 +39,6 @@ impl RateLimit {
     }
 
     /// Bytes per second; 0: unlimited.
-    #[must_use]
     pub fn rate(&self) -> u64 {
         *self.rate.borrow()
     }

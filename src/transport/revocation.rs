@@ -29,7 +29,6 @@ struct FilterState {
 
 impl RevocationFilter {
     /// Returns the list that is in force.
-    #[must_use]
     pub fn list(&self) -> RevocationList {
         self.state().list.clone()
     }
@@ -44,7 +43,6 @@ impl RevocationFilter {
     }
 
     /// Returns the names in the peer keys with which these nodes are connected. A peer may tell another name by gossip, but not here.
-    #[must_use]
     pub fn key_names(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<String> {
         let open: Vec<Arc<Connection>> = self.state().admitted.iter().filter_map(Weak::upgrade).collect();
         let of_nodes = open

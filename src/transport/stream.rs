@@ -92,12 +92,10 @@ impl Stream {
     }
 
     /// The other peer, as its certificate says.
-    #[must_use]
     pub fn peer(&self) -> &NodeId {
         &self.peer
     }
 
-    #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.sender.addr
     }
@@ -138,7 +136,6 @@ impl Stream {
         self.sender.finish().await
     }
 
-    #[must_use]
     pub fn split(self) -> (FrameSender, FrameReceiver) {
         (self.sender, self.receiver)
     }
@@ -167,7 +164,6 @@ impl FrameSender {
     }
 
     /// The connection's round trip, as measured of late.
-    #[must_use]
     pub fn round_trip(&self) -> Duration {
         self.window.connection().rtt()
     }

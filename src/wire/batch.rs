@@ -132,7 +132,6 @@ pub struct BatchEncoder {
 
 impl BatchEncoder {
     /// Bytes of the last batch before packing.
-    #[must_use]
     pub fn raw_bytes(&self) -> usize {
         self.plain.len()
     }

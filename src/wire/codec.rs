@@ -28,7 +28,6 @@ pub(crate) const PREFIX_BYTES: usize = 2;
 const CONFIG: Configuration<LittleEndian, Varint, Limit<MEMORY_MAX>> = bincode::config::standard().with_limit::<MEMORY_MAX>();
 
 /// Encodes a value behind the two byte prefix.
-#[must_use]
 pub(crate) fn encode<T: Encode>(value: &T) -> Vec<u8> {
     let mut bytes = vec![CODEC_ID, SCHEMA_VERSION];
     bincode::encode_into_std_write(value, &mut bytes, CONFIG)

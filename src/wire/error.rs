@@ -54,7 +54,6 @@ pub enum WireError {
 
 impl WireError {
     /// Another version never heals by itself; anything else is gone with the stream it came from.
-    #[must_use]
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::Version { .. } | Self::TooLong { .. } => Disposition::Replace,

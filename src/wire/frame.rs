@@ -49,7 +49,6 @@ pub struct Header {
     checked: [u8; CHECKED_BYTES],
 }
 
-#[must_use]
 pub fn body_bytes_max(kind: u8) -> usize {
     if kind & DATA == 0 { CONTROL_BYTES_MAX } else { DATA_BYTES_MAX }
 }
@@ -123,7 +122,6 @@ impl Header {
     }
 
     /// Length of the body that follows; may be allocated.
-    #[must_use]
     pub fn body_bytes(&self) -> usize {
         self.body_bytes
     }

@@ -20,7 +20,6 @@ impl<T> Json<T> {
         Self(Box::new(value))
     }
 
-    #[must_use]
     pub fn into_inner(self) -> T {
         *self.0
     }

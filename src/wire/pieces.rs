@@ -31,7 +31,6 @@ pub(crate) struct Pieces {
 }
 
 impl Pieces {
-    #[must_use]
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self {
             held: Vec::new(),

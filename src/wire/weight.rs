@@ -24,7 +24,6 @@ const DETAILS_BYTES: usize = 32;
 const PLAN_BYTES: usize = 16;
 
 /// An upper bound of the bytes that an item takes in a batch before compression.
-#[must_use]
 pub fn item_bytes(item: &Item) -> usize {
     ITEM_BYTES
         + match item {
@@ -57,7 +56,6 @@ pub fn item_bytes(item: &Item) -> usize {
 }
 
 /// An upper bound of the bytes that a change takes in a batch before compression.
-#[must_use]
 pub fn change_bytes(change: &Change) -> usize {
     let images = match change.plain() {
         Change::Partial { before, after, .. } => {

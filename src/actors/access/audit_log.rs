@@ -84,7 +84,6 @@ impl AuditLog {
     }
 
     /// What it has of each peer.
-    #[must_use]
     pub fn seen(&self) -> AuditSeen {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

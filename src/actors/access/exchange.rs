@@ -57,7 +57,6 @@ pub struct Reached {
 
 impl SharedAccess {
     /// Shares these three. `has_others`: the cluster had other peers when this one was stopped.
-    #[must_use]
     pub fn new(me: PeerContext, tokens: Tokens, revocations: Revocations, audit: AuditLog, has_others: bool) -> Self {
         let outdated_until = watch::Sender::new(has_others.then(|| Instant::now() + FIRST_EXCHANGE_MAX));
         Self {
@@ -70,7 +69,6 @@ impl SharedAccess {
     }
 
     /// Whether a token may have been removed of which this peer does not know yet, since it was just started.
-    #[must_use]
     pub fn is_outdated(&self) -> bool {
         self.outdated_until.borrow().is_some_and(|until| Instant::now() < until)
     }

@@ -21,14 +21,12 @@ pub struct Revocations {
 
 impl Revocations {
     /// `filter` must have the list of `store`.
-    #[must_use]
     pub fn new(store: AccessStore, filter: RevocationFilter) -> Self {
         let stored = Arc::new(Mutex::new(filter.list()));
         Self { store, filter, stored }
     }
 
     /// Returns the list that is in force.
-    #[must_use]
     pub fn list(&self) -> RevocationList {
         self.filter.list()
     }

@@ -37,7 +37,6 @@ impl Tokens {
     }
 
     /// Returns the table as it is on disk.
-    #[must_use]
     pub fn table(&self) -> Arc<TokenTable> {
         self.table.borrow().clone()
     }

@@ -66,7 +66,6 @@ impl BackgroundWrites {
     }
 
     /// Takes everything that is to be written: of each job the claim first, the failure last.
-    #[must_use]
     pub(crate) fn take(&self) -> Vec<(JobName, BackgroundWrite)> {
         let all = std::mem::take(&mut *self.lock());
         let in_order = |(job, of_job): (JobName, OfJob)| {
@@ -78,7 +77,6 @@ impl BackgroundWrites {
         all.into_iter().flat_map(in_order).collect()
     }
 
-    #[must_use]
     pub(crate) fn is_empty(&self) -> bool {
         self.lock().is_empty()
     }

@@ -29,7 +29,6 @@ struct Entry {
 }
 
 impl TableView {
-    #[must_use]
     pub fn new(records: impl IntoIterator<Item = JobRecord>) -> Self {
         let mut view = Self::default();
         for record in records {
@@ -39,12 +38,10 @@ impl TableView {
     }
 
     /// Returns a record, purged or not.
-    #[must_use]
     pub fn get(&self, name: &JobName) -> Option<&Arc<JobRecord>> {
         self.records.get(name).map(|entry| &entry.record)
     }
 
-    #[must_use]
     pub fn record_bytes(&self, name: &JobName) -> Option<Vec<u8>> {
         let record = self.get(name)?;
         Some(serde_json::to_vec(&**record).expect("a record has only text keys"))
@@ -56,7 +53,6 @@ impl TableView {
     }
 
     /// Returns a database group; `None` if there is none of this name.
-    #[must_use]
     pub fn group(&self, name: &str) -> Option<DatabaseGroup> {
         self.groups().find(|group| group.name == name)
     }
@@ -77,13 +73,11 @@ impl TableView {
         self.records().filter_map(|record| Incident::of(record))
     }
 
-    #[must_use]
     pub fn alert_policy(&self) -> AlertPolicy {
         AlertPolicy::of(self.records().map(AsRef::as_ref))
     }
 
     /// Returns the digest of the whole table; equal tables have equal roots on every build.
-    #[must_use]
     pub fn root(&self) -> &str {
         self.root.get_or_init(|| table_hash(self.hashes()))
     }
@@ -93,7 +87,6 @@ impl TableView {
     }
 
     /// Whether the disk refused the last write, so that changes of jobs may be missing.
-    #[must_use]
     pub fn is_stale(&self) -> bool {
         self.is_stale
     }

@@ -102,13 +102,11 @@ impl JobTable {
     }
 
     /// Returns the table as it is on disk now.
-    #[must_use]
     pub fn view(&self) -> Arc<TableView> {
         self.view.borrow().clone()
     }
 
     /// Returns the table and every later state of it. The channel closes when the writer ends.
-    #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<TableView>> {
         self.view.clone()
     }

@@ -55,7 +55,6 @@ pub(crate) struct JobNomination {
 }
 
 impl JobNomination {
-    #[must_use]
     pub(crate) fn new(node: NodeId) -> Self {
         let state = Nomination::new(node.clone());
         Self {
@@ -108,7 +107,6 @@ impl JobNomination {
     }
 
     /// Returns whether the job's state can still change without a change of the job table.
-    #[must_use]
     pub(crate) fn is_at_work(&self) -> bool {
         self.run.is_some() || self.state.is_active()
     }
@@ -207,7 +205,6 @@ impl JobNomination {
     }
 
     /// The last changes of the verdicts, newest first.
-    #[must_use]
     pub(crate) fn explanations(&self) -> Vec<Explanation> {
         self.explanations.latest()
     }
@@ -259,7 +256,6 @@ impl JobNomination {
 
     /// Returns an event with the job's policy and the moves that count at `now_ms` (wall clock). Nomination must get it before it
     /// learns that a task ended.
-    #[must_use]
     pub(crate) fn policy_event(&self, now_ms: u64) -> Option<NominationEvent> {
         let policy = self.spec.as_ref()?.policy();
         let (record, run) = (self.record.as_ref()?, self.run_id()?);
@@ -273,13 +269,11 @@ impl JobNomination {
     }
 
     /// The move that `CountMove` asks to be counted.
-    #[must_use]
     pub(crate) fn counted_move(&self, now_ms: u64, reason: &str) -> Option<Move> {
         Some(Move::new(self.run_id()?, self.node.clone(), now_ms, reason))
     }
 
     /// Why the job failed, for its record.
-    #[must_use]
     pub(crate) fn cause(&self) -> Option<Cause> {
         let version = self.run.as_ref()?.version;
         Some(Cause::new(
@@ -291,7 +285,6 @@ impl JobNomination {
     }
 
     /// How it is tried again after failures; `None` if nothing failed, or if another peer tries.
-    #[must_use]
     pub(crate) fn retry(&self, peer: &str, clock: &Clock) -> Option<RetryReport> {
         let (standing, failure) = (self.state.standing(clock.now())?, self.failure.as_ref()?);
         Some(retry_report(peer, standing, self.state.is_active(), failure, clock))
@@ -327,27 +320,23 @@ impl JobNomination {
 
     /// The claim of this peer that the table holds, from an earlier start of the process too; `None` if others do not wait
     /// for this peer.
-    #[must_use]
     pub(crate) fn own_claim(&self) -> Option<Claim> {
         let claim = self.record.as_ref()?.claim.as_ref()?;
         (claim.owner == self.node && !claim.is_released).then(|| claim.clone())
     }
 
     /// Where the sink writes; `None` if the job is not readable.
-    #[must_use]
     pub(crate) fn sink(&self) -> Option<SinkSpec> {
         self.spec.as_ref().map(|spec| spec.sink.kind.clone())
     }
 
     /// Returns the spec of a purged job if this peer owned it last, and must therefore clean its target.
-    #[must_use]
     pub(crate) fn spec_to_clean(self, node: &NodeId) -> Option<JobSpec> {
         let owner = self.record.as_ref()?.claim.as_ref().map(|claim| &claim.owner);
         if owner == Some(node) { self.spec } else { None }
     }
 
     /// Why it does not run; empty if there is no reason to report.
-    #[must_use]
     pub(crate) fn reason(&self) -> &Redactable {
         &self.reason
     }

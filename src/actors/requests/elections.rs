@@ -42,7 +42,6 @@ pub struct Elections {
 
 impl Elections {
     /// Votes are kept in `store`.
-    #[must_use]
     pub fn new(me: PeerContext, ports: Ports, store: Arc<Store>) -> Self {
         Self {
             me,

@@ -17,7 +17,6 @@ pub(crate) fn alerting_peers(roster: &[Member]) -> impl Iterator<Item = &Member>
     roster.iter().filter(|member| member.is_live())
 }
 
-#[must_use]
 pub(crate) fn own(peer: &PeerHandle) -> PeerHealth {
     PeerHealth {
         wall_ms: peer.wall_ms(),

@@ -31,7 +31,6 @@ pub struct JobReports {
 }
 
 impl JobReports {
-    #[must_use]
     pub fn new(me: PeerContext, tasks: ActorRef<TasksMsg>, placement: ActorRef<PlacementMsg>) -> Self {
         Self {
             me,
@@ -42,7 +41,6 @@ impl JobReports {
     }
 
     /// Returns the place for what is known of a job's binlog. It is reported until it is dropped.
-    #[must_use]
     pub fn binlog_report(&self, job: &JobName) -> watch::Sender<BinlogReport> {
         let report = watch::Sender::default();
         self.binlogs.send_modify(|all| {
@@ -53,7 +51,6 @@ impl JobReports {
     }
 
     /// Returns for how long sources keep the binlog of the jobs that are measured here; `None` if nothing threatens it.
-    #[must_use]
     pub fn binlog_left_ms(&self) -> BTreeMap<JobName, Option<u64>> {
         let all = self.binlogs.borrow();
         let watched = all.iter().filter(|(_, known)| known.has_changed().is_ok());

@@ -38,7 +38,6 @@ pub(crate) struct RemoteServer<'a> {
 
 impl<'a> RemoteServer<'a> {
     /// The server that this task of a job connects to.
-    #[must_use]
     pub(crate) fn new(peer: &'a PeerHandle, spec: &'a JobSpec, task: Task) -> Self {
         let servers = if task == Task::Source {
             spec.source.servers()
@@ -158,7 +157,6 @@ impl<'a> RemoteServer<'a> {
 }
 
 /// Whether a fault is one of the way to a server, so that the order is worth giving again.
-#[must_use]
 pub(crate) fn is_transient(fault: &Fault) -> bool {
     fault.code == ErrorCode::NoPeerForDatabase || fault.code.is_connection_failure()
 }

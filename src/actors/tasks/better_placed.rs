@@ -33,7 +33,6 @@ const TRY_MAX: Duration = Duration::from_secs(2);
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// Returns a function that asks other peers about the job's current spec, and yields the best ranked one that answers yes.
-#[must_use]
 pub(crate) fn better_placed(spec: watch::Receiver<Arc<JobSpec>>, me: &PeerContext) -> BetterPlaced {
     let me = me.clone();
     Arc::new(move || {

@@ -20,7 +20,6 @@ pub struct LinkRates {
 
 impl LinkRates {
     /// Limits as configured; the own datacenter `own` has none.
-    #[must_use]
     pub fn new(links: LinkLimits, own: String) -> Self {
         Self {
             links: Arc::new(links),

@@ -120,17 +120,14 @@ impl LocalSink {
         })
     }
 
-    #[must_use]
     pub(crate) fn job(&self) -> &JobId {
         &self.start.job
     }
 
-    #[must_use]
     pub(crate) fn is_running(&self) -> bool {
         self.actor.is_some()
     }
 
-    #[must_use]
     pub(crate) fn is_run_by(&self, cell: &ActorCell) -> bool {
         self.actor.as_ref().is_some_and(|actor| actor.get_id() == cell.get_id())
     }
@@ -221,7 +218,6 @@ impl LocalSink {
         }
     }
 
-    #[must_use]
     pub(crate) fn report(&self) -> TaskReport {
         TaskReport {
             sink: self.is_running().then(|| self.status.borrow().clone()),

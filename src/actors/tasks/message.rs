@@ -52,7 +52,6 @@ pub struct StartSink {
 
 impl StartSink {
     /// The claim of the peer `me` that just won the fence with `epoch`.
-    #[must_use]
     pub fn claim(&self, me: &PeerContext, epoch: Epoch, target_uuid: String) -> Claim {
         Claim {
             incarnation: self.job.incarnation,

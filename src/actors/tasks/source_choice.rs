@@ -13,7 +13,6 @@ use crate::core::placement::ranking::{Circumstances, Outcome, rank_with};
 use crate::flow::sink::task::{ChooseSource, LeaveSource, SourcePeer};
 
 /// Returns a function that chooses the best eligible peer by the job's current spec. Peers to avoid come last.
-#[must_use]
 pub(crate) fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch::Receiver<Arc<Roster>>) -> ChooseSource {
     Arc::new(move |avoid: &[NodeId]| {
         let (spec, roster) = (spec.borrow().clone(), roster.borrow().clone());
@@ -40,7 +39,6 @@ pub(crate) fn source_chooser(spec: watch::Receiver<Arc<JobSpec>>, roster: watch:
 
 /// Returns a function that watches the chosen source peer. Its future completes when that peer drains or no longer meets the
 /// constraints, and `choose` has another one. Without an alternative the source task stays where it is.
-#[must_use]
 pub(crate) fn source_leaver(
     choose: ChooseSource,
     spec: watch::Receiver<Arc<JobSpec>>,

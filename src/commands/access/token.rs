@@ -262,7 +262,6 @@ impl TokenView {
 
 impl TokensView {
     /// What is to be said about a change, beside the token.
-    #[must_use]
     pub fn talk(&self) -> String {
         let mut text = match &self.removed {
             Some(name) => format!("token {name} is removed\n"),

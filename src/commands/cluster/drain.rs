@@ -153,7 +153,6 @@ pub struct PeerChangeView {
 }
 
 impl PeerChangeView {
-    #[must_use]
     pub fn new(name: String, id: NodeId, action: &str, changed: bool) -> Self {
         Self {
             name,

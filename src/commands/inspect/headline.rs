@@ -14,7 +14,6 @@ use crate::core::stream::lag::BEHIND_MS;
 use crate::core::wall_time::rfc3339;
 
 /// Returns the sentence, and a second one with what to do if there is something. `now` is the wall clock of the peer that answers.
-#[must_use]
 pub(crate) fn headline(view: &StatusView, now: &str) -> String {
     let name = &view.name;
     let (state, advice) = situation(view, now);

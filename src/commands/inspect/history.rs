@@ -101,7 +101,6 @@ pub struct ConcurrentView {
 }
 
 impl JobHistoryView {
-    #[must_use]
     pub fn of(record: &JobRecord) -> Self {
         let event = |explained: ExplainedEvent<'_>| EventView {
             version: explained.event.version,
@@ -125,7 +124,6 @@ impl JobHistoryView {
 
 impl ConcurrentView {
     /// The versions of which an edit must choose; none if there is no conflict.
-    #[must_use]
     pub fn all_of(record: &JobRecord) -> Vec<Self> {
         let view = |one: Concurrent<'_>| Self {
             version: one.entry.version,

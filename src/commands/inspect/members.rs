@@ -120,7 +120,6 @@ impl MemberStanding {
     pub const ALL: [Self; 5] = [Self::Alive, Self::Suspect, Self::Dead, Self::Left, Self::Draining];
 
     /// Draining shows only on a peer that is alive: what a silent one meant to do no longer matters.
-    #[must_use]
     pub fn of(member: &Member) -> Self {
         match member.state {
             MemberState::Alive if member.is_draining => Self::Draining,
@@ -131,7 +130,6 @@ impl MemberStanding {
         }
     }
 
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Alive => "alive",

@@ -267,7 +267,6 @@ impl StatusView {
     }
 
     /// A job of which nothing but its table entry is known: every measured field is `null`.
-    #[must_use]
     pub fn unmeasured(name: &str, incarnation: u64, version: u64, desired: Desired) -> Self {
         Self {
             name: name.to_owned(),
@@ -411,7 +410,6 @@ pub struct CopyView {
 impl CopyView {
     /// Sums the tables; the time left is what the estimate leaves, divided by `rows_per_s`. An estimate that the rows have
     /// reached before the end gives no time left.
-    #[must_use]
     pub fn of(tables: &[TableProgress], rows_per_s: Option<f64>) -> Self {
         let has_all_rows = |t: &TableProgress| matches!(t.state.as_str(), "indexing" | "done");
         let rows: u64 = tables.iter().map(|t| t.rows).sum();
@@ -506,7 +504,6 @@ pub struct FailureView {
 
 impl FailureView {
     /// `None` if the job has neither failed nor met a conflict.
-    #[must_use]
     pub fn of(record: &JobRecord) -> Option<Self> {
         let failed = record
             .holds

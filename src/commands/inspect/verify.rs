@@ -181,7 +181,6 @@ pub struct VerifyView {
 }
 
 impl VerifyView {
-    #[must_use]
     pub fn is_running(&self) -> bool {
         self.report
             .as_ref()
@@ -189,13 +188,11 @@ impl VerifyView {
     }
 
     /// It ended because the job's sink was no longer where it ran.
-    #[must_use]
     pub fn has_lost_sink(&self) -> bool {
         self.report.as_ref().is_some_and(|report| report.has_lost_sink)
     }
 
     /// How far it is, in one line.
-    #[must_use]
     pub fn progress(&self) -> String {
         let Some(report) = &self.report else {
             return format!("{}: never compared", self.name);

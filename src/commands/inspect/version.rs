@@ -45,7 +45,6 @@ pub struct VersionView {
 
 impl VersionView {
     /// What is known without a peer.
-    #[must_use]
     pub fn of_this_program() -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),

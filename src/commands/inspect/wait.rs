@@ -106,7 +106,6 @@ pub struct WaitView {
 
 impl WaitView {
     /// Compares the status of a job with the GTIDs that are waited for.
-    #[must_use]
     pub fn of(status: StatusView, wanted: &GtidSet) -> Self {
         let applied = status.position.applied.and_then(|text| GtidSet::parse(&text).ok());
         let missing = wanted.subtract(&applied.unwrap_or_default());
@@ -122,7 +121,6 @@ impl WaitView {
     }
 
     /// Whether waiting longer may help.
-    #[must_use]
     pub fn is_pending(&self) -> bool {
         !self.reached
             && matches!(

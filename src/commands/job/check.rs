@@ -109,7 +109,6 @@ fn is_false(flag: &bool) -> bool {
 }
 
 impl CheckView {
-    #[must_use]
     pub fn of(name: &str, as_seen_by: &str, checks: Checks) -> Self {
         Self {
             name: name.to_owned(),

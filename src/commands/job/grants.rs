@@ -109,7 +109,6 @@ pub struct GrantsView {
 }
 
 impl GrantsView {
-    #[must_use]
     pub fn of(spec: &JobSpec) -> Self {
         Self {
             name: spec.name.0.clone(),

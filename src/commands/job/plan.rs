@@ -321,14 +321,12 @@ pub(super) fn warnings_or_refusal(checks: Checks) -> Result<Vec<CheckLine>, Comm
 }
 
 /// What has to be looked at before `old` gets the text `new`.
-#[must_use]
 pub fn update_recheck(old: &JobRecord, new: &Value, view: &ClusterView) -> Recheck {
     let standing = standing(&view.summary(old));
     recheck(&update_of(old, new, standing), standing)
 }
 
 /// What keeps `old` from getting the text `new`, as far as this peer sees; empty: nothing.
-#[must_use]
 pub fn update_faults(old: &JobRecord, new: &Value, view: &ClusterView) -> Vec<Fault> {
     let standing = standing(&view.summary(old));
     refusals(&old.name.0, &update_of(old, new, standing))

@@ -155,7 +155,6 @@ impl Switch {
     }
 
     /// Whether the command line stays until the switch has ended.
-    #[must_use]
     pub fn is_followed(&self) -> bool {
         !self.show && !self.check && !self.dry_run
     }
@@ -267,7 +266,6 @@ impl SwitchView {
         }
     }
 
-    #[must_use]
     pub fn is_running(&self) -> bool {
         self.phase.is_some_and(CutoverPhase::is_running)
     }

@@ -49,7 +49,6 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl AuditEntry {
-    #[must_use]
     pub fn of(caller: &Caller, command: &str, arguments: &str, reason: &str) -> Self {
         Self {
             who: cut(caller.name()),
@@ -75,7 +74,6 @@ impl AuditEntry {
     }
 
     /// Whether this caller may read it. Who is kept to some jobs sees what was done with these.
-    #[must_use]
     pub fn is_for(&self, caller: &Caller) -> bool {
         match &self.job {
             Some(job) => caller.covers(job),

@@ -17,7 +17,6 @@ pub struct Caller {
 
 impl Caller {
     /// A user of this machine, `None` as the role if he has none here. `origin` is where he comes from: the socket, or an address.
-    #[must_use]
     pub fn user(name: &str, role: Option<Role>, origin: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -27,7 +26,6 @@ impl Caller {
         }
     }
 
-    #[must_use]
     pub fn token(name: &str, role: Role, jobs: JobPattern, origin: &str) -> Self {
         Self {
             name: format!("token {name}"),
@@ -38,51 +36,42 @@ impl Caller {
     }
 
     /// Somebody of whom nothing is known but the address.
-    #[must_use]
     pub fn unknown(origin: &str) -> Self {
         Self::user("", None, origin)
     }
 
-    #[must_use]
     pub fn this_peer() -> Self {
         Self::user("peer", Some(Role::Admin), "")
     }
 
     /// The user's name, or `token NAME`; empty for somebody unknown.
-    #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    #[must_use]
     pub fn origin(&self) -> &str {
         &self.origin
     }
 
     /// `None` if he may do nothing.
-    #[must_use]
     pub fn role(&self) -> Option<Role> {
         self.role
     }
 
-    #[must_use]
     pub fn may(&self, role: Role) -> bool {
         self.role >= Some(role)
     }
 
     /// The jobs that he may see and act on.
-    #[must_use]
     pub fn jobs(&self) -> &JobPattern {
         &self.jobs
     }
 
-    #[must_use]
     pub fn covers(&self, job: &JobName) -> bool {
         self.jobs.covers(job)
     }
 
     /// For whom a refusal takes him: `user anna (from the socket), an operator`.
-    #[must_use]
     pub fn describe(&self) -> String {
         let name = match self.name.as_str() {
             "" => "somebody without a token".to_owned(),

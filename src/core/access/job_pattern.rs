@@ -17,7 +17,6 @@ pub struct JobPattern(String);
 
 impl JobPattern {
     /// Reads a pattern; `None` if no job's name could fit one of its parts.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let parts: Vec<&str> = text.split(',').map(str::trim).collect();
         let is_of_names = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '_' | '-' | '*' | '?');
@@ -26,12 +25,10 @@ impl JobPattern {
     }
 
     /// Whether it covers every job, also those that do not exist yet.
-    #[must_use]
     pub fn is_everything(&self) -> bool {
         self.0.is_empty()
     }
 
-    #[must_use]
     pub fn covers(&self, job: &JobName) -> bool {
         self.is_everything() || self.0.split(',').any(|part| matches_glob(part, &job.0))
     }

@@ -52,24 +52,20 @@ impl RevocationList {
     }
 
     /// Whether the peer keys of this name are refused.
-    #[must_use]
     pub fn has_name(&self, name: &str) -> bool {
         self.in_force().any(|revocation| revocation.name == name)
     }
 
     /// Whether this node is refused, whatever key it has.
-    #[must_use]
     pub fn has_node(&self, node: &NodeId) -> bool {
         self.in_force().any(|revocation| revocation.nodes.contains(node))
     }
 
-    #[must_use]
     pub fn names(&self) -> BTreeSet<String> {
         self.in_force().map(|revocation| revocation.name.clone()).collect()
     }
 
     /// Whether no peer was ever revoked.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -182,7 +182,6 @@ impl TokenTable {
     }
 
     /// Digest of the table: equal tables have equal ones.
-    #[must_use]
     pub fn root(&self) -> String {
         hex256(&serde_json::to_vec(self).expect("a table with text keys serializes"))
     }

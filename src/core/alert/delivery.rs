@@ -25,7 +25,6 @@ pub struct DeliveryReceipt {
 
 impl DeliveryReceipt {
     /// Returns the receipt that supersedes `last`.
-    #[must_use]
     pub fn new(incident: &Incident, event: AlertEvent, last: Option<&Self>, now_ms: u64) -> Self {
         Self {
             at_ms: now_ms.max(last.map_or(0, |last| last.at_ms + 1)),
@@ -53,7 +52,6 @@ pub enum AlertEvent {
 
 impl AlertEvent {
     /// Returns the key by which notifications are sorted: new trouble first, and reminders last.
-    #[must_use]
     pub fn order(self, rule: AlertRule) -> impl Ord {
         (self != Self::Firing, self == Self::Reminder, rule.priority())
     }
@@ -70,7 +68,6 @@ pub struct AlertFilter {
 
 impl AlertFilter {
     /// Returns the key of a receiver's receipt. Peers share it if name and filter are the same, but each peer sends a test itself.
-    #[must_use]
     pub fn receipt_key(&self, receiver: &str, peer: &str, rule: AlertRule) -> String {
         if rule == AlertRule::Test {
             return format!("{receiver}@{peer}");
@@ -80,7 +77,6 @@ impl AlertFilter {
     }
 
     /// Returns what is to be sent now; `None` if nothing is.
-    #[must_use]
     pub fn due(
         &self,
         incident: &Incident,

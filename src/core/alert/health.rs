@@ -48,13 +48,11 @@ impl ClusterHealth {
     }
 
     /// Returns the answers by the names of their peers.
-    #[must_use]
     pub(crate) fn peers(&self) -> &BTreeMap<String, PeerHealth> {
         &self.peers
     }
 
     /// Returns how far a peer's clock is from the median of all; `None` if it did not answer. Of two clocks that differ, both count as wrong.
-    #[must_use]
     pub(crate) fn clock_skew_ms(&self, peer: &str) -> Option<u64> {
         let own = self.clock_offsets_ms.get(peer)?;
         let mut all: Vec<i128> = self.clock_offsets_ms.values().copied().collect();
@@ -64,7 +62,6 @@ impl ClusterHealth {
     }
 
     /// Whether `me` sends to a receiver. The first peer that has it with the same filter and does not fail sends; if all fail, all try.
-    #[must_use]
     pub(crate) fn is_sender(&self, me: &str, receiver: &str, filter: &AlertFilter) -> bool {
         let works = |health: &PeerHealth| {
             health

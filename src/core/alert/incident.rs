@@ -30,7 +30,6 @@ pub struct Incident {
 
 impl Incident {
     /// Opens an incident. It supersedes `last`, even if that was written by a clock that is ahead.
-    #[must_use]
     pub fn open(subject: AlertSubject, rule: AlertRule, summary: String, last: Option<&Self>, now_ms: u64) -> Self {
         Self {
             subject,
@@ -52,19 +51,16 @@ impl Incident {
         }
     }
 
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.resolved_ms.is_none()
     }
 
     /// Whether it is open, or was so within the last day.
-    #[must_use]
     pub fn is_recent(&self, now_ms: u64) -> bool {
         self.resolved_ms.is_none_or(|at_ms| now_ms.saturating_sub(at_ms) < RECENT_MS)
     }
 
     /// Returns the name of its record, which no job can have.
-    #[must_use]
     pub fn record_name(&self) -> JobName {
         JobName(format!("incident:{}/{}", self.subject, self.rule.as_str()))
     }
@@ -86,7 +82,6 @@ pub(crate) struct IncidentDismissal {
 
 impl IncidentDismissal {
     /// Returns the dismissal of this incident, which does not cover a later one.
-    #[must_use]
     pub(crate) fn new(incident: &Incident) -> Self {
         Self {
             opened_ms: incident.opened_ms,

@@ -18,7 +18,6 @@ pub(crate) struct AlertNotification(BTreeMap<&'static str, String>);
 
 impl AlertNotification {
     /// `since` is when the incident was opened, as RFC 3339 text.
-    #[must_use]
     pub(crate) fn new(cluster: &str, incident: &Incident, event: AlertEvent, since: &str) -> Self {
         let (subject, rule) = (incident.subject.to_string(), incident.rule.as_str());
         let (event, action) = match event {
@@ -35,23 +34,19 @@ impl AlertNotification {
     }
 
     /// Returns a few words for the subject line of a mail.
-    #[must_use]
     pub(crate) fn title(&self) -> &str {
         &self.0["title"]
     }
 
-    #[must_use]
     pub(crate) fn text(&self) -> &str {
         &self.0["text"]
     }
 
-    #[must_use]
     pub(crate) fn to_json(&self) -> String {
         json!(self.0).to_string()
     }
 
     /// Fills a JSON template. Values are escaped, and placeholders inside them are left alone.
-    #[must_use]
     pub(crate) fn render(&self, template: &str, secret: &str) -> String {
         fill_template(template, |name| {
             let value = if name == "secret" { secret } else { self.0.get(name)? };

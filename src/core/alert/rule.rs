@@ -60,30 +60,25 @@ const RULES: [(AlertRule, &str, u64); 13] = [
 ];
 
 impl AlertRule {
-    #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         RULES.iter().find(|row| row.1 == name).map(|row| row.0)
     }
 
     /// Returns what a refusal of another name expects.
-    #[must_use]
     pub fn expected() -> String {
         format!("one of {}", RULES.map(|row| row.1).join(", "))
     }
 
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         RULES[self as usize].1
     }
 
     /// Returns the threshold that holds unless an operator sets another one.
-    #[must_use]
     pub fn default_ms(self) -> u64 {
         RULES[self as usize].2
     }
 
     /// Returns its place when several are due: what loses data or explains other trouble, then what stops a job, then the rest.
-    #[must_use]
     pub fn priority(self) -> u8 {
         match self {
             Self::Binlog | Self::PeerGone => 0,
@@ -94,7 +89,6 @@ impl AlertRule {
     }
 
     /// Returns what is wrong and what to do. `code` is that of the error behind it.
-    #[must_use]
     pub fn describe(self, subject: &AlertSubject, threshold_ms: u64, code: Option<ErrorCode>) -> String {
         let time = show_time(Duration::from_millis(threshold_ms));
         let trouble = match self {

@@ -41,7 +41,6 @@ pub enum AlertSettingChange {
 }
 
 impl AlertSettings {
-    #[must_use]
     pub fn record_name(subject: &AlertSubject) -> JobName {
         match subject {
             AlertSubject::Job(job) => job.clone(),
@@ -114,7 +113,6 @@ impl AlertPolicy {
     }
 
     /// Returns the threshold in force; `None` if the rule is turned off.
-    #[must_use]
     pub fn threshold_ms(&self, subject: &AlertSubject, rule: AlertRule) -> Option<u64> {
         let nearest = self
             .inherited(subject)
@@ -123,14 +121,12 @@ impl AlertPolicy {
     }
 
     /// Whether an operator has set the threshold in force, or has turned the rule off.
-    #[must_use]
     pub fn is_set(&self, subject: &AlertSubject, rule: AlertRule) -> bool {
         self.inherited(subject)
             .any(|settings| settings.thresholds_ms.contains_key(rule.as_str()))
     }
 
     /// Whether a mute lasts beyond this time. A test is never muted.
-    #[must_use]
     pub fn is_muted(&self, subject: &AlertSubject, rule: AlertRule, at_ms: u64) -> bool {
         let mut mutes = self.inherited(subject).flat_map(|settings| settings.mutes(at_ms));
         rule != AlertRule::Test && mutes.any(|(muted, _)| muted == ALL_RULES || muted == rule.as_str())

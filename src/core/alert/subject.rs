@@ -23,7 +23,6 @@ pub enum AlertSubject {
 
 impl AlertSubject {
     /// Whether it concerns somebody who is limited to these jobs.
-    #[must_use]
     pub fn is_within(&self, jobs: &JobPattern) -> bool {
         match self {
             Self::Job(job) => jobs.covers(job),

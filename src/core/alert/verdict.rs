@@ -15,7 +15,6 @@ pub(crate) struct VerifyVerdict {
 
 impl VerifyVerdict {
     /// Whether a difference was found in this job and may still be there.
-    #[must_use]
     pub(crate) fn differs(record: &JobRecord) -> bool {
         Self::of(record).is_some_and(|verdict| verdict.differs)
     }

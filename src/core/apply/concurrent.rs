@@ -58,7 +58,6 @@ impl KeyChange {
             .collect())
     }
 
-    #[must_use]
     pub(crate) fn to_change(&self, table: SchemaId) -> Change {
         let row = self.row().clone();
         match (self.before.clone(), &self.after) {
@@ -72,7 +71,6 @@ impl KeyChange {
         }
     }
 
-    #[must_use]
     pub(crate) fn row(&self) -> &Row {
         self.after
             .as_ref()
@@ -102,7 +100,6 @@ pub(crate) struct Resolution {
 }
 
 /// Decides between the source's version of a row and the target's own. `newest_column` is that of the job.
-#[must_use]
 pub(crate) fn resolve(
     policy: OnConflict,
     newest_column: Option<&str>,
@@ -140,7 +137,6 @@ pub(crate) fn resolve(
 }
 
 /// Whether this is the column that `newest_column` names, and its values have an order that no collation decides.
-#[must_use]
 pub(crate) fn is_newest_column(column: &Column, name: &str) -> bool {
     column.name.eq_ignore_ascii_case(name) && is_ordered_here(&column.kind)
 }

@@ -52,13 +52,11 @@ impl OnConflict {
     }
 
     /// Absent in the stored text.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
     /// The word in job.toml and in the record of what was decided; a pause is recorded as `paused`.
-    #[must_use]
     pub fn decision(self) -> &'static str {
         match self {
             Self::Pause => "paused",
@@ -81,7 +79,6 @@ pub enum RowCheck {
 
 impl RowCheck {
     /// Absent in the stored text.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -106,7 +103,6 @@ pub enum ConflictKind {
 }
 
 impl ConflictKind {
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Missing => "missing",

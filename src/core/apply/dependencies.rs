@@ -17,7 +17,6 @@ pub(crate) struct Span {
 impl Span {
     /// Returns the numbers of a group; `None` if nothing is known that would let it run beside another: its transactions lie in two files, carry no
     /// numbers, were prepared earlier than they committed, or change rows that cannot be told apart.
-    #[must_use]
     pub(crate) fn of(group: &Group) -> Option<Self> {
         let last = group.parts.last()?;
         let is_numbered = |part: &crate::core::stream::item::TxnPart| {
@@ -31,7 +30,6 @@ impl Span {
         })
     }
 
-    #[must_use]
     pub(crate) fn is_independent_of(&self, earlier: &Self) -> bool {
         self.file == earlier.file && self.depends_on < earlier.first
     }

@@ -34,7 +34,6 @@ pub struct GroupTable {
 }
 
 impl GroupTable {
-    #[must_use]
     pub fn new(schema: TableSchema) -> Self {
         Self {
             layout: RowLayout::new(&schema),
@@ -79,7 +78,6 @@ impl GroupTables {
     }
 
     /// Images of this table that lack columns are folded.
-    #[must_use]
     pub fn is_folded(&self, id: SchemaId) -> bool {
         self.folded.contains(&id)
     }
@@ -97,13 +95,11 @@ impl GroupTables {
         change
     }
 
-    #[must_use]
     pub fn get(&self, id: SchemaId) -> Option<&Arc<GroupTable>> {
         self.all.get(&id)
     }
 
     /// All of them, in the order of their numbers.
-    #[must_use]
     pub fn in_order(&self) -> Vec<(SchemaId, Arc<GroupTable>)> {
         let mut all: Vec<_> = self.all.iter().map(|(id, table)| (*id, Arc::clone(table))).collect();
         all.sort_by_key(|(id, _)| *id);
@@ -146,7 +142,6 @@ pub struct Group {
 
 impl Group {
     /// Nothing is to be written but progress. In a pair, changes that cancel each other out can still win against the target's own.
-    #[must_use]
     pub fn is_progress_only(&self) -> bool {
         self.tables.iter().all(TableEffect::is_empty) && (self.acknowledged.is_none() || self.changes == 0)
     }
@@ -159,7 +154,6 @@ impl Group {
     }
 
     /// Returns the transactions that it brings to progress without holding a part of them: they had nothing to write.
-    #[must_use]
     pub fn empty_transactions(&self) -> GtidSet {
         let mut own = GtidSet::default();
         for part in &self.parts {
@@ -185,7 +179,6 @@ pub struct Grouper {
 }
 
 impl Grouper {
-    #[must_use]
     pub fn new(limits: GroupLimits) -> Self {
         Self {
             limits,
@@ -212,7 +205,6 @@ impl Grouper {
         self.limits = limits;
     }
 
-    #[must_use]
     pub fn tables(&self) -> &GroupTables {
         &self.tables
     }
@@ -264,26 +256,22 @@ impl Grouper {
     }
 
     /// A transaction was begun and its last part has not come: `take` would cut it.
-    #[must_use]
     pub fn is_inside_transaction(&self) -> bool {
         self.is_inside
     }
 
     /// Nothing was pushed since the last `take`.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.group.transactions == 0 && self.group.changes == 0 && !self.is_inside
     }
 
     /// The transaction that begins with this part may join the group: the target notes one origin with each commit, that of its rows. One without rows
     /// joins any group.
-    #[must_use]
     pub fn takes(&self, first: &TxnPart) -> bool {
         let has_no_rows = first.is_last && first.changes.is_empty();
         has_no_rows || self.group.changes == 0 || self.group.origin == first.origin
     }
 
-    #[must_use]
     pub fn is_full(&self) -> bool {
         self.group.transactions >= self.limits.transactions
             || self.group.bytes >= self.limits.bytes
@@ -291,18 +279,15 @@ impl Grouper {
     }
 
     /// A part of a large transaction has reached a limit: half of a group's, because there are two at a time.
-    #[must_use]
     pub fn is_part_full(&self) -> bool {
         self.group.bytes >= self.limits.bytes / 2 || self.group.changes >= PART_CHANGES_MAX
     }
 
-    #[must_use]
     pub fn changes(&self) -> u64 {
         self.group.changes
     }
 
     /// Bytes of row images collected.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         self.group.bytes
     }

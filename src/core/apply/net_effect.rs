@@ -64,7 +64,6 @@ pub struct TableEffect {
 }
 
 impl TableEffect {
-    #[must_use]
     pub fn new(table: SchemaId) -> Self {
         Self {
             table,
@@ -78,13 +77,11 @@ impl TableEffect {
         }
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rows() == 0 && self.in_order.is_empty() && self.passing.is_none()
     }
 
     /// Rows it changes, those of `in_order` apart.
-    #[must_use]
     pub fn rows(&self) -> usize {
         self.deletes.len() + self.updates.len() + self.inserts.len() + self.partials.len()
     }
@@ -172,7 +169,6 @@ impl NetEffect {
 
     /// The effect per table, rows in key order where Rust knows it, else in the order of first touch. A table comes again behind each
     /// change that cascades.
-    #[must_use]
     pub(crate) fn finish(mut self) -> Vec<TableEffect> {
         self.done.extend(self.tables.into_iter().map(TableFold::finish));
         self.done

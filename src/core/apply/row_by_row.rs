@@ -29,7 +29,6 @@ pub enum Reason {
 
 impl Reason {
     /// The reason and what ends it, for the status.
-    #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
             Self::NoKey => "it has no primary key and no unique key over columns that are NOT NULL; add one on both sides",
@@ -86,7 +85,6 @@ impl RowByRowLog {
     }
 
     /// All of them, most rows first.
-    #[must_use]
     pub(crate) fn report(&self, now: Duration) -> Vec<RowByRow> {
         let line = |((name, reason), seen): (&(TableName, Reason), &Seen)| RowByRow {
             schema: name.schema.clone(),

@@ -79,7 +79,6 @@ impl Ring {
 
 impl OtherJob {
     /// The job of a record; `None` if it is purged, or written by a version whose text cannot be read.
-    #[must_use]
     pub(crate) fn of(record: &JobRecord) -> Option<Self> {
         let (_, entry) = record.newest_spec().filter(|_| record.is_alive())?;
         let spec = JobSpec::deserialize(&entry.spec).ok();
@@ -93,7 +92,6 @@ impl OtherJob {
 
 /// The rings that a job would close with other jobs of the job table, at most one for each of its tables. `own` are these. Compiles the
 /// patterns of the other jobs, which may take seconds.
-#[must_use]
 pub(crate) fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Ring> {
     if !follows(spec) {
         return Vec::new();
@@ -251,7 +249,6 @@ impl<'a> Search<'a> {
 
 /// The rings of two that a job would close with jobs that write into its source from its target, whatever cluster they are of.
 /// `guarded` names the jobs that are known to have a loop guard.
-#[must_use]
 pub(crate) fn rings_with(spec: &JobSpec, own: &[Own], upstream: &[Upstream], target_uuid: &str, guarded: &[String]) -> Vec<Ring> {
     let mut rings = Vec::new();
     for back in upstream
@@ -283,7 +280,6 @@ pub(crate) fn rings_with(spec: &JobSpec, own: &[Own], upstream: &[Upstream], tar
 }
 
 /// The finding about a job's rings: it fails when rows will go round or get lost in one of them, and warns when they may.
-#[must_use]
 pub(crate) fn finding(spec: &JobSpec, rings: &[Ring]) -> Finding {
     let (job, has_guard) = (&spec.name.0, spec.has_loop_guard());
     let (renamed, same): (Vec<&Ring>, Vec<&Ring>) = rings.iter().partition(|ring| ring.other_name.is_some());
@@ -351,7 +347,6 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
 
 /// Refuses a job with a loop guard if a change could then reach a server by two paths, as in a full mesh: it would be applied twice. Jobs count
 /// that carry a table of the same name. `None` if there is one path at most.
-#[must_use]
 pub(crate) fn duplicate_path(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Option<Finding> {
     let others = others
         .iter()
@@ -422,7 +417,6 @@ pub struct Rivals {
 
 impl Rivals {
     /// Of two jobs that close a ring the one goes on that runs already; when none or both do, the first one by name.
-    #[must_use]
     pub fn of<'a>(record: &JobRecord, spec: &JobSpec, table: impl Iterator<Item = &'a JobRecord>) -> Self {
         let is_running = |record: &JobRecord| record.claim.as_ref().is_some_and(|claim| !claim.is_released);
         let goes_first = |other: &&JobRecord| match (is_running(other), is_running(record)) {
@@ -454,7 +448,6 @@ impl Rivals {
     }
 
     /// Why the job must not start; `None` if it may. Compiles the patterns of all these jobs, which may take seconds.
-    #[must_use]
     pub fn refusal(&self, spec: &JobSpec) -> Option<Finding> {
         let specs = self.specs.iter().filter_map(|text| JobSpec::deserialize(text).ok());
         let others: Vec<OtherJob> = specs

@@ -13,7 +13,6 @@ use crate::core::placement::ranking::Ranking;
 const SKEW_MAX_US: u64 = 1_000_000;
 
 /// The side whose login a check of the cluster needs: when that fails, this one fails for no reason of its own. `None` if it needs none.
-#[must_use]
 pub fn needs_login(id: ErrorCode) -> Option<Side> {
     match id {
         ErrorCode::SourceReachability | ErrorCode::SourcePlacement => Some(Side::Source),
@@ -35,7 +34,6 @@ pub struct ReachAnswer {
 
 /// Who looks at a database: the peer that would run the task, of those that reach it; else any that does, or that can say why it
 /// is refused.
-#[must_use]
 pub fn inspector(ranking: &Ranking, answers: &[ReachAnswer]) -> Option<NodeId> {
     let reaches = |peer: &NodeId| answers.iter().any(|one| one.peer == *peer && one.fault.is_none());
     let ranked = ranking.eligible.iter().map(|(peer, _)| peer).find(|peer| reaches(peer));
@@ -46,7 +44,6 @@ pub fn inspector(ranking: &Ranking, answers: &[ReachAnswer]) -> Option<NodeId> {
         .cloned()
 }
 
-#[must_use]
 pub fn reached(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
     let (id, side) = match task {
         Task::Source => (ErrorCode::SourceReachability, "source"),
@@ -91,7 +88,6 @@ pub fn reached(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
 }
 
 /// Who may run a task and reaches its database.
-#[must_use]
 pub fn placed(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -> Finding {
     let id = match task {
         Task::Source => ErrorCode::SourcePlacement,
@@ -129,7 +125,6 @@ pub fn placed(task: Task, ranking: &Ranking, answers: &[ReachAnswer]) -> Finding
 }
 
 /// The clocks of the two databases and of the peers that looked, each against the asking peer's.
-#[must_use]
 pub fn clocks(readings: &[(String, ClockReading)]) -> Option<Finding> {
     let object = "clocks of databases and peers";
     let (first, last) = (
@@ -158,7 +153,6 @@ fn seconds(microseconds: u64) -> String {
 }
 
 /// A side that its peer did not tell about.
-#[must_use]
 pub fn unanswered(side: &str, peer: &str, reason: &str) -> Finding {
     Finding::bad(
         Severity::Fail,

@@ -20,7 +20,6 @@ pub enum Severity {
 }
 
 impl Severity {
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -42,7 +41,6 @@ pub struct Finding {
 }
 
 impl Finding {
-    #[must_use]
     pub fn ok(id: ErrorCode, object: impl Into<String>, found: impl Into<String>) -> Self {
         let found: String = found.into();
         Self {
@@ -55,7 +53,6 @@ impl Finding {
         }
     }
 
-    #[must_use]
     pub fn bad(
         severity: Severity,
         id: ErrorCode,
@@ -75,7 +72,6 @@ impl Finding {
     }
 
     /// A refusal of the job as a finding that fails.
-    #[must_use]
     pub fn of_fault(fault: Fault) -> Self {
         Self::bad(
             Severity::Fail,
@@ -87,7 +83,6 @@ impl Finding {
         )
     }
 
-    #[must_use]
     pub fn fault(&self) -> Fault {
         Fault {
             code: self.id,
@@ -100,7 +95,6 @@ impl Finding {
 }
 
 /// The findings of at least this severity, as a refusal.
-#[must_use]
 pub fn faults(findings: &[Finding], least: Severity) -> Faults {
     let bad = findings.iter().filter(|finding| finding.severity >= least);
     Faults(bad.map(Finding::fault).collect())

@@ -62,7 +62,6 @@ pub struct JobGrants {
 }
 
 impl JobGrants {
-    #[must_use]
     pub fn of(spec: &JobSpec) -> Self {
         let rules = rules_of(&spec.tables, &spec.selection);
         Self {
@@ -75,7 +74,6 @@ impl JobGrants {
     }
 
     /// The statements that `peer switch` needs beyond those. On the way back, each account does the work of the other.
-    #[must_use]
     pub fn of_switch(spec: &JobSpec) -> Self {
         use GrantNeed::{Always, Sometimes};
         let Self { mut source, mut target } = Self::of(&way_back(spec, StartPoint::Now));
@@ -180,7 +178,6 @@ fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
 }
 
 /// What an account must read to see every table that the job's patterns may mean, as GRANT names it.
-#[must_use]
 pub fn pattern_scopes(spec: &JobSpec) -> Vec<String> {
     let rules = rules_of(&spec.tables, &spec.selection);
     let is_pattern = |rule: &&TableRule| {
@@ -215,7 +212,6 @@ impl AccountGrants {
         });
     }
 
-    #[must_use]
     pub fn with_password(&self, password: &str) -> Vec<GrantStatement> {
         let password = format!("'{}'", password.replace('\\', "\\\\").replace('\'', "''"));
         let mut statements = self.statements.clone();
@@ -279,7 +275,6 @@ fn prefix_scope(prefix: &str) -> String {
 }
 
 /// A schema's name as GRANT must have it: `_` and `%` would take other schemas, too.
-#[must_use]
 pub fn schema_pattern(schema: &str) -> String {
     schema.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%")
 }

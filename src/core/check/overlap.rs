@@ -35,7 +35,6 @@ pub struct Own {
 }
 
 impl Own {
-    #[must_use]
     pub fn of(chosen: &Chosen, key: Option<Vec<String>>) -> Self {
         Self {
             source: chosen.name.clone(),
@@ -46,7 +45,6 @@ impl Own {
         }
     }
 
-    #[must_use]
     pub fn of_table(table: &TableSchema) -> Self {
         let target = table.on_target();
         Self {
@@ -59,7 +57,6 @@ impl Own {
     }
 
     /// The tables that the job's text names, for want of a look at the source.
-    #[must_use]
     pub fn named(spec: &JobSpec) -> Vec<Self> {
         let rules = rules_of(&spec.tables, &spec.selection);
         let names = rules.iter().filter_map(|rule| exact(&rule.which));
@@ -91,7 +88,6 @@ pub enum Certainty {
 }
 
 /// Where another job of the cluster goes among these tables, as its text says.
-#[must_use]
 pub(crate) fn of_job(other: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
     let mut writers: Vec<OverlappingTable> = Vec::new();
     for table in own {
@@ -103,7 +99,6 @@ pub(crate) fn of_job(other: &JobSpec, own: &[Own]) -> Vec<OverlappingTable> {
 }
 
 /// Both jobs write on one server, by its address, and in Kafka under one topic prefix.
-#[must_use]
 pub(crate) fn is_one_target(spec: &JobSpec, other: &JobSpec) -> bool {
     let [prefix, other_prefix] = [spec, other].map(|job| match &job.sink.kind {
         SinkSpec::Mysql(_) => None,
@@ -154,7 +149,6 @@ fn folded(name: &TableName) -> String {
 }
 
 /// What is to be told of the jobs that go into the job's tables.
-#[must_use]
 pub(crate) fn findings(own: &[Own], writers: &[OverlappingTable]) -> Vec<Finding> {
     let (clashes, doubts) = clashes(own, writers);
     let mut findings = Vec::new();
@@ -171,7 +165,6 @@ pub(crate) fn findings(own: &[Own], writers: &[OverlappingTable]) -> Vec<Finding
 }
 
 /// The target could not be asked: only the job table was compared.
-#[must_use]
 pub(crate) fn not_asked(reason: &str) -> Finding {
     Finding::bad(
         Severity::Warn,

@@ -24,7 +24,6 @@ pub enum Side {
 }
 
 impl Side {
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Source => "source",
@@ -100,7 +99,6 @@ pub struct CheckReport {
 
 impl CheckQuestion {
     /// A question about a job that is not in the job table.
-    #[must_use]
     pub fn of(part: Part, spec: &JobSpec) -> Self {
         Self {
             part,
@@ -134,7 +132,6 @@ pub struct ClockReading {
 
 impl ClockReading {
     /// The reading of a clock that said `theirs` while the own one went from `asked` to `answered`.
-    #[must_use]
     pub fn of(asked: i64, theirs: i64, answered: i64) -> Self {
         let trip = answered.saturating_sub(asked).max(0);
         Self {
@@ -170,7 +167,6 @@ pub struct SourceFacts {
 
 impl SourceFacts {
     /// The job's tables, as they are compared with those of other jobs.
-    #[must_use]
     pub fn own(&self, spec: &JobSpec) -> Vec<Own> {
         let of = |table: &TableFacts| {
             let chosen = choose_one(&spec.tables, &spec.selection, &table.source)?;
@@ -219,7 +215,6 @@ pub struct TableFacts {
 
 impl TableFacts {
     /// Returns the table as the target gets it, without the values of its defaults.
-    #[must_use]
     pub fn on_target(&self) -> TableSchema {
         let ordinal = |name: &String| self.columns.iter().position(|column| column.name.to_lowercase() == *name);
         let columns = self.key.iter().filter_map(ordinal).collect();
@@ -288,20 +283,17 @@ impl Checks {
     }
 
     /// Nothing fails.
-    #[must_use]
     pub fn is_ok(&self) -> bool {
         self.0.iter().all(|check| check.finding.severity < Severity::Fail)
     }
 
     /// What no job can be begun with. What only the cluster lacks is not among it: a job waits for a peer.
-    #[must_use]
     pub fn refusals(&self) -> Faults {
         let fails = |check: &&CheckLine| check.side != Side::Cluster && check.finding.severity == Severity::Fail;
         Faults(self.0.iter().filter(fails).map(|check| check.finding.fault()).collect())
     }
 
     /// What an operator should know of a job that is taken all the same.
-    #[must_use]
     pub fn remarks(&self) -> Vec<CheckLine> {
         let is_remark = |check: &&CheckLine| check.finding.severity >= Severity::Warn;
         self.0.iter().filter(is_remark).cloned().collect()

@@ -51,7 +51,6 @@ pub struct ColumnPlan {
 }
 
 impl TablesPlan {
-    #[must_use]
     pub fn unknown(faults: Vec<Fault>) -> Self {
         Self {
             tables: None,
@@ -78,7 +77,6 @@ impl TablesPlan {
 }
 
 impl TablePlan {
-    #[must_use]
     pub fn of(table: &TableSchema, rows_estimate: Option<u64>) -> Self {
         let map = table.map.as_ref();
         let columns = map.map_or(&[][..], |map| &map.columns).iter().map(|mapped| ColumnPlan {

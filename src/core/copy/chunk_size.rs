@@ -27,7 +27,6 @@ impl Default for ChunkSize {
 
 impl ChunkSize {
     /// Rows to read, at least 1.
-    #[must_use]
     pub(crate) fn rows(self) -> u64 {
         self.rows
     }

@@ -39,7 +39,6 @@ pub struct CopyState {
 
 impl CopyState {
     /// The state a subscription starts from: `copy` is what the target has; a table without an entry is not copied, only followed.
-    #[must_use]
     pub fn new(schemas: &[TableSchema], copy: &[CopyRow]) -> Self {
         let mut tables = BTreeMap::new();
         for row in copy {
@@ -57,14 +56,12 @@ impl CopyState {
     }
 
     /// The table waits until its parents are copied: a row of it must find on the target the row by which the engine changes it.
-    #[must_use]
     pub fn is_held(&self, id: SchemaId) -> bool {
         let is_open = |parent: SchemaId| self.tables.get(&parent).is_some_and(|table| !table.is_done());
         self.family.before(id).any(is_open)
     }
 
     /// The copy of one table. `None` if it is not copied.
-    #[must_use]
     pub fn table(&self, id: SchemaId) -> Option<&CopyTable> {
         self.tables.get(&id)
     }
@@ -73,7 +70,6 @@ impl CopyState {
         self.tables.iter().map(|(id, table)| (*id, table))
     }
 
-    #[must_use]
     pub fn is_done(&self) -> bool {
         self.tables.values().all(CopyTable::is_done)
     }
@@ -218,7 +214,6 @@ fn find<'a>(tables: &'a [TableSchema], name: &TableName) -> Option<(SchemaId, &'
 }
 
 /// `a` is at or after `b` in the binlog. File numbers compare as numbers: `binlog.1000000` comes after `binlog.999999`.
-#[must_use]
 pub fn is_at_or_after(a: &BinlogPosition, b: &BinlogPosition) -> bool {
     let by_file = file_number(&a.file).cmp(&file_number(&b.file));
     by_file.then(a.offset.cmp(&b.offset)) != Ordering::Less

@@ -14,7 +14,6 @@ const INDEXES_MIN: usize = 2;
 const ROWS_MIN: u64 = 100_000;
 
 /// Those that this table, about to be made and copied, gets afterwards; empty: it is made with all it has.
-#[must_use]
 pub(crate) fn late(table: &TableSchema, rows_estimate: Option<u64>) -> Vec<PlainIndex> {
     // A new index stands behind the others of its kind, where a spatial one that stayed would be before it.
     let is_kept_whole = |line: &str| is_foreign_key(line) || line.starts_with("  SPATIAL KEY ");

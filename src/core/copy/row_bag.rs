@@ -30,7 +30,6 @@ pub(crate) struct RowBag {
 }
 
 impl RowBag {
-    #[must_use]
     pub(crate) fn new(table: &TableSchema, rows: Vec<Row>) -> Self {
         let is_json = |(at, column): (usize, &Column)| (column.kind == ColumnKind::Json).then_some(at);
         let mut bag = Self {

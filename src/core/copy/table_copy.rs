@@ -115,7 +115,6 @@ pub struct CopyTable {
 
 impl CopyTable {
     /// A table of which everything up to `cursor` is on the target. `None` if nothing is. `since` are transactions that every chunk must show.
-    #[must_use]
     pub fn new(id: SchemaId, schema: TableSchema, cursor: Option<Key>, is_done: bool, since: GtidSet) -> Self {
         let copied = match cursor {
             _ if is_done => Copied::All,
@@ -136,14 +135,12 @@ impl CopyTable {
         }
     }
 
-    #[must_use]
     pub fn schema(&self) -> &TableSchema {
         &self.schema
     }
 
     /// What a server must show before a chunk is read from it, when the stream is at `merged`: another server than that of the definition may answer,
     /// which is behind it.
-    #[must_use]
     pub fn visible_first(&self, merged: &Position) -> Position {
         let mut visible = merged.clone();
         visible.union(&self.since);
@@ -151,24 +148,20 @@ impl CopyTable {
     }
 
     /// The whole table is on the target.
-    #[must_use]
     pub fn is_done(&self) -> bool {
         self.copied == Copied::All
     }
 
-    #[must_use]
     pub fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
     /// Rows of it are on the target.
-    #[must_use]
     pub fn has_begun(&self) -> bool {
         self.copied != Copied::Nothing
     }
 
     /// How many rows the next chunk should have, if the job does not say it; or if it does and so many were too large.
-    #[must_use]
     pub fn chunk_rows(&self, wanted: u64) -> u64 {
         match wanted {
             0 => self.size.rows(),
@@ -178,7 +171,6 @@ impl CopyTable {
     }
 
     /// Chunks in a row that were discarded because of what changed in them.
-    #[must_use]
     pub fn retries(&self) -> u32 {
         self.retries
     }
@@ -191,7 +183,6 @@ impl CopyTable {
     }
 
     /// Why the open chunk must be discarded. `None` if it may still become part of the copy.
-    #[must_use]
     pub fn discard_reason(&self) -> Option<DiscardReason> {
         let open = self.open.as_ref()?;
         let (folded, is_invalid, bytes_max) = match &open.fold {
@@ -215,7 +206,6 @@ impl CopyTable {
     }
 
     /// The last copied key. `None` if nothing was copied, or everything.
-    #[must_use]
     pub fn cursor(&self) -> Option<&Key> {
         match &self.copied {
             Copied::UpTo(key) => Some(key),
@@ -231,7 +221,6 @@ impl CopyTable {
     }
 
     /// The open chunk holds one row at most, and changes of that row only: less cannot travel.
-    #[must_use]
     pub fn holds_one_row(&self) -> bool {
         let Some(open) = &self.open else { return true };
         let rows = open.read.as_ref().map_or(&[][..], |read| &read.rows);
@@ -429,7 +418,6 @@ impl CopyTable {
         }))
     }
 
-    #[must_use]
     pub fn place(&self, key: &Key, order: &impl BorderOrder) -> KeyState {
         match &self.copied {
             Copied::All => return KeyState::Copied,

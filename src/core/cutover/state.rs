@@ -50,7 +50,6 @@ pub enum CutoverPhase {
 
 impl CutoverPhase {
     /// Whether a peer has to work on it.
-    #[must_use]
     pub fn is_running(self) -> bool {
         !matches!(self, Self::Refused | Self::Aborted | Self::Done)
     }
@@ -88,7 +87,6 @@ pub(crate) struct Cutover {
 
 impl Cutover {
     /// Whether the job was switched, and so never runs again.
-    #[must_use]
     pub(crate) fn has_retired(record: &JobRecord) -> bool {
         !record.holds.is_empty() && Self::of(record).is_some_and(|cutover| cutover.phase == CutoverPhase::Done)
     }
@@ -115,7 +113,6 @@ impl Register for CutoverAbort {
 }
 
 /// Returns what keeps a job from being switched.
-#[must_use]
 pub(crate) fn obstacle(job: &JobName, found: impl Into<Redactable>, expected: &str, fix: impl Into<Redactable>) -> Fault {
     Fault::new(ErrorCode::CutoverFailed, format!("switch of job {job}"), found, expected, fix)
 }

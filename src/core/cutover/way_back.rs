@@ -10,7 +10,6 @@ const SUFFIX: &str = "-back";
 
 /// Returns the job with its two ends exchanged, each with its account and its placement. The way back of `orders` is `orders-back`, and the
 /// other way round.
-#[must_use]
 pub(crate) fn way_back(spec: &JobSpec, start: StartPoint) -> JobSpec {
     let name = spec
         .name
@@ -33,7 +32,6 @@ pub(crate) fn way_back(spec: &JobSpec, start: StartPoint) -> JobSpec {
 }
 
 /// Whether the target has the source's tables with their names, all their columns, and exactly their rows.
-#[must_use]
 pub(crate) fn is_reversible(spec: &JobSpec) -> bool {
     let mut rules = spec.selection.rules.iter();
     spec.selection.skip.is_empty()

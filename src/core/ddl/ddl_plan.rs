@@ -30,7 +30,6 @@ impl TableRole {
 }
 
 /// The steps; empty: the statement concerns nothing that is replicated.
-#[must_use]
 pub fn steps(statement: DdlStatement, known: &[TableName], standing: &impl Fn(&TableName) -> TableRole) -> Vec<DdlStep> {
     match statement {
         // One that is known was there: IF NOT EXISTS did nothing.

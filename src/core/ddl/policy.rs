@@ -30,13 +30,11 @@ pub struct DdlPolicy {
 
 impl DdlPolicy {
     /// Everything is carried out.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
     /// What to do with a change of this kind. Dropping a column is altering a table unless it is named itself.
-    #[must_use]
     pub fn action(&self, kind: DdlKind) -> DdlAction {
         let wider = if kind == DdlKind::DropColumn {
             DdlKind::AlterTable

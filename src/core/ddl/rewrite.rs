@@ -51,7 +51,6 @@ pub struct ColumnChanges {
 }
 
 /// The text about the table of the same name in `schema`; None: not surely understood.
-#[must_use]
 pub fn in_schema(text: &[u8], reading: Reading, schema: &str) -> Option<Vec<u8>> {
     let read = Read::of(text, reading)?;
     let first = read.name_at()?;
@@ -66,7 +65,6 @@ pub fn in_schema(text: &[u8], reading: Reading, schema: &str) -> Option<Vec<u8>>
 }
 
 /// The text about this table; None: not surely understood, or the name cannot be written in the client's character set.
-#[must_use]
 pub fn about(text: &[u8], reading: Reading, table: &TableName) -> Option<Vec<u8>> {
     let read = Read::of(text, reading)?;
     let first = read.name_at()?;
@@ -78,7 +76,6 @@ pub fn about(text: &[u8], reading: Reading, table: &TableName) -> Option<Vec<u8>
 
 /// The text of ALTER TABLE, CREATE INDEX or DROP INDEX as any server reads it: names that are reserved words elsewhere are quoted, and
 /// tables are called what `spelled` says (a source that folds names may have been given them in capitals). What cannot be read stays.
-#[must_use]
 pub fn portable(text: &[u8], reading: Reading, default_schema: &str, spelled: &impl Fn(TableName) -> TableName) -> Vec<u8> {
     let Some(read) = Read::of(text, reading) else {
         return text.to_vec();
@@ -108,7 +105,6 @@ pub fn portable(text: &[u8], reading: Reading, default_schema: &str, spelled: &i
 }
 
 /// What it does to columns; None: a name in it is not known.
-#[must_use]
 pub fn column_changes(text: &[u8], reading: Reading) -> Option<ColumnChanges> {
     let read = Read::of(text, reading)?;
     let mut changes = ColumnChanges::default();

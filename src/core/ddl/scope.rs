@@ -41,7 +41,6 @@ impl ReplicatedNames {
     }
 
     /// What a change of rows in statement format can do to the tables, when it wrote to these schemas; None: nobody knows.
-    #[must_use]
     pub fn touched_by_rows(&self, updated_schemas: Option<&[String]>) -> Touch {
         let is_replicated = |schema: &String| self.schemas.contains_key(&schema.to_lowercase());
         match updated_schemas {
@@ -51,7 +50,6 @@ impl ReplicatedNames {
     }
 
     /// What the statement, run with this default schema, can do to the tables.
-    #[must_use]
     pub fn touched_by(&self, statement: &[u8], default_schema: &str) -> Touch {
         let Ok(text) = std::str::from_utf8(statement) else {
             return self.unreadable(statement, default_schema);
@@ -118,7 +116,6 @@ impl ReplicatedNames {
 }
 
 /// The statement changes rows, or calls what may.
-#[must_use]
 pub fn changes_rows(statement: &[u8]) -> bool {
     let text = String::from_utf8_lossy(statement);
     Class::of(&tokens(&text, Escapes::Strings)) == Class::Rows

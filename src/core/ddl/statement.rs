@@ -53,7 +53,6 @@ pub enum DdlStatement {
 
 impl DdlStatement {
     /// Its kind, as `on_ddl` names it.
-    #[must_use]
     pub fn kind(&self) -> DdlKind {
         match self {
             Self::CreateTable(_) => DdlKind::CreateTable,
@@ -101,7 +100,6 @@ impl DdlStatement {
 }
 
 /// Reads a statement; None: it is another one, or not surely understood.
-#[must_use]
 pub fn read(text: &[u8], reading: Reading, default_schema: &str) -> Option<DdlStatement> {
     let text = characters(text, reading.client_collation)?;
     if depends_on_version(&text, reading.escapes()) {

@@ -79,7 +79,6 @@ pub(crate) struct TableHistory {
 impl TableHistory {
     /// The history of the table with this name. `known` is its definition at either end of the history: only beside a primary key do other
     /// indexes not matter.
-    #[must_use]
     pub(crate) fn new(name: TableName, known: Option<&TableSchema>) -> Self {
         let key = known.and_then(|table| table.key.as_ref());
         Self {
@@ -90,18 +89,15 @@ impl TableHistory {
     }
 
     /// Returns the name that the table has by now.
-    #[must_use]
     pub(crate) fn name(&self) -> &TableName {
         &self.name
     }
 
-    #[must_use]
     pub(crate) fn has_rows(&self) -> bool {
         self.events.contains(&TableEvent::Rows)
     }
 
     /// Whether nothing that follows can change the answer of `definition`.
-    #[must_use]
     pub(crate) fn is_decided(&self) -> bool {
         match self.events.last() {
             Some(TableEvent::Altered) => self.has_rows(),
@@ -117,7 +113,6 @@ impl TableHistory {
     }
 
     /// Returns what a statement means for the table; `None` if it leaves name, columns and key alone. `spelled` gives names as the server does.
-    #[must_use]
     pub(crate) fn event_of(
         &self,
         text: &[u8],
@@ -157,7 +152,6 @@ impl TableHistory {
     }
 
     /// Returns the definition at the beginning, given the one at the end, which is `None` if the job has no such table any more.
-    #[must_use]
     pub(crate) fn definition(&self, now: Option<&TableSchema>) -> PastDefinition {
         let (mut table, mut events) = (now.filter(|_| !self.is_decided()).cloned(), self.events.iter().rev());
         while let Some(later) = &table {

@@ -30,7 +30,6 @@ pub(crate) enum Attempt {
 
 impl Attempt {
     /// An intent with these definitions is in the journal.
-    #[must_use]
     pub(crate) fn is_begun(&self) -> bool {
         matches!(self, Self::Begun { .. })
     }
@@ -47,7 +46,6 @@ pub(crate) enum TakeoverDecision {
 
 /// Decides by the attempt and the definition that is there now. `has_effect`: that definition shows what the statement does to one;
 /// asked only where the hashes do not tell.
-#[must_use]
 pub(crate) fn verdict(attempt: &Attempt, now: &str, has_effect: bool) -> TakeoverDecision {
     match attempt {
         Attempt::None => TakeoverDecision::Run,
@@ -61,7 +59,6 @@ pub(crate) fn verdict(attempt: &Attempt, now: &str, has_effect: bool) -> Takeove
 }
 
 /// The hashes alone do not tell.
-#[must_use]
 pub(crate) fn needs_effect(attempt: &Attempt, now: &str) -> bool {
     verdict(attempt, now, false) != verdict(attempt, now, true)
 }

@@ -45,7 +45,6 @@ pub(crate) struct Moment {
 
 impl ZoneUse {
     /// Reads a statement about this table; `None` if its characters are not known here.
-    #[must_use]
     pub(crate) fn of(text: &[u8], reading: Reading, table: &TableSchema) -> Option<Self> {
         let read = characters(text, reading.client_collation)?;
         let spanned = spanned(&read, reading.escapes());
@@ -106,7 +105,6 @@ fn converts(clause: &[SqlToken], table: &TableSchema) -> bool {
 }
 
 /// An offset as `time_zone` takes it; `None` if it has seconds.
-#[must_use]
 pub(crate) fn offset_text(seconds: i64) -> Option<String> {
     let minutes = seconds.abs() / 60;
     let sign = if seconds < 0 { '-' } else { '+' };

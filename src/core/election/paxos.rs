@@ -21,7 +21,6 @@ pub struct PaxosValue {
 }
 
 impl PaxosValue {
-    #[must_use]
     pub fn into_queue(self) -> ElectionQueue {
         self.queue
     }
@@ -61,7 +60,6 @@ impl PaxosAcceptor {
         }
     }
 
-    #[must_use]
     pub fn promised(&self) -> Ballot {
         self.promised
     }
@@ -72,7 +70,6 @@ pub(crate) type Votes = BTreeMap<NodeId, PaxosAcceptor>;
 
 /// Returns the value to propose after the promises for `ballot`; `None` if they are not enough. `members` are the peers that should vote, and
 /// `may_create` says that they are all peers there are: the first value needs the word of each that there is none yet.
-#[must_use]
 pub(crate) fn next_value(
     ballot: Ballot,
     votes: &Votes,
@@ -107,7 +104,6 @@ pub(crate) fn next_value(
 }
 
 /// Whether enough voters have accepted `value` under this ballot.
-#[must_use]
 pub(crate) fn is_accepted(ballot: Ballot, votes: &Votes, value: &PaxosValue) -> bool {
     value.has_majority(|voter| votes.get(voter).is_some_and(|vote| vote.accepted == ballot))
 }

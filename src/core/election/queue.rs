@@ -51,7 +51,6 @@ pub struct ElectionQueue {
 
 impl ElectionQueue {
     /// Returns the candidates, of which the first one leads.
-    #[must_use]
     pub fn candidates(&self) -> &[ElectionCandidate] {
         &self.candidates
     }

@@ -81,7 +81,6 @@ pub enum Expr {
 }
 
 impl Comparison {
-    #[must_use]
     pub fn sql(self) -> &'static str {
         match self {
             Self::Equal => "=",
@@ -96,7 +95,6 @@ impl Comparison {
 }
 
 impl Arithmetic {
-    #[must_use]
     pub fn sql(self) -> &'static str {
         match self {
             Self::Add => "+",
@@ -111,7 +109,6 @@ impl Arithmetic {
 
 impl Expr {
     /// Canonical SQL; `names` are the columns as SQL.
-    #[must_use]
     pub fn sql(&self, names: &[String]) -> String {
         let list = |items: &[Self]| items.iter().map(|item| item.sql(names)).collect::<Vec<_>>();
         match self {

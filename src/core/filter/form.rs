@@ -29,7 +29,6 @@ pub(crate) enum ValueForm {
 
 impl ValueForm {
     /// Of this part; `columns` are those of the columns.
-    #[must_use]
     pub(crate) fn of(expr: &Expr, columns: &[Self]) -> Self {
         match expr {
             Expr::Column(at) => columns[*at],
@@ -105,7 +104,6 @@ impl ValueForm {
     }
 
     /// Whether these are compared with each other one by one: numbers, dates, or texts under one collation.
-    #[must_use]
     pub(crate) fn is_each_by_itself(parts: &[&Expr], columns: &[Self]) -> bool {
         let mut ruling = None;
         parts.iter().all(|part| match Self::of(part, columns) {

@@ -297,7 +297,6 @@ impl Input {
     }
 }
 
-#[must_use]
 pub(crate) fn set_text(members: &[String], bits: u64) -> String {
     let is_in = |at: &usize| {
         u32::try_from(*at)

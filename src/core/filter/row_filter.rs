@@ -49,14 +49,12 @@ impl RowFilter {
         })
     }
 
-    #[must_use]
     pub fn sql(&self) -> String {
         let names: Vec<String> = self.inputs.iter().map(Input::sql).collect();
         self.expr.sql(&names)
     }
 
     /// The condition as SQL over `constants`, under the names of `columns`.
-    #[must_use]
     pub fn sql_over_constants(&self) -> String {
         let names: Vec<String> = self.columns().map(|column| name_sql(&column.name)).collect();
         self.expr.sql(&names)
@@ -72,7 +70,6 @@ impl RowFilter {
         self.inputs.iter().map(|input| input.at)
     }
 
-    #[must_use]
     pub fn name_of(&self, at: usize) -> String {
         let input = self.inputs.iter().find(|input| input.at == at);
         input.map(|input| input.name.clone()).unwrap_or_default()

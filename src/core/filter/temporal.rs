@@ -8,7 +8,6 @@ use crate::core::row::value::{DateTimeValue, TimeValue};
 pub(crate) type DateTimeParts = (u16, u8, u8, u8, u8, u8, u32);
 
 /// `2026-01-31`, `2026-01-31 23:59:59` or with up to six digits behind a point; None: something else.
-#[must_use]
 pub(crate) fn parse_date_time(text: &str) -> Option<DateTimeParts> {
     let (date, time) = text.split_once(' ').map_or((text, None), |(date, time)| (date, Some(time)));
     let [year, month, day] = parts(date, '-', [4, 2, 2])?;
@@ -44,7 +43,6 @@ pub(crate) fn parse_date_time(text: &str) -> Option<DateTimeParts> {
 }
 
 /// `23:59:59`, `-838:59:59` or with up to six digits behind a point, in microseconds; None: something else.
-#[must_use]
 pub(crate) fn parse_time(text: &str) -> Option<i64> {
     let (is_negative, clock) = text.strip_prefix('-').map_or((false, text), |clock| (true, clock));
     let (clock, micros) = match clock.split_once('.') {
@@ -59,7 +57,6 @@ pub(crate) fn parse_time(text: &str) -> Option<i64> {
     (is_valid && minutes < 60 && seconds < 60).then_some(if is_negative { -size } else { size })
 }
 
-#[must_use]
 pub(crate) fn time_micros(value: &TimeValue) -> i64 {
     let whole = i64::from(value.hours) * 3600 + i64::from(value.minutes) * 60 + i64::from(value.seconds);
     let size = whole * 1_000_000 + i64::from(value.micros);
@@ -83,7 +80,6 @@ fn parts(text: &str, separator: char, digits: [usize; 3]) -> Option<[u16; 3]> {
     found.next().is_none().then_some(all)
 }
 
-#[must_use]
 pub(crate) fn moment(value: &DateTimeValue) -> DateTimeParts {
     (
         value.year,
@@ -97,7 +93,6 @@ pub(crate) fn moment(value: &DateTimeValue) -> DateTimeParts {
 }
 
 /// A TIMESTAMP in UTC; seconds 0 is the zero date.
-#[must_use]
 pub(crate) fn timestamp(seconds: u32, micros: u32) -> DateTimeParts {
     if seconds == 0 {
         return (0, 0, 0, 0, 0, 0, 0);

@@ -32,7 +32,6 @@ const WITHOUT_CASE: [&str; 10] = [
 ];
 
 impl Collation {
-    #[must_use]
     pub(crate) fn named(name: &str) -> Self {
         match name {
             "binary" | "utf8mb4_0900_bin" => Self::Bytes,
@@ -43,7 +42,6 @@ impl Collation {
     }
 
     /// The order of two texts; None: the server must be asked.
-    #[must_use]
     pub(crate) fn compare(self, a: &[u8], b: &[u8]) -> Option<TextOrder> {
         match self {
             Self::Bytes => Some(TextOrder::Order(a.cmp(b))),
@@ -61,7 +59,6 @@ impl Collation {
     }
 
     /// `text LIKE pattern`; None: the server must be asked.
-    #[must_use]
     pub(crate) fn like(self, text: &[u8], pattern: &[u8]) -> Option<bool> {
         let is_known = match self {
             Self::Bytes | Self::PaddedBytes => text.is_ascii() && pattern.is_ascii(),

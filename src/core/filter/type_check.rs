@@ -28,7 +28,6 @@ pub enum Class {
 }
 
 impl Class {
-    #[must_use]
     pub fn of(kind: &ColumnKind) -> Self {
         use ColumnKind as K;
         match kind {

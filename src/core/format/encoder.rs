@@ -54,7 +54,6 @@ impl Encoder {
     }
 
     /// Returns every topic that a record can go to.
-    #[must_use]
     pub fn topics(&self) -> &[TopicUse] {
         self.output.topics.as_slice()
     }
@@ -65,7 +64,6 @@ impl Encoder {
     }
 
     /// Returns what may surprise consumers, in the order of the tables' names.
-    #[must_use]
     pub fn warnings(&self) -> Vec<FormatWarning> {
         let listed = self.spec.key_columns.keys().chain(self.spec.partition_columns.keys());
         let unknown = listed.filter(|name| self.tables.iter().all(|table| table.full_name() != *name));

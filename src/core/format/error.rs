@@ -56,7 +56,6 @@ pub enum FormatError {
 }
 
 impl FormatError {
-    #[must_use]
     pub fn fix(&self) -> String {
         match self {
             Self::TopicName { .. } => "change `topic_prefix` or `topic` in [sink]".into(),

@@ -1,7 +1,6 @@
 //! The hash by which Kafka's Java client chooses a partition. Consumers that join two topics rely on both using it.
 
 /// Returns the number whose remainder by the count of partitions is the partition of this key.
-#[must_use]
 pub(crate) fn partition_hash(key: &[u8]) -> u32 {
     murmur2(key) & 0x7fff_ffff
 }

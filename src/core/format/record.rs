@@ -30,7 +30,6 @@ pub struct Record {
 
 impl Record {
     /// Returns the size of key, value and headers, without Kafka's framing.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         let headers = self.headers.iter().map(|(name, value)| name.len() + value.len());
         self.key.iter().chain(&self.value).map(Bytes::len).chain(headers).sum()
@@ -71,7 +70,6 @@ pub struct RecordSource<'a> {
 
 impl<'a> RecordSource<'a> {
     /// The source of what belongs to no transaction, while the stream is at `position`.
-    #[must_use]
     pub fn at(position: &'a BinlogPosition, now_us: u64) -> Self {
         Self {
             file: &position.file,
@@ -82,7 +80,6 @@ impl<'a> RecordSource<'a> {
     }
 
     /// The source of a transaction's changes, without the place of each.
-    #[must_use]
     pub fn of_transaction(part: &'a TxnPart, now_us: u64) -> Self {
         let details = part.details.as_deref();
         let source = Self {
@@ -92,7 +89,6 @@ impl<'a> RecordSource<'a> {
         source.committed(&part.gtid, part.commit_us, details.map(|details| details.author))
     }
 
-    #[must_use]
     pub fn of_schema_change(ddl: &'a Ddl, now_us: u64) -> Self {
         Self::at(&ddl.position, now_us).committed(&ddl.gtid, ddl.commit_us, ddl.author)
     }

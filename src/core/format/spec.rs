@@ -41,7 +41,6 @@ pub struct RecordSpec {
 }
 
 impl RecordSpec {
-    #[must_use]
     pub fn new(topic_prefix: impl Into<String>) -> Self {
         Self {
             topic_prefix: topic_prefix.into(),
@@ -58,18 +57,15 @@ impl RecordSpec {
     }
 
     /// Returns the time between two heartbeat records. `None` if the job writes none.
-    #[must_use]
     pub fn heartbeat_interval(&self) -> Option<Duration> {
         self.active_debezium()?.heartbeat_ms.map(Duration::from_millis)
     }
 
-    #[must_use]
     pub fn heartbeat_topic(&self) -> String {
         format!("__debezium-heartbeat.{}", self.topic_prefix)
     }
 
     /// Returns what the names of the topics begin with, whichever tables the job has.
-    #[must_use]
     pub fn topic_prefixes(&self) -> Vec<String> {
         let mut prefixes = vec![self.topic.common_prefix(&self.topic_prefix)];
         if self
@@ -84,7 +80,6 @@ impl RecordSpec {
     }
 
     /// Tells whether records carry the statement that changed their row.
-    #[must_use]
     pub fn wants_query(&self) -> bool {
         match self.format {
             RecordFormat::DebeziumJson => self.debezium.query,
@@ -96,7 +91,6 @@ impl RecordSpec {
     /// Tells whether the key of some table would have other bytes, another partition or another topic under `other`.
     /// The job's tables are not known here, so a mode counts even if no key has a column of its type. Lists of columns do not count:
     /// they must be able to follow a column that is renamed, and to name a new table.
-    #[must_use]
     pub fn moves_keys(&self, other: &Self) -> bool {
         let settings = [self, other].map(|spec| {
             (
@@ -283,7 +277,6 @@ macro_rules! choice {
             pub const ALL: &[(&str, Self)] = &[$(($word, Self::$variant)),*];
 
             /// Returns the word of job.toml.
-            #[must_use]
             pub fn as_str(self) -> &'static str {
                 Self::ALL[self as usize].0
             }

@@ -24,13 +24,11 @@ impl Default for TopicTemplate {
 
 impl TopicTemplate {
     /// Reads a template. `None` if it has an unknown placeholder or gives no name that Kafka takes.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let template = Self(text.to_owned());
         is_topic_name(&template.render("p", &TableName::new("s", "t"))).then_some(template)
     }
 
-    #[must_use]
     pub fn render(&self, prefix: &str, table: &TableName) -> String {
         self.0
             .replace("{prefix}", &sanitized(prefix))
@@ -56,7 +54,6 @@ impl TopicTemplate {
     }
 }
 
-#[must_use]
 pub fn is_topic_name(name: &str) -> bool {
     name.len() <= NAME_LENGTH_MAX && !["", ".", ".."].contains(&name) && sanitized(name) == name
 }

@@ -48,7 +48,6 @@ impl HealthContext {
         }
     }
 
-    #[must_use]
     pub fn wall_ms(&self) -> u64 {
         self.wall_ms
     }
@@ -142,7 +141,6 @@ pub enum ComparisonState {
     Pending,
 }
 
-#[must_use]
 pub fn judge(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthContext) -> JobHealth {
     let subject = AlertSubject::Job(job.record.name.clone());
     let (stall, comparison) = (stall(job), comparison(job));
@@ -179,7 +177,6 @@ pub fn judge(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthContext)
 }
 
 /// Returns what the job's timeline records of this moment.
-#[must_use]
 pub fn sample(job: &JobSummary<'_>, wall_ms: u64) -> JobSample {
     let lag_ms = job.lag_ms(wall_ms);
     JobSample {

@@ -28,7 +28,6 @@ pub struct JobSummary<'a> {
 
 impl<'a> JobSummary<'a> {
     /// `briefs` are what live peers publish about sinks of this job.
-    #[must_use]
     pub fn new(record: &'a JobRecord, roster: &'a [Member], briefs: impl IntoIterator<Item = TaskBrief>) -> Self {
         let claim = record.claim.as_ref().filter(|claim| !claim.is_released);
         let owner = claim.and_then(|claim| find(roster, &claim.owner));
@@ -98,40 +97,34 @@ impl<'a> JobSummary<'a> {
     }
 
     /// Whether the peer that answers owns the job.
-    #[must_use]
     pub fn is_owned_here(&self) -> bool {
         let owner = self.claim.and_then(|claim| find(self.roster, &claim.owner));
         owner.is_some_and(|owner| owner.is_self)
     }
 
     /// The lag that the sink measures. Without a measurement it is an upper bound: the time since a sink last recorded its progress.
-    #[must_use]
     pub fn lag_ms(&self, now_ms: u64) -> Option<u64> {
         let measured = self.brief.as_ref().and_then(|brief| brief.lag_ms);
         measured.or_else(|| Some(self.record.last_progress()?.lag_ms(now_ms)))
     }
 
     /// The brief of the sink; `None` if there is no sink or the job is held.
-    #[must_use]
     pub fn running(&self) -> Option<&TaskBrief> {
         self.brief.as_ref().filter(|_| matches!(self.effective, Effective::Run(_)))
     }
 
     /// The hold that explains the phase: of the strongest kind, caused by an error if any is, and the oldest.
-    #[must_use]
     pub fn hold(&self) -> Option<&'a Hold> {
         let holds = self.record.holds.values();
         holds.min_by_key(|hold| (&hold.kind, hold.cause.is_none(), &hold.at))
     }
 
     /// The error with which the job ended by itself.
-    #[must_use]
     pub fn ending_error(&self) -> Option<&'a ErrorReport> {
         let mut holds = self.record.holds.values().rev();
         holds.find_map(|hold| Some(&hold.cause.as_ref()?.error))
     }
 
-    #[must_use]
     pub fn desired(&self) -> Desired {
         let is_requested = |hold: &Hold| hold.kind == HoldKind::Pause && hold.cause.is_none();
         match self.phase {
@@ -142,19 +135,16 @@ impl<'a> JobSummary<'a> {
     }
 
     /// Where placement would put the tasks, as seen from here; `None` if this version cannot read the spec.
-    #[must_use]
     pub fn placed(&self) -> Option<Placed> {
         let owner = self.claim.map(|claim| &claim.owner);
         let source = self.claim.and_then(|claim| claim.source.as_ref());
         Some(Placed::of(self.spec.as_ref()?, self.roster, owner, source))
     }
 
-    #[must_use]
     pub fn sink_peer(&self) -> Option<String> {
         Some(name_of(self.roster, &self.claim?.owner))
     }
 
-    #[must_use]
     pub fn source_peer(&self) -> Option<String> {
         Some(name_of(self.roster, self.claim?.source.as_ref()?))
     }
@@ -196,7 +186,6 @@ impl JobPhase {
     ];
 
     /// The name, as in JSON.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Unplaced => "unplaced",
@@ -224,7 +213,6 @@ pub enum Desired {
 
 impl Desired {
     /// The name, as in JSON.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Run => "run",

@@ -27,13 +27,11 @@ pub struct DatabaseGroup {
 }
 
 impl DatabaseGroup {
-    #[must_use]
     pub fn record_name(name: &str) -> JobName {
         JobName(format!("{GROUP_PREFIX}{name}"))
     }
 
     /// Returns host and port of the primary; `None` if the group was removed.
-    #[must_use]
     pub fn primary_address(&self) -> Option<&(String, u16)> {
         self.members.get(&self.primary)
     }
@@ -47,7 +45,6 @@ impl Register for DatabaseGroup {
     }
 }
 
-#[must_use]
 pub(crate) fn unknown_group(name: &str) -> Fault {
     let fix = format!("peer group set {name} --members m1=HOST:PORT,m2=HOST:PORT --primary m1");
     Fault::new(

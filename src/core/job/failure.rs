@@ -49,7 +49,6 @@ pub struct RunId {
 
 impl RunId {
     /// What the record asks for, held or not; `None` if it asks for nothing or its versions are undecided.
-    #[must_use]
     pub fn of(record: &JobRecord) -> Option<Self> {
         let (_, entry) = in_force(record).filter(|_| record.is_alive())?;
         Some(Self {
@@ -82,7 +81,6 @@ pub struct Cause {
 }
 
 impl Cause {
-    #[must_use]
     pub fn new(run: RunId, version: u64, moves: u32, error: &ErrorReport) -> Self {
         let mut error = ErrorReport {
             fix: error.fix.map(|fix| cut(fix, TEXT_CHARS_MAX)),
@@ -101,7 +99,6 @@ impl Cause {
 }
 
 impl Move {
-    #[must_use]
     pub fn new(run: RunId, peer: NodeId, at_ms: u64, reason: &str) -> Self {
         Self {
             run,
@@ -114,7 +111,6 @@ impl Move {
 }
 
 /// Returns how many moves of this run were made within the interval before `now_ms`.
-#[must_use]
 pub(crate) fn moves_of(record: &JobRecord, run: &RunId, now_ms: u64, interval: Duration) -> u32 {
     let since = now_ms.saturating_sub(u64::try_from(interval.as_millis()).unwrap_or(u64::MAX));
     let counts = |made: &&Move| made.run == *run && made.at_ms > since;

@@ -36,20 +36,17 @@ pub struct KafkaSink {
 
 impl KafkaSink {
     /// Returns all of `brokers`, each with the login.
-    #[must_use]
     pub fn brokers(&self) -> Vec<DatabaseSpec> {
         let others = self.other_brokers.iter().map(|broker| self.endpoint.at(broker));
         [self.endpoint.clone()].into_iter().chain(others).collect()
     }
 
     /// Returns the transactional id. It has nothing of the job or its cluster, so that all who write one meta topic fence each other.
-    #[must_use]
     pub fn transactional_id(&self) -> String {
         format!("{}{}", self.transactional_id_prefix, self.meta_topic)
     }
 
     /// Returns the size of a batch that the job's topics are expected to take. The producer has to know it before it knows the topics.
-    #[must_use]
     pub fn message_bytes(&self) -> usize {
         let configured = self.topics.config.get("max.message.bytes");
         configured
@@ -57,7 +54,6 @@ impl KafkaSink {
             .unwrap_or(MESSAGE_BYTES_DEFAULT)
     }
 
-    #[must_use]
     pub fn transaction_timeout(&self) -> Duration {
         Duration::from_millis(self.transaction_timeout_ms)
     }

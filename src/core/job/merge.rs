@@ -35,7 +35,6 @@ pub const RESYNCS: &str = "resyncs";
 const LIVE_FIELDS: [&str; 5] = ["link", "apply", "restart", "reschedule", RESYNCS];
 
 /// Returns the join of two records of the same name.
-#[must_use]
 pub fn merge(a: &JobRecord, b: &JobRecord) -> JobRecord {
     debug_assert_eq!(a.name, b.name, "records of two jobs never meet");
     match a.incarnation.cmp(&b.incarnation) {
@@ -66,7 +65,6 @@ pub fn merge(a: &JobRecord, b: &JobRecord) -> JobRecord {
 }
 
 /// Returns SHA-256 of the canonical JSON: equal records, equal hash, unknown fields included.
-#[must_use]
 pub fn hash(record: &JobRecord) -> String {
     hex256(canonical(record).as_bytes())
 }
@@ -116,7 +114,6 @@ pub enum Effective {
     Run(RunSpec),
 }
 
-#[must_use]
 pub fn effective(record: &JobRecord) -> Effective {
     if !record.is_alive() {
         return Effective::Absent;
@@ -149,7 +146,6 @@ pub fn effective(record: &JobRecord) -> Effective {
 
 /// A text of the job with what no job file has: the orders to copy tables again of all live versions, of which none ends with another text or with
 /// another order at the same time.
-#[must_use]
 pub fn with_orders(mut spec: Value, record: &JobRecord) -> Value {
     let live = || record.spec.values().map(|entry| &entry.spec);
     let mut orders: Option<BTreeMap<&String, u64>> = None;
@@ -198,7 +194,6 @@ fn choose_spec(record: &JobRecord) -> Choice<'_> {
 }
 
 /// True when all live specs replicate the same: they differ at most in speed.
-#[must_use]
 pub fn has_one_meaning(record: &JobRecord) -> bool {
     let mut meanings = record.spec.values().map(|entry| without_live_fields(&entry.spec));
     meanings.next().is_some_and(|first| meanings.all(|meaning| meaning == first))
@@ -220,7 +215,6 @@ fn running_spec(record: &JobRecord) -> Option<&Dot> {
 }
 
 /// Returns the spec in force: what runs, or would run without the holds. `None` while concurrent versions are undecided.
-#[must_use]
 pub fn in_force(record: &JobRecord) -> Option<(&Dot, &SpecEntry)> {
     match choose_spec(record) {
         Choice::Agreed(dot) | Choice::Preferred(dot) => record.spec.get_key_value(dot),
@@ -293,7 +287,6 @@ fn newer_claim<'a>(a: Option<&'a Claim>, b: Option<&'a Claim>) -> Option<&'a Cla
 }
 
 /// Orders claims: larger is newer. Total, so that all peers choose the same.
-#[must_use]
 pub fn claim_order(a: &Claim, b: &Claim) -> Ordering {
     let key = |c: &Claim| (c.incarnation, c.epoch, c.is_released, c.src_epoch, c.rewrites, c.generation);
     key(a)

@@ -277,7 +277,6 @@ pub fn fail(
 }
 
 /// Counts that a peer gave the sink up for others. A move of another incarnation changes nothing.
-#[must_use]
 pub fn moved(record: &JobRecord, made: Move) -> JobRecord {
     let mut record = record.clone();
     if record.is_alive() && made.run.incarnation == record.incarnation {
@@ -364,7 +363,6 @@ pub fn restore(saved: JobRecord, current: Option<&JobRecord>, actor: &mut Actor)
 }
 
 /// Writes down who owns the sink. A claim of another incarnation, or not newer than the known one, changes nothing.
-#[must_use]
 pub fn claim(record: &JobRecord, claim: Claim) -> JobRecord {
     let mut record = record.clone();
     let is_newer = record.claim.as_ref().is_none_or(|known| claim_order(known, &claim).is_lt());

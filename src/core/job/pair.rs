@@ -9,7 +9,6 @@ use crate::core::ids::JobName;
 use crate::core::job::spec::JobSpec;
 
 /// Returns what is wrong with a job by itself; `None` if nothing is.
-#[must_use]
 pub(crate) fn own_fault(spec: &JobSpec) -> Option<Fault> {
     let sink = spec.sink.as_mysql()?;
     let is_filtered = !spec.selection.skip.is_empty()
@@ -36,7 +35,6 @@ pub(crate) fn own_fault(spec: &JobSpec) -> Option<Fault> {
 }
 
 /// Returns why a job does not fit `reverse`, which is its `reverse_job`; `None` if it does. A job that pauses decides nothing, so it fits every policy.
-#[must_use]
 pub(crate) fn mismatch(spec: &JobSpec, reverse: &JobSpec) -> Option<Fault> {
     let (own, name) = (spec.sink.as_mysql()?, &reverse.name);
     let other = match reverse.require_mysql("`reverse_job`") {
@@ -73,7 +71,6 @@ pub(crate) fn mismatch(spec: &JobSpec, reverse: &JobSpec) -> Option<Fault> {
 }
 
 /// Returns why a job is not purged while `reverse` runs, which would take every change of its target for a concurrent one from then on.
-#[must_use]
 pub(crate) fn still_needed(job: &JobName, reverse: &JobName) -> Fault {
     let fix = format!("`peer stop {reverse}` first; then purge that too, or update it without `reverse_job`");
     Fault::new(

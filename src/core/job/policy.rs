@@ -34,18 +34,15 @@ impl Default for RestartPolicy {
 
 impl RestartPolicy {
     /// True for the defaults: such a policy is omitted from the stored spec.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    #[must_use]
     pub fn interval(&self) -> Duration {
         Duration::from_millis(self.interval_ms)
     }
 
     /// The delay after the failure number `failures` of the window, 1 the first.
-    #[must_use]
     pub fn delay(&self, failures: u32) -> Duration {
         let doubled = self
             .delay_ms
@@ -55,7 +52,6 @@ impl RestartPolicy {
     }
 
     /// The least time that all attempts take: a shorter interval would never see the last of them.
-    #[must_use]
     pub fn attempts_take(&self) -> Duration {
         let delays = (1..=self.attempts).map(|failures| self.delay(failures));
         delays.fold(Duration::ZERO, Duration::saturating_add)
@@ -83,7 +79,6 @@ impl Default for ReschedulePolicy {
 
 impl ReschedulePolicy {
     /// True for the defaults, see `RestartPolicy::is_default`.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }

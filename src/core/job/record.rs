@@ -120,7 +120,6 @@ pub enum HoldKind {
 }
 
 impl HoldKind {
-    #[must_use]
     pub fn as_str(&self) -> &str {
         match self {
             Self::Stop => "stop",
@@ -133,7 +132,6 @@ impl HoldKind {
     }
 
     /// True for the holds of operators, which `resume` lifts.
-    #[must_use]
     pub fn is_manual(&self) -> bool {
         matches!(self, Self::Stop | Self::Pause)
     }
@@ -255,7 +253,6 @@ const APPLIED_BYTES_MAX: usize = 1000;
 
 impl LastProgress {
     /// What is kept of the last status of a sink that ended at `at_ms`; `None` if it never knew its lag.
-    #[must_use]
     pub fn of(status: &SinkStatus, at_ms: u64) -> Option<Self> {
         let is_short = status.applied.len() <= APPLIED_BYTES_MAX;
         Some(Self {
@@ -268,7 +265,6 @@ impl LastProgress {
     }
 
     /// How far behind the target is now that nothing has been written since: it grows while the job stands.
-    #[must_use]
     pub fn lag_ms(&self, now_ms: u64) -> u64 {
         self.lag_ms.saturating_add(now_ms.saturating_sub(self.at_ms))
     }
@@ -311,39 +307,33 @@ pub struct JobRecord {
 
 impl JobRecord {
     /// True while the incarnation lives; a purged one is a tombstone.
-    #[must_use]
     pub fn is_alive(&self) -> bool {
         self.incarnation.0 % 2 == 1
     }
 
     /// Whether it is the tombstone of a job. A record of incarnation 0 holds only registers.
-    #[must_use]
     pub fn is_purged(&self) -> bool {
         !self.is_alive() && self.incarnation.0 > 0
     }
 
     /// Which instance the target must hold: the claim's once one exists, else the smallest proposed.
-    #[must_use]
     pub fn instance(&self) -> &JobInstanceId {
         self.claim.as_ref().map_or(&self.instance, |claim| &claim.instance)
     }
 
     /// How far the job was when a sink last ended; `None` if that is unknown, or if the job is done or purged and so cannot fall behind.
-    #[must_use]
     pub fn last_progress(&self) -> Option<&LastProgress> {
         let can_lag = self.is_alive() && self.holds.values().all(|hold| hold.kind != HoldKind::Done);
         self.claim.as_ref().filter(|_| can_lag)?.last.as_deref()
     }
 
     /// Returns a digest that changes whenever a hold is put or lifted, or the name goes to another job.
-    #[must_use]
     pub fn holds_digest(&self) -> String {
         let dots = Vec::from_iter(self.holds.keys().map(Dot::to_string)).join(",");
         format!("{:016x}", hash64(&[&self.incarnation.0.to_le_bytes(), dots.as_bytes()]))
     }
 
     /// The newest spec entry by (version, time text, dot).
-    #[must_use]
     pub fn newest_spec(&self) -> Option<(&Dot, &SpecEntry)> {
         self.spec
             .iter()
@@ -351,13 +341,11 @@ impl JobRecord {
     }
 
     /// Returns the newest spec with its types; `None` if the job is purged, or a newer version wrote it.
-    #[must_use]
     pub fn job_spec(&self) -> Option<JobSpec> {
         JobSpec::deserialize(&self.newest_spec()?.1.spec).ok()
     }
 
     /// The version that operators see; 0 if the job is purged.
-    #[must_use]
     pub fn version(&self) -> u64 {
         self.newest_spec().map_or(0, |(_, entry)| entry.version)
     }
@@ -368,7 +356,6 @@ fn is_zero(count: &u64) -> bool {
 }
 
 /// Returns JSON with sorted keys and no spaces: equal values give equal text in every build.
-#[must_use]
 pub fn canonical_json(value: &Value) -> String {
     let mut text = String::new();
     write_canonical(value, &mut text);

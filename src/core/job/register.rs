@@ -55,7 +55,6 @@ pub struct RegisterWrite {
 
 impl RegisterWrite {
     /// Returns the record with this value or a newer one; `None` if it is of another incarnation. A new name has incarnation 0, which is no job.
-    #[must_use]
     pub fn apply(&self, name: &JobName, old: Option<&JobRecord>) -> Option<JobRecord> {
         let mut record = old.cloned().unwrap_or_else(|| JobRecord {
             name: name.clone(),

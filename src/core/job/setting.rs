@@ -43,7 +43,6 @@ impl Setting {
     }
 
     /// Whether it is about rows that the target has already.
-    #[must_use]
     pub fn is_about_conflicts(self) -> bool {
         matches!(self, Self::Check(_) | Self::OnConflict(_))
     }

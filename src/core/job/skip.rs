@@ -30,7 +30,6 @@ pub struct Skip {
 pub type Skips = BTreeMap<String, Skip>;
 
 /// Returns the newest orders of both.
-#[must_use]
 pub fn merge(a: &Skips, b: &Skips) -> Skips {
     let text = |skip: &Skip| canonical_json(&serde_json::to_value(skip).expect("an order holds only JSON values"));
     let mut all: Vec<(String, Skip)> = a.iter().chain(b).map(|(gtid, skip)| (gtid.clone(), skip.clone())).collect();
@@ -45,7 +44,6 @@ pub fn merge(a: &Skips, b: &Skips) -> Skips {
 }
 
 /// The transactions as a set; what cannot be read is none.
-#[must_use]
 pub fn set_of(skips: &Skips) -> GtidSet {
     let mut set = GtidSet::default();
     for gtid in skips.keys().filter_map(|text| Gtid::parse(text).ok()) {

@@ -56,7 +56,6 @@ pub struct JobSpec {
 }
 
 impl JobSpec {
-    #[must_use]
     pub fn scope(&self) -> JobScope {
         JobScope::new(self.tables.clone(), self.selection.clone(), self.resyncs.clone())
     }
@@ -71,7 +70,6 @@ impl JobSpec {
         }
     }
 
-    #[must_use]
     pub fn database(&self, task: Task) -> &DatabaseSpec {
         match task {
             Task::Source => &self.source.endpoint,
@@ -86,7 +84,6 @@ impl JobSpec {
     }
 
     /// Whether it may be part of a ring of jobs.
-    #[must_use]
     pub fn has_loop_guard(&self) -> bool {
         self.sink.as_mysql().is_some_and(|sink| sink.has_loop_guard)
     }
@@ -107,7 +104,6 @@ impl JobSpec {
         })
     }
 
-    #[must_use]
     pub fn policy(&self) -> Policy {
         Policy {
             restart: self.restart,
@@ -115,7 +111,6 @@ impl JobSpec {
         }
     }
 
-    #[must_use]
     pub fn conflict_policy(&self) -> ConflictPolicy {
         ConflictPolicy {
             on_conflict: match &self.sink.kind {
@@ -137,7 +132,6 @@ pub enum Task {
 
 impl Task {
     /// `source` or `sink`.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Source => "source",
@@ -166,14 +160,12 @@ pub struct SourceSpec {
 
 impl SourceSpec {
     /// Returns all servers that the job may read, in the order of `hosts`.
-    #[must_use]
     pub fn servers(&self) -> Vec<DatabaseSpec> {
         let standbys = self.standbys.iter().map(|standby| self.endpoint.at(standby));
         [self.endpoint.clone()].into_iter().chain(standbys).collect()
     }
 
     /// Whether another server may take the place of the one that is read.
-    #[must_use]
     pub fn may_fail_over(&self) -> bool {
         !self.standbys.is_empty() || self.endpoint.group().is_some()
     }
@@ -200,7 +192,6 @@ impl Default for SnapshotSpec {
 
 impl SnapshotSpec {
     /// Absent in the stored text then.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -222,7 +213,6 @@ pub enum ExistingTable {
 
 impl ExistingTable {
     /// Absent in the stored text then.
-    #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -260,7 +250,6 @@ pub enum SinkSpec {
 
 impl SinkSpec {
     /// Returns address and login of the server, or of the first broker.
-    #[must_use]
     pub fn endpoint(&self) -> &DatabaseSpec {
         match self {
             Self::Mysql(sink) => &sink.endpoint,
@@ -277,7 +266,6 @@ impl SinkSpec {
     }
 
     /// Returns the schema in which the job expects peer's own tables, on the source too.
-    #[must_use]
     pub fn meta_schema(&self) -> &str {
         match self {
             Self::Mysql(sink) => &sink.meta_schema,
@@ -287,7 +275,6 @@ impl SinkSpec {
 
     /// Returns whether the target creates the source's tables and executes their schema changes. For other targets the source
     /// task works out the definitions that follow a schema change.
-    #[must_use]
     pub fn executes_ddl(&self) -> bool {
         match self {
             Self::Mysql(_) => true,
@@ -296,7 +283,6 @@ impl SinkSpec {
     }
 
     /// Returns whether the target repeats the cascades of foreign keys, whose rows the source does not log.
-    #[must_use]
     pub fn repeats_cascades(&self) -> bool {
         match self {
             Self::Mysql(_) => true,
@@ -305,7 +291,6 @@ impl SinkSpec {
     }
 
     /// Returns the topic that the rows of a table go to; `None` if the target has no topics.
-    #[must_use]
     pub fn topic_of(&self, table: &TableSchema) -> Option<String> {
         match self {
             Self::Mysql(_) => None,
@@ -314,7 +299,6 @@ impl SinkSpec {
     }
 
     /// Returns the MySQL server, for settings that only it has; `None` if the target is of another kind.
-    #[must_use]
     pub fn as_mysql(&self) -> Option<&MysqlSink> {
         match self {
             Self::Mysql(sink) => Some(sink),
@@ -478,7 +462,6 @@ pub struct DatabaseSpec {
 
 impl DatabaseSpec {
     /// Returns the database group that stands in place of a host; `None` if a host is named.
-    #[must_use]
     pub fn group(&self) -> Option<&str> {
         self.host.strip_prefix(GROUP_PREFIX)
     }
@@ -577,7 +560,6 @@ pub struct ChosenPeer {
 }
 
 impl Preferences {
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.affinities.is_empty() && self.spreads.is_empty() && self.chosen.is_none()
     }

@@ -24,7 +24,6 @@ pub(crate) struct FieldDifference {
 }
 
 /// Returns every differing field, in the order of paths.
-#[must_use]
 pub(crate) fn field_differences(old: &Value, new: &Value) -> Vec<FieldDifference> {
     let mut found = Vec::new();
     compare("", old, new, &mut found);
@@ -32,7 +31,6 @@ pub(crate) fn field_differences(old: &Value, new: &Value) -> Vec<FieldDifference
 }
 
 /// Returns one line per differing field, `link.rate: 0 -> 3 MB/s`.
-#[must_use]
 pub(crate) fn differences(old: &Value, new: &Value) -> Vec<String> {
     let mut found: Vec<String> = field_differences(old, new).into_iter().map(|field| field.text).collect();
     let more = found.len().saturating_sub(DIFFERENCES_MAX);
@@ -86,7 +84,6 @@ fn compare(path: &str, old: &Value, new: &Value, found: &mut Vec<FieldDifference
 }
 
 /// The key of job.toml that stands for a field of the stored form: `link.rate` for `link.rate_bytes`, `sink.host` for `sink.endpoint.host`.
-#[must_use]
 pub(crate) fn key_in_file(path: &str) -> String {
     match path {
         RATE => return "link.rate".to_owned(),

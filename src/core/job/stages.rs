@@ -24,7 +24,6 @@ pub enum Bottleneck {
 }
 
 impl Bottleneck {
-    #[must_use]
     pub fn text(self) -> &'static str {
         match self {
             Self::Source => "reading the source",
@@ -59,7 +58,6 @@ pub struct JobStages {
 
 impl JobStages {
     /// `None` if no rows can flow between the two tasks.
-    #[must_use]
     pub fn of(source: &SourceStatus, sink: &SinkStatus) -> Option<Self> {
         if sink.phase == SinkPhase::Starting || sink.reason.is_some() {
             return None;

@@ -146,7 +146,6 @@ pub struct Activity {
 
 impl Activity {
     /// Returns an activity that has just begun.
-    #[must_use]
     pub fn new(what: Redactable, is_statement: bool) -> Self {
         Self {
             what,
@@ -249,7 +248,6 @@ pub struct TablesRead {
 
 impl SourceStatus {
     /// What it does at this moment, for people.
-    #[must_use]
     pub fn text(&self) -> String {
         match (self.phase, self.tables_read) {
             (_, Some(TablesRead { read, tables })) => format!("{read} of {tables} tables read"),
@@ -324,7 +322,6 @@ pub struct Repeated {
 
 impl ErrorReport {
     /// Returns the shortest text of the error.
-    #[must_use]
     pub fn brief(&self) -> &Redactable {
         self.summary.as_ref().unwrap_or(&self.text)
     }
@@ -336,12 +333,10 @@ impl ErrorReport {
     }
 
     /// When it came first.
-    #[must_use]
     pub fn since(&self) -> &str {
         self.repeated.as_ref().map_or(&self.at, |repeated| &repeated.since)
     }
 
-    #[must_use]
     pub fn times(&self) -> u64 {
         self.repeated.as_ref().map_or(1, |repeated| repeated.times)
     }

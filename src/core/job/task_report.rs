@@ -33,7 +33,6 @@ pub struct TaskReport {
 
 impl TaskReport {
     /// What several peers know of one job: the newest errors of all of them, the rest from the one that works.
-    #[must_use]
     pub fn merged(reports: impl IntoIterator<Item = Self>) -> Self {
         let mut merged = Self::default();
         let mut errors = Vec::new();
@@ -78,7 +77,6 @@ pub struct RetryReport {
 
 impl RetryReport {
     /// The last error in one line, as the peer itself says why the job does not run.
-    #[must_use]
     pub fn text(&self) -> Redactable {
         let code = self.error.code;
         redactable!("{code} {}", self.error.text)
@@ -129,7 +127,6 @@ fn is_zero(number: &u64) -> bool {
 const BRIEF_ERROR_BYTES_MAX: usize = 200;
 
 impl TaskBrief {
-    #[must_use]
     pub fn of(incarnation: Incarnation, status: &SinkStatus, newest: Option<&ErrorReport>) -> Self {
         let is_starting = status.phase == SinkPhase::Starting;
         let newest = newest.filter(|_| is_starting).map(|error| &error.text);

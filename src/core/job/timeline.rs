@@ -55,18 +55,15 @@ impl Timeline {
         self.stalled_since = sample.is_stalled.then(|| self.stalled_since.unwrap_or(now));
     }
 
-    #[must_use]
     pub fn lags_ms(&self) -> Vec<Option<u64>> {
         self.points.iter().map(|point| point.lag_ms.map(unpack)).collect()
     }
 
-    #[must_use]
     pub fn rows_per_s(&self) -> Vec<Option<u64>> {
         self.points.iter().map(|point| point.rows_per_s.map(unpack)).collect()
     }
 
     /// Returns the milliseconds by which the lag has grown per second lately; `None` without two samples of it.
-    #[must_use]
     pub fn lag_trend(&self) -> Option<i64> {
         let recent = self.points.iter().rev().take(TREND_STEPS + 1);
         let mut lags = recent.map_while(|point| Some(i64::from(point.lag_ms?.get())));
@@ -76,13 +73,11 @@ impl Timeline {
     }
 
     /// Returns for how long the job has been clearly behind; `None` if it is not.
-    #[must_use]
     pub fn behind_for(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.behind_since?))
     }
 
     /// Returns for how long the job has been stalled; `None` if it is not.
-    #[must_use]
     pub fn stalled_for(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.stalled_since?))
     }
@@ -96,7 +91,6 @@ impl Timeline {
 }
 
 /// Returns the largest value of every `steps` values. The last group is complete, the first one may not be.
-#[must_use]
 pub(crate) fn peaks(values: &[Option<u64>], steps: usize) -> Vec<Option<u64>> {
     values
         .rchunks(steps)

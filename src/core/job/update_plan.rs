@@ -97,7 +97,6 @@ impl Impact {
     /// Every class, the mildest first.
     pub(crate) const ALL: [Self; 5] = [Self::Live, Self::Restart, Self::CopyTables, Self::NewCopy, Self::Refused];
 
-    #[must_use]
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Live => "live",
@@ -108,12 +107,10 @@ impl Impact {
         }
     }
 
-    #[must_use]
     pub(crate) fn is_refused(self) -> bool {
         self >= Self::NewCopy
     }
 
-    #[must_use]
     pub(crate) fn text(self) -> &'static str {
         match self {
             Self::Live => "live",
@@ -140,7 +137,6 @@ pub(crate) struct Difference {
 const TEXT_CHARS_MAX: usize = 400;
 
 /// Returns every difference, the costliest first and within a class in the order of paths.
-#[must_use]
 pub(crate) fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec<Difference> {
     let classed = |field: FieldDifference| {
         // The first of `hosts` may change like the others, as long as one server stays.
@@ -199,13 +195,11 @@ fn have_common_server(old: &Value, new: &Value) -> bool {
 }
 
 /// The part of a spec by which one task is told from another: two specs with the same one differ live only.
-#[must_use]
 pub(crate) fn fixed_part(spec: &Value) -> Value {
     without("", spec, &is_live)
 }
 
 /// The part of a spec that tasks take when they start, and keep: they end for another one.
-#[must_use]
 pub(crate) fn restarting_part(spec: &Value) -> Value {
     without("", spec, &|path| is_live(path) || is_of_scope(path))
 }
@@ -239,7 +233,6 @@ pub enum Recheck {
 }
 
 /// Returns what has to be checked again for an update with these differences.
-#[must_use]
 pub(crate) fn recheck(differences: &[Difference], standing: UpdateBase) -> Recheck {
     let mut paths = differences.iter().map(|difference| difference.path.as_str());
     if !paths.clone().any(is_of_databases) {

@@ -30,7 +30,6 @@ pub enum VersionError {
 }
 
 /// Returns the live specs as they are kept once replaced.
-#[must_use]
 pub fn past_of(live: &BTreeMap<Dot, SpecEntry>) -> Vec<PastSpec> {
     let fits = |entry: &&SpecEntry| canonical_json(&entry.spec).len() <= PAST_SPEC_BYTES_MAX;
     let kept = live.iter().filter(|(_, entry)| fits(entry));
@@ -101,7 +100,6 @@ pub struct ExplainedEvent<'a> {
 }
 
 /// Returns the events, newest first, each with what it changed.
-#[must_use]
 pub fn explained<'a>(record: &'a JobRecord) -> Vec<ExplainedEvent<'a>> {
     let running = in_force(record).map(|(dot, _)| dot);
     let explain = |event: &'a HistoryEntry| {
@@ -133,7 +131,6 @@ pub struct Concurrent<'a> {
 }
 
 /// Returns the live specs that were written without knowing of each other; empty when there is no conflict.
-#[must_use]
 pub fn concurrent<'a>(record: &'a JobRecord) -> Vec<Concurrent<'a>> {
     let Some((chosen, base)) = in_force(record).or_else(|| record.newest_spec()) else {
         return Vec::new();

@@ -25,7 +25,6 @@ pub struct JsonDiff<'a> {
 
 impl JsonDiff<'_> {
     /// The path ends with an element of an array, not with a member of an object.
-    #[must_use]
     pub fn is_element(&self) -> bool {
         self.path.ends_with(']')
     }

@@ -23,7 +23,6 @@ enum Leg {
 
 impl JsonPath {
     /// None: not a path of names and numbers.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut rest = text.strip_prefix('$')?;
         let mut legs = Vec::new();
@@ -45,7 +44,6 @@ impl JsonPath {
         })
     }
 
-    #[must_use]
     pub fn text(&self) -> &str {
         &self.text
     }

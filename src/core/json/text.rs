@@ -54,7 +54,6 @@ pub fn parse(text: &[u8], letters: &[u8]) -> Result<JsonTree, ValueError> {
 }
 
 /// The letters of a document's scalars.
-#[must_use]
 pub fn letters(tree: &JsonTree) -> String {
     let mut letters = String::new();
     push_letters(&mut letters, tree);

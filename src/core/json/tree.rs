@@ -55,7 +55,6 @@ impl JsonTree {
     }
 
     /// The document as JSONB.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (kind, mut body) = encode(self);
         body.insert(0, kind);

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::placement::reach::address;
 
-#[must_use]
 pub(crate) fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>, config: &BTreeMap<String, String>) -> String {
     let mut words = vec![format!("{} --create --topic {}", tool("topics", sink), shell_word(name))];
     words.extend(partitions.map(|count| format!("--partitions {count}")));
@@ -21,7 +20,6 @@ pub(crate) fn create_topic(sink: &KafkaSink, name: &str, partitions: Option<u32>
 }
 
 /// Returns the commands that grant the job's user the least rights that it needs.
-#[must_use]
 pub(crate) fn grant_rights(sink: &KafkaSink) -> Vec<String> {
     let user = Some(sink.endpoint.user.as_str())
         .filter(|user| !user.is_empty())

@@ -99,23 +99,19 @@ impl FenceRecord {
     }
 
     /// Whether the job that asks made it, so that the progress beside it is that job's.
-    #[must_use]
     pub(crate) fn is_of(&self, request: &AcquireRequest) -> bool {
         self.job() == request.job && self.cluster_id == request.cluster_id && self.instance == request.instance
     }
 
     /// Whether it holds progress of a job of this name.
-    #[must_use]
     pub(crate) fn holds(&self, job: &JobName) -> bool {
         self.job == *job && !self.is_purged
     }
 
-    #[must_use]
     pub(crate) fn is_purged(&self) -> bool {
         self.is_purged
     }
 
-    #[must_use]
     pub(crate) fn job(&self) -> JobId {
         JobId {
             name: self.job.clone(),
@@ -123,18 +119,15 @@ impl FenceRecord {
         }
     }
 
-    #[must_use]
     pub(crate) fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    #[must_use]
     pub(crate) fn deaths(&self) -> u32 {
         self.deaths
     }
 
     /// Returns the fence as every kind of sink shows it.
-    #[must_use]
     pub(crate) fn row(&self, now_ms: u64) -> FenceRow {
         FenceRow {
             cluster_id: self.cluster_id.clone(),

@@ -23,7 +23,6 @@ pub struct LastTransaction {
 
 impl HangingTransaction {
     /// Returns whether these records belong to that transaction. If not, nobody knows any more which marker is missing.
-    #[must_use]
     pub fn is_part_of(&self, last: LastTransaction) -> bool {
         last.producer_epoch == self.producer_epoch
     }

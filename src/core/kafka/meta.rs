@@ -114,13 +114,11 @@ impl MetaContent {
     }
 
     /// Returns how many partitions each topic had when the job first wrote to it.
-    #[must_use]
     pub(crate) fn partitions(&self) -> BTreeMap<String, u32> {
         self.value(PARTITIONS).unwrap_or_default()
     }
 
     /// Returns the tombstones that leave nothing but the fence.
-    #[must_use]
     pub(crate) fn tombstones(&self) -> Vec<MetaRecord> {
         self.0
             .keys()
@@ -130,7 +128,6 @@ impl MetaContent {
     }
 
     /// Returns the records after which the topic has the tables and copies of `progress` and no others, and knows these partition counts.
-    #[must_use]
     pub(crate) fn table_records(&self, progress: &Progress, mut partitions: BTreeMap<String, u32>) -> Vec<MetaRecord> {
         let names = TablesValue {
             tables: progress.tables.iter().map(|table| table.name.clone()).collect(),
@@ -173,23 +170,19 @@ impl MetaContent {
 }
 
 /// Returns the transactions of which a part is committed.
-#[must_use]
 pub(crate) fn gtids_of(split: &SplitTransactions) -> GtidSet {
     GtidSet::parse(&Vec::from_iter(split.keys().map(String::as_str)).join(",")).unwrap_or_default()
 }
 
-#[must_use]
 pub(crate) fn fence_record(fence: &FenceRecord) -> MetaRecord {
     record(FENCE, fence)
 }
 
-#[must_use]
 pub(crate) fn copy_record(row: &CopyRow) -> MetaRecord {
     record(&key_of("copy", &row.table), row)
 }
 
 /// Returns the record of how far the stream is, as the owner of `epoch` writes it at this time.
-#[must_use]
 pub(crate) fn progress_record(progress: &Progress, split: &SplitTransactions, epoch: Epoch, at_ms: u64) -> MetaRecord {
     let value = ProgressValue {
         commit_seq: progress.seq,

@@ -18,7 +18,6 @@ struct Count {
 
 impl ChangeCounts {
     /// The counts at the beginning of a transaction of which an earlier stream `committed` so many changes.
-    #[must_use]
     pub(crate) fn resuming(committed: &[(TableName, u64)], tables: &[TableSchema]) -> Self {
         let count = |(name, changes): &(TableName, u64)| {
             let (id, _) = (0..).zip(tables).find(|(_, table)| table.name == *name)?;
@@ -40,13 +39,11 @@ impl ChangeCounts {
         count.seen > count.committed_before
     }
 
-    #[must_use]
     pub(crate) fn seen(&self) -> u64 {
         self.0.values().map(|count| count.seen).sum()
     }
 
     /// Returns how many changes of each table are written, by this stream or an earlier one.
-    #[must_use]
     pub(crate) fn written(&self, tables: &[TableSchema]) -> Vec<(TableName, u64)> {
         let named = |(id, count): (&SchemaId, &Count)| {
             Some((

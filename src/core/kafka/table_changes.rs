@@ -12,7 +12,6 @@ use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// Returns the progress after a schema change.
-#[must_use]
 pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl) -> Progress {
     let tables = match &ddl.resolution {
         Some(DdlResolution::Known(tables)) => tables.clone(),
@@ -41,7 +40,6 @@ pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl) -> Progress {
 
 /// Returns the tables whose copy begins anew with a schema change: those that take the place of another, and those that are half copied and get
 /// another key or another topic.
-#[must_use]
 pub(crate) fn copied_again<'a>(ddl: &'a Ddl, before: &Progress, after: &Progress) -> Vec<&'a TableName> {
     let is_half_copied = |name| copy_of(before, name).is_some_and(|row| !row.is_done && row.cursor.is_some());
     let both = |name| table_of(before, name).zip(table_of(after, name));
@@ -63,7 +61,6 @@ pub(crate) fn copied_again<'a>(ddl: &'a Ddl, before: &Progress, after: &Progress
 }
 
 /// Returns the progress after the job got other tables, or the order to copy some again.
-#[must_use]
 pub(crate) fn after_scope_change(before: &Progress, change: &ScopeChange) -> Progress {
     let (mut change, mut copy) = (change.clone(), Vec::new());
     for by in &mut change.copied {
@@ -83,13 +80,11 @@ pub(crate) fn after_scope_change(before: &Progress, change: &ScopeChange) -> Pro
 }
 
 /// Whether the records of a row have another key after a schema change than before it.
-#[must_use]
 pub(crate) fn changes_keys(before: &TableSchema, after: &TableSchema) -> bool {
     before.key_names() != after.key_names() || before.key.is_some() && has_other_key(before, after)
 }
 
 /// Returns each table that a schema change concerns, before and after it and in the form that consumers see.
-#[must_use]
 pub(crate) fn concerned_tables(
     ddl: &Ddl,
     before: &Progress,

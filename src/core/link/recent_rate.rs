@@ -36,7 +36,6 @@ impl RecentRate {
     }
 
     /// Growth per second over the last seconds; None: not known yet.
-    #[must_use]
     pub(crate) fn per_s(&self) -> Option<f64> {
         let (since, before) = self.points.front()?;
         let (now, count) = self.points.back()?;

@@ -20,7 +20,6 @@ pub(crate) struct TokenBucket {
 
 impl TokenBucket {
     /// A full bucket of `burst` bytes that refills by `rate` bytes per second.
-    #[must_use]
     pub(crate) fn new(rate: u64, burst: u64) -> Self {
         Self {
             rate,
@@ -31,7 +30,6 @@ impl TokenBucket {
     }
 
     /// A bucket whose burst is the twentieth part of a second.
-    #[must_use]
     pub(crate) fn of_rate(rate: u64) -> Self {
         Self::new(rate, rate / BURST_PER_SECOND)
     }
@@ -46,7 +44,6 @@ impl TokenBucket {
     }
 
     /// How long until what was taken is paid for. Ask again after `set_rate`.
-    #[must_use]
     pub(crate) fn wait(&self, now: Duration) -> Duration {
         if self.rate == 0 || self.tokens >= 0.0 {
             return Duration::ZERO;

@@ -19,7 +19,6 @@ pub(crate) struct GrantWindow {
 }
 
 impl GrantWindow {
-    #[must_use]
     pub(crate) fn new(bytes: u64, now: Duration) -> Self {
         Self {
             bytes,
@@ -50,7 +49,6 @@ impl GrantWindow {
 
 /// Bytes that a connection keeps until they are acknowledged: those in flight, and as many behind them, so that congestion control
 /// always has something to send. More would only wait here, in front of what is sent later: a second of a slow line is a second of lag.
-#[must_use]
 pub(crate) fn send_window(congestion_window: u64, (min, max): (u64, u64)) -> u64 {
     congestion_window.saturating_mul(2).clamp(min, max.max(min))
 }

@@ -29,7 +29,6 @@ impl AnnouncedRestart {
     }
 
     /// Until when nobody else may take the sink; zero without an announcement.
-    #[must_use]
     pub fn until(self) -> Duration {
         self.at.map_or(Duration::ZERO, |at| at + ANNOUNCED)
     }

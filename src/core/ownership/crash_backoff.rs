@@ -18,7 +18,6 @@ const HOLD_GROWTH: u32 = 3;
 const HOLD_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns how long the next owner waits before it begins to work; `None` if it need not wait.
-#[must_use]
 pub(crate) fn hold_after(deaths: u32) -> Option<Duration> {
     let more = deaths.checked_sub(DEATHS_MIN)?;
     Some(HOLD_MIN.saturating_mul(HOLD_GROWTH.saturating_pow(more)).min(HOLD_MAX))

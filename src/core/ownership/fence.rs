@@ -58,13 +58,11 @@ pub struct FenceRow {
 
 impl FenceRow {
     /// `stop --fence` ended the owner: the row's name says where that was asked, and nobody owns it.
-    #[must_use]
     pub fn is_shut(&self) -> bool {
         self.owner.is_none() && !self.owner_name.is_empty()
     }
 
     /// Returns what a job of this cluster is told that finds a fence which it has not made.
-    #[must_use]
     pub fn foreign_progress(&self, job: &JobName, cluster_id: &ClusterId) -> String {
         let of_whom = if self.cluster_id == *cluster_id {
             "an earlier job of this name"

@@ -54,7 +54,6 @@ impl FenceModel {
     }
 
     /// True while nobody acquired after this epoch.
-    #[must_use]
     pub fn check(&self, epoch: Epoch) -> bool {
         self.epoch == epoch
     }
@@ -87,7 +86,6 @@ impl FenceModel {
         is_held
     }
 
-    #[must_use]
     pub fn owner(&self) -> Option<&NodeId> {
         self.owner.as_ref()
     }

@@ -64,7 +64,6 @@ pub struct Nomination {
 }
 
 impl Nomination {
-    #[must_use]
     pub fn new(me: NodeId) -> Self {
         Self {
             me,
@@ -89,19 +88,16 @@ impl Nomination {
         }
     }
 
-    #[must_use]
     pub fn phase(&self) -> NominationPhase {
         self.phase
     }
 
     /// True from `StartSink` to the end of the task.
-    #[must_use]
     pub fn is_active(&self) -> bool {
         matches!(self.phase, NominationPhase::Running { .. } | NominationPhase::Stopping)
     }
 
     /// Name of the owner that is expected back from a restart it announced.
-    #[must_use]
     pub fn expected_back(&self, now: Duration) -> Option<&str> {
         let claim = self.claim.as_ref().filter(|_| now < self.restart.until());
         claim
@@ -110,7 +106,6 @@ impl Nomination {
     }
 
     /// Where the job stands after failures here; None: it may not run here, another peer has it, or nothing failed.
-    #[must_use]
     pub fn standing(&self, now: Duration) -> Option<RetryStatus> {
         let is_elsewhere = self.has_other_owner() && self.is_owner_alive;
         let is_here = self.runs && !self.is_failed && self.rank.is_some() && !is_elsewhere;
@@ -118,7 +113,6 @@ impl Nomination {
     }
 
     /// Moves that counted at the last failure.
-    #[must_use]
     pub fn moves(&self) -> u32 {
         self.retry.moves()
     }
@@ -144,7 +138,6 @@ impl Nomination {
 }
 
 /// Takes one event. `random` is drawn fresh for each call.
-#[must_use]
 pub fn step(state: &Nomination, event: NominationEvent, now: Duration, random: u64) -> (Nomination, Vec<NominationEffect>) {
     let mut next = state.clone();
     let effects = next.advance(event, now, random);

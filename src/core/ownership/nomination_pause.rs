@@ -20,7 +20,6 @@ pub(crate) struct NominationPause {
 
 impl NominationPause {
     /// Begins now and waits for heartbeats of these peers.
-    #[must_use]
     pub(crate) fn new(live: &[NodeId], now: Duration) -> Self {
         Self {
             until: now + HOLD,
@@ -35,13 +34,11 @@ impl NominationPause {
     }
 
     /// Every peer sent enough heartbeats.
-    #[must_use]
     pub(crate) fn is_answered(&self) -> bool {
         self.wanted.values().all(|times| *times >= HEARTBEATS_MIN)
     }
 
     /// It has lasted long enough, whoever is silent.
-    #[must_use]
     pub(crate) fn is_over(&self, now: Duration) -> bool {
         now >= self.until
     }

@@ -94,25 +94,21 @@ impl Retry {
     }
 
     /// Nothing is tried before.
-    #[must_use]
     pub(crate) fn not_before(&self) -> Duration {
         self.not_before
     }
 
     /// Moves are counted in the job's record.
-    #[must_use]
     pub(crate) fn has_limit(&self) -> bool {
         self.policy.reschedule.attempts.is_some()
     }
 
     /// Moves that counted at the last failure.
-    #[must_use]
     pub(crate) fn moves(&self) -> u32 {
         self.moves_seen
     }
 
     /// Why the job failed, for people; `text` is the last error.
-    #[must_use]
     pub(crate) fn given_up(&self, text: &str) -> String {
         format!(
             "given up after {} moves, as many as `reschedule` allows: {text}",
@@ -121,7 +117,6 @@ impl Retry {
     }
 
     /// None: nothing failed since it began anew.
-    #[must_use]
     pub(crate) fn standing(&self, now: Duration) -> Option<RetryStatus> {
         let moves_max = self.policy.reschedule.attempts;
         let standing = RetryStatus {
@@ -165,7 +160,6 @@ impl Attempts {
     }
 
     /// Failures that count at `now`; 0 after a move.
-    #[must_use]
     pub(crate) fn failures(&self, policy: &RestartPolicy, now: Duration) -> u32 {
         let counts = |at: &&Duration| now.saturating_sub(**at) <= policy.interval();
         u32::try_from(self.failures.iter().filter(counts).count()).unwrap_or(u32::MAX)

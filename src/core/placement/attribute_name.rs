@@ -46,7 +46,6 @@ pub(crate) const EXPECTED: &str = "node.unique.id, node.unique.name, node.datace
      attr.peer.version, attr.unique.hostname, attr.reach.HOST:PORT or meta.KEY";
 
 /// Returns the one name that a name stands for; a name nobody knows stands for itself.
-#[must_use]
 pub(crate) fn canonical(name: &str) -> &str {
     ALIASES
         .iter()
@@ -74,7 +73,6 @@ pub(crate) fn check(name: &str) -> Result<(), &'static str> {
 }
 
 /// The address in `${attr.reach.<host:port>}`; None for any other text.
-#[must_use]
 pub(crate) fn reach_of(side: &str) -> Option<&str> {
     side.strip_prefix("${attr.reach.")?.strip_suffix('}')
 }

@@ -90,7 +90,6 @@ fn refusal(found: impl Into<String>, expected: impl Into<String>, fix: impl Into
 }
 
 /// Everything that is wrong with a constraint that an operator has just written.
-#[must_use]
 pub(crate) fn check(constraint: &Constraint) -> Vec<Fault> {
     let sides = [&constraint.attribute, &constraint.value];
     let mut faults: Vec<Fault> = sides.into_iter().filter_map(|side| check_name(constraint, side)).collect();
@@ -99,7 +98,6 @@ pub(crate) fn check(constraint: &Constraint) -> Vec<Fault> {
 }
 
 /// Everything that is wrong with the test of an affinity.
-#[must_use]
 pub(crate) fn check_graded(constraint: &Constraint) -> Vec<Fault> {
     let mut faults = check(constraint);
     let operator = constraint.operator.as_str();
@@ -116,7 +114,6 @@ pub(crate) fn check_graded(constraint: &Constraint) -> Vec<Fault> {
 }
 
 /// What is wrong with a variable by its name; None for a literal.
-#[must_use]
 pub(crate) fn check_name(constraint: &Constraint, side: &str) -> Option<Fault> {
     let name = side.strip_prefix("${")?.strip_suffix('}')?;
     let fix = attribute_name::check(name).err()?;
@@ -241,7 +238,6 @@ fn checked_pattern(pattern: &str) -> Result<Regex, Refusal> {
 
 impl Rule {
     /// True when a peer with these attributes satisfies it, whatever runs elsewhere.
-    #[must_use]
     pub(crate) fn holds(&self, attributes: &Attributes) -> bool {
         let (left, right) = (self.left.resolve(attributes), self.right.resolve(attributes));
         match &self.test {
@@ -258,7 +254,6 @@ impl Rule {
     }
 
     /// True when one task of the job may run on a peer with these attributes beside the other one's peer.
-    #[must_use]
     pub(crate) fn holds_beside(&self, own: &Attributes, other: &Attributes) -> bool {
         const ID: &str = "node.unique.id";
         match &self.test {
@@ -269,13 +264,11 @@ impl Rule {
     }
 
     /// True for the rules that look at both tasks of a job.
-    #[must_use]
     pub(crate) fn is_about_both(&self) -> bool {
         matches!(self.test, Test::DistinctHosts(_) | Test::DistinctProperty(_))
     }
 
     /// True for `distinct_hosts`, switched on or off.
-    #[must_use]
     pub(crate) fn is_about_hosts(&self) -> bool {
         matches!(self.test, Test::DistinctHosts(_))
     }
@@ -297,13 +290,11 @@ impl Rule {
     }
 
     /// The value of the left side at a peer with these attributes.
-    #[must_use]
     pub(crate) fn left_of<'a>(&'a self, attributes: &'a Attributes) -> Option<&'a str> {
         self.left.resolve(attributes)
     }
 
     /// The constraint as people wrote it.
-    #[must_use]
     pub(crate) fn text(&self) -> &str {
         &self.text
     }
@@ -333,7 +324,6 @@ impl Side {
 }
 
 /// Returns the constraint in one line.
-#[must_use]
 pub(crate) fn show(constraint: &Constraint) -> String {
     let parts = [&constraint.attribute, &constraint.operator, &constraint.value];
     let written: Vec<&str> = parts

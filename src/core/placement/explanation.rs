@@ -46,7 +46,6 @@ impl Explanations {
         self.kept.push_front(Explanation { at: at(), text });
     }
 
-    #[must_use]
     pub(crate) fn latest(&self) -> Vec<Explanation> {
         self.kept.iter().cloned().collect()
     }

@@ -47,7 +47,6 @@ struct Shares {
 
 impl Wishes {
     /// Reads the wishes for a task: the job's and its own. `running` has the task now, and it does not count against it.
-    #[must_use]
     pub(crate) fn new(spec: &JobSpec, task: Task, roster: &[Member], running: Option<&NodeId>) -> Self {
         let own = match task {
             Task::Source => &spec.source.preferences,
@@ -78,7 +77,6 @@ impl Wishes {
     }
 
     /// How well a peer with these attributes suits.
-    #[must_use]
     pub(crate) fn of(&self, attributes: &Attributes) -> Preference {
         let matches = |rule: &Option<Rule>| rule.as_ref().is_some_and(|rule| rule.holds(attributes));
         let matching = self.affinities.iter().filter(|(rule, _)| matches(rule));

@@ -37,7 +37,6 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Eligible => "eligible",
@@ -77,7 +76,6 @@ pub struct Ranking {
 
 impl Ranking {
     /// Position of a peer, 0 the best; None when it may not run the task.
-    #[must_use]
     pub fn rank_of(&self, id: &NodeId) -> Option<u32> {
         let at = self.eligible.iter().position(|(peer, _)| peer == id)?;
         Some(u32::try_from(at).unwrap_or(u32::MAX))
@@ -86,7 +84,6 @@ impl Ranking {
 
 impl Ranking {
     /// Why no peer may run the task: each peer with the rule that keeps it out, those that are out for a rule first.
-    #[must_use]
     pub fn why_nobody(&self, task: Task) -> String {
         let words = [Outcome::Excluded, Outcome::Full, Outcome::Draining, Outcome::Dead];
         let of_word = |word| self.verdicts.iter().filter(move |verdict| verdict.verdict == word);
@@ -119,13 +116,11 @@ pub(crate) struct Circumstances<'a> {
     pub other: Option<&'a Member>,
 }
 
-#[must_use]
 pub(crate) fn rank(spec: &JobSpec, task: Task, roster: &[Member]) -> Ranking {
     rank_with(spec, task, roster, Circumstances::default())
 }
 
 /// Ranks the roster for a task under circumstances.
-#[must_use]
 pub(crate) fn rank_with(spec: &JobSpec, task: Task, roster: &[Member], circumstances: Circumstances<'_>) -> Ranking {
     let rules = Rules::of(spec, task);
     let wishes = Wishes::new(spec, task, roster, circumstances.running);

@@ -39,7 +39,6 @@ pub(crate) enum ServerLogin {
 }
 
 impl ServerLogin {
-    #[must_use]
     pub(crate) fn of_sink(sink: &SinkSpec) -> Self {
         match sink {
             SinkSpec::Mysql(sink) => Self::Mysql(sink.endpoint.clone()),
@@ -56,7 +55,6 @@ impl ServerLogin {
 }
 
 /// A database's address as constraints write it.
-#[must_use]
 pub(crate) fn address(database: &DatabaseSpec) -> String {
     let host = &database.host;
     if database.group().is_some() {
@@ -69,7 +67,6 @@ pub(crate) fn address(database: &DatabaseSpec) -> String {
 }
 
 /// The addresses that the constraints and wishes of a job ask about.
-#[must_use]
 pub(crate) fn named(spec: &JobSpec) -> BTreeSet<&str> {
     let wishes = [&spec.preferences, &spec.source.preferences, &spec.sink.preferences];
     let constraints = [&spec.constraints, &spec.source.constraints, &spec.sink.constraints];
@@ -87,7 +84,6 @@ pub(crate) fn named(spec: &JobSpec) -> BTreeSet<&str> {
 }
 
 /// The databases that a job uses and asks about, by address.
-#[must_use]
 pub(crate) fn databases(spec: &JobSpec) -> Vec<(String, ServerLogin)> {
     let named = named(spec);
     let own = [
@@ -101,14 +97,12 @@ pub(crate) fn databases(spec: &JobSpec) -> Vec<(String, ServerLogin)> {
 }
 
 /// The addresses that a job may ask about. A source with standbys is not among them: the job must outlive each of its servers.
-#[must_use]
 pub(crate) fn own(spec: &JobSpec) -> Vec<String> {
     let source = spec.source.standbys.is_empty().then_some(&spec.source.endpoint);
     source.into_iter().chain([spec.sink.endpoint()]).map(address).collect()
 }
 
 /// An address that a job asks about although it does not use it: nobody would ever try it.
-#[must_use]
 pub(crate) fn foreign(spec: &JobSpec) -> Option<&str> {
     let own = own(spec);
     named(spec).into_iter().find(|named| !own.iter().any(|own| own == named))
@@ -193,7 +187,6 @@ impl ReachTable {
     }
 
     /// The databases to which a session was opened recently.
-    #[must_use]
     pub(crate) fn reached(&self, now: Duration) -> BTreeSet<String> {
         let is_recent = |entry: &Entry| entry.reached_at.is_some_and(|at| now.saturating_sub(at) < RECENT);
         let recent = self.entries.iter().filter(|(_, entry)| is_recent(entry));

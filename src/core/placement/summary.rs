@@ -19,7 +19,6 @@ pub struct VerdictTotals {
 }
 
 impl VerdictTotals {
-    #[must_use]
     pub fn of(ranking: &Ranking) -> Self {
         let mut totals = Self::default();
         for verdict in &ranking.verdicts {
@@ -47,7 +46,6 @@ pub struct Placed {
 
 impl Placed {
     /// Ranks both tasks; `owner` and `source` are the peers that run them now.
-    #[must_use]
     pub fn of(spec: &JobSpec, roster: &[Member], owner: Option<&NodeId>, source: Option<&NodeId>) -> Self {
         let now = Circumstances {
             running: owner,
@@ -67,7 +65,6 @@ impl Placed {
 }
 
 /// Says in words which peer runs the task, or would, and why.
-#[must_use]
 pub(crate) fn why(ranking: &Ranking, task: Task, roster: &[Member], running: Option<&NodeId>) -> String {
     let best = ranking.eligible.first().map(|(id, _)| name_of(roster, id));
     let Some(best) = best else {

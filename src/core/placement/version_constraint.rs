@@ -63,7 +63,6 @@ impl VersionRule {
     }
 
     /// True when `text` is a version that satisfies every term.
-    #[must_use]
     pub(crate) fn holds(&self, text: &str) -> bool {
         let Some(version) = Version::parse(text.trim(), false) else {
             return false;

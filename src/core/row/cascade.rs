@@ -21,7 +21,6 @@ pub(crate) struct Family {
 
 impl Family {
     /// The family of these tables, numbered by their place.
-    #[must_use]
     pub(crate) fn of(tables: &[TableSchema]) -> Self {
         let id = |at: usize| SchemaId(u32::try_from(at).expect("a job has fewer than 2^32 tables"));
         let mut children: BTreeMap<SchemaId, BTreeSet<SchemaId>> = BTreeMap::new();
@@ -120,7 +119,6 @@ impl<'a> Rules<'a> {
 
 /// The first table whose rows such a server would not all reach when it is to do what the source's engine did and did not log; `None` if it
 /// reaches all.
-#[must_use]
 pub(crate) fn beyond_the_server(tables: &[TableSchema]) -> Option<&TableSchema> {
     let mut children: HashMap<&TableName, Vec<Rules<'_>>> = HashMap::new();
     for table in tables {
@@ -154,7 +152,6 @@ fn unreached<'a>(
 }
 
 /// The columns of `parent` that `others` refer to, by ordinal; None: nothing cascades from it.
-#[must_use]
 pub(crate) fn referenced<'a>(parent: &TableSchema, others: impl Iterator<Item = &'a TableSchema>) -> Option<BTreeSet<usize>> {
     let mut is_parent = false;
     let mut columns = BTreeSet::new();

@@ -15,7 +15,6 @@ pub struct Row(pub Bytes);
 
 impl Row {
     /// Bytes the row occupies in memory, with its share of the collections around it.
-    #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.0.len() as u64 + 48
     }
@@ -56,7 +55,6 @@ pub enum Change {
 }
 
 impl Change {
-    #[must_use]
     pub fn table(&self) -> SchemaId {
         match self {
             Self::Insert { table, .. }
@@ -74,7 +72,6 @@ impl Change {
     }
 
     /// Returns the row before and after the change, whole or not.
-    #[must_use]
     pub fn images(&self) -> (Option<&Row>, Option<&Row>) {
         match (self.plain(), self.first_and_second()) {
             (Self::Insert { .. }, (after, _)) => (None, Some(after)),
@@ -91,14 +88,12 @@ impl Change {
         }
     }
 
-    #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         let (first, second) = self.first_and_second();
         first.memory_bytes() + second.map_or(0, Row::memory_bytes)
     }
 
     /// The change of the row alone.
-    #[must_use]
     pub fn plain(&self) -> &Self {
         match self {
             Self::Cascade(change) => change.plain(),
@@ -134,7 +129,6 @@ impl Change {
 }
 
 /// Bytes that changes occupy in memory: what they count in queues and where a large transaction is cut.
-#[must_use]
 pub fn memory_bytes(changes: &[Change]) -> u64 {
     changes.iter().map(Change::memory_bytes).sum()
 }
@@ -145,7 +139,6 @@ pub struct Key(pub Vec<Vec<u8>>);
 
 impl Key {
     /// Bytes the key occupies in memory, with its share of the collections around it.
-    #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.0.iter().map(|value| value.len() as u64 + 24).sum::<u64>() + 48
     }

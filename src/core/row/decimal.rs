@@ -75,7 +75,6 @@ fn take_group<'a>(digits: &mut String, group: u8, bytes: &'a [u8]) -> Result<&'a
 }
 
 /// Precision and scale that hold exactly this text, no digit more.
-#[must_use]
 pub(crate) fn precision_of(text: &str) -> Option<(u8, u8)> {
     let digits = text.strip_prefix('-').unwrap_or(text);
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));

@@ -23,12 +23,10 @@ pub struct PartialRow {
 }
 
 /// A bit of a column bitmap; false behind its end.
-#[must_use]
 pub fn is_set(bits: &[u8], column: usize) -> bool {
     bits.get(column / 8).is_some_and(|byte| byte & (1 << (column % 8)) != 0)
 }
 
-#[must_use]
 pub fn bitmap(columns: usize, is_in: impl Fn(usize) -> bool) -> Bytes {
     let mut bits = vec![0; columns.div_ceil(8)];
     (0..columns)
@@ -38,19 +36,16 @@ pub fn bitmap(columns: usize, is_in: impl Fn(usize) -> bool) -> Bytes {
 }
 
 impl PartialRow {
-    #[must_use]
     pub fn has(&self, column: usize) -> bool {
         is_set(&self.present, column)
     }
 
     /// Columns that the job leaves out were set too: the others may have been set to what they were.
-    #[must_use]
     pub fn has_more(&self, layout: &RowLayout) -> bool {
         self.has(layout.columns())
     }
 
     /// Bytes of row and bitmap.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.row.0.len() + self.present.len()
     }

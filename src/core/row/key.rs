@@ -20,7 +20,6 @@ pub enum KeyOrder {
 
 impl KeyOrder {
     /// Who can order this table's keys. A table without a key has nothing to order: `Rust`.
-    #[must_use]
     pub fn of(table: &TableSchema) -> Self {
         if key_kinds(table).all(is_ordered_here) {
             Self::Rust
@@ -69,7 +68,6 @@ pub fn key_of(table: &TableSchema, layout: &RowLayout, row: &Row) -> Result<Opti
 }
 
 /// The server's order of two keys of this table. Right only where `KeyOrder::of` says `Rust`.
-#[must_use]
 pub fn compare(table: &TableSchema, left: &Key, right: &Key) -> Ordering {
     debug_assert_eq!(
         KeyOrder::of(table),

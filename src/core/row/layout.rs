@@ -62,7 +62,6 @@ pub struct RowLayout {
 }
 
 impl RowLayout {
-    #[must_use]
     pub fn new(table: &TableSchema) -> Self {
         let columns: Vec<_> = table.columns.iter().map(|column| column.kind.storage()).collect();
         let json = table
@@ -78,7 +77,6 @@ impl RowLayout {
         }
     }
 
-    #[must_use]
     pub fn columns(&self) -> usize {
         self.columns.len()
     }
@@ -119,7 +117,6 @@ impl RowLayout {
         }
     }
 
-    #[must_use]
     pub fn is_json(&self, column: usize) -> bool {
         self.json.get(column).copied().unwrap_or(false)
     }

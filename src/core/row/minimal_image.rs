@@ -19,7 +19,6 @@ pub struct MinimalImages {
 impl MinimalImages {
     /// `None` if changes of this table stay whole. Without a key the whole row finds it; a map or a cascade needs whole rows; unique values
     /// beside the key may swap places, which takes whole rows to delete and insert; a generated column is not in the log of every server.
-    #[must_use]
     pub fn of(table: &TableSchema) -> Option<Self> {
         let key = table.key.as_ref()?.columns.clone();
         let is_generated = table.columns.iter().any(|column| column.is_generated);

@@ -13,7 +13,6 @@ use crate::core::table::schema::{ColumnKind, TableSchema};
 const OPTION: &str = " AUTO_INCREMENT=";
 
 /// The number of the next row as `SHOW CREATE TABLE` prints it; `None` if the table has no counter, or never had a row.
-#[must_use]
 pub(crate) fn next_number(create_sql: &str) -> Option<u64> {
     let (_, options) = create_sql.split_at(create_sql.rfind("\n)")?);
     let (_, number) = before_texts(options).0.split_once(OPTION)?;
@@ -22,7 +21,6 @@ pub(crate) fn next_number(create_sql: &str) -> Option<u64> {
 }
 
 /// The definition with another number of the next row.
-#[must_use]
 pub(crate) fn with_next_number(create_sql: &str, next: u64) -> String {
     let options_at = create_sql.rfind("\n)").map_or(create_sql.len(), |at| at + 2);
     let (columns, options) = create_sql.split_at(options_at);
@@ -40,7 +38,6 @@ fn before_texts(definition: &str) -> (&str, &str) {
 }
 
 /// The number of the next row in `now`, if that is all that changed in the table. `None` if more changed.
-#[must_use]
 pub(crate) fn moved(known: &TableSchema, now: &TableSchema) -> Option<u64> {
     let next = next_number(&now.create_sql)?;
     let aligned = |table: &TableSchema| TableSchema {
@@ -51,7 +48,6 @@ pub(crate) fn moved(known: &TableSchema, now: &TableSchema) -> Option<u64> {
 }
 
 /// The column that gets the numbers; `None` if there is none.
-#[must_use]
 pub(crate) fn counted_column(table: &TableSchema) -> Option<usize> {
     let is_counted = |line: &&str| {
         line.starts_with("  `")

@@ -37,7 +37,6 @@ pub enum ScopeEffect {
 }
 
 impl JobScope {
-    #[must_use]
     pub fn new(tables: Vec<TableName>, selection: Selection, resyncs: BTreeMap<String, u64>) -> Self {
         Self {
             tables,
@@ -47,32 +46,27 @@ impl JobScope {
     }
 
     /// Tells it from others in a few letters.
-    #[must_use]
     pub fn digest(&self) -> String {
         let text = serde_json::to_string(self).expect("a scope has only text keys");
         format!("{:016x}", hash64(&[text.as_bytes()]))
     }
 
     /// Exact tables, as a job has them.
-    #[must_use]
     pub fn tables(&self) -> &[TableName] {
         &self.tables
     }
 
     /// The rules for all others.
-    #[must_use]
     pub fn selection(&self) -> &Selection {
         &self.selection
     }
 
     /// Orders to copy tables again.
-    #[must_use]
     pub fn resyncs(&self) -> &BTreeMap<String, u64> {
         &self.resyncs
     }
 
     /// What it means for a table that `next` takes the place of this scope. `None` if neither has the table.
-    #[must_use]
     pub fn effect(&self, next: &Self, table: &TableName) -> Option<ScopeEffect> {
         let (before, after) = (self.choice(table), next.choice(table));
         let Some(after) = after else {

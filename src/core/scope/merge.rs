@@ -40,7 +40,6 @@ pub struct Rows {
 
 impl Rows {
     /// Those of a table as a job chooses it.
-    #[must_use]
     pub fn of_chosen(chosen: &Chosen) -> Self {
         let Some(rule) = &chosen.rule else { return Self::default() };
         let renamed = rule.to.columns.iter().map(|(old, new)| (old.to_lowercase(), new.clone()));
@@ -51,7 +50,6 @@ impl Rows {
     }
 
     /// Those of a table with its way.
-    #[must_use]
     pub fn of_table(table: &TableSchema) -> Self {
         let Some(map) = &table.map else { return Self::default() };
         let renamed = map
@@ -65,7 +63,6 @@ impl Rows {
     }
 
     /// Whether rows that travel by this way travel on by the next one, from where they arrived.
-    #[must_use]
     pub fn travel_on(&self, next: &Self) -> Answer {
         let on_its_source = Self {
             filter: next.filter.clone(),
@@ -104,7 +101,6 @@ impl Rows {
 }
 
 /// A column of the target that no row of both has the same number in, in lower case. Only of use when it is part of the key.
-#[must_use]
 pub(crate) fn apart_by(one: &Rows, other: &Rows) -> Option<String> {
     apart_in(&one.ranges(), &other.ranges())
 }
@@ -116,7 +112,6 @@ fn apart_in(one: &BTreeMap<String, Range>, other: &BTreeMap<String, Range>) -> O
 
 /// A table and another one that go into one table of the target: a key may come from both, and nobody says that none does. `key` are the
 /// columns of the first one's key on the target, in lower case; None: not known.
-#[must_use]
 pub(crate) fn may_clash(is_merged: bool, rows: &Rows, key: Option<&[String]>, other: &Rows) -> bool {
     let is_of_key = |column: String| key.is_none_or(|key| key.contains(&column));
     !is_merged && !apart_by(rows, other).is_some_and(is_of_key)

@@ -23,7 +23,6 @@ pub struct NameRegex {
 
 impl NameRegex {
     /// An expression that is compiled when it is first asked for.
-    #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
@@ -32,7 +31,6 @@ impl NameRegex {
     }
 
     /// The expression as written, without slashes.
-    #[must_use]
     pub fn text(&self) -> &str {
         &self.text
     }

@@ -4,7 +4,6 @@
 
 /// `_t_gho`, `_t_ghc`, `_t_del` of gh-ost; `_t_new`, `_t_old` of pt-online-schema-change, which puts more underscores in front when a name
 /// is taken. (The tools' own documentation.)
-#[must_use]
 pub(crate) fn is_of_online_tool(table: &str) -> bool {
     let endings = ["_gho", "_ghc", "_del", "_new", "_old"];
     let base = endings.iter().find_map(|ending| table.strip_suffix(ending));

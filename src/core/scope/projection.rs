@@ -62,7 +62,6 @@ impl Projection {
     }
 
     /// The filter of the table. `None` if all rows pass.
-    #[must_use]
     pub(crate) fn filter(&self) -> Option<&RowFilter> {
         self.filter.as_ref()
     }

@@ -18,7 +18,6 @@ pub(crate) const META_SCHEMA_DEFAULT: &str = "peer_meta";
 const FILE_NAME_PREFIX: &str = "#mysql50#";
 
 /// The schema of empty tables (`mysql::sink::ddl::shadow`), beside the one with peer's progress.
-#[must_use]
 pub(crate) fn shadow_schema(meta_schema: &str) -> String {
     format!("{meta_schema}_shadow")
 }
@@ -30,7 +29,6 @@ pub struct ProtectedSchemas(BTreeSet<String>);
 
 impl ProtectedSchemas {
     /// Those that are known without asking the target.
-    #[must_use]
     pub fn of_job(meta_schema: &str) -> Self {
         let own = [META_SCHEMA_DEFAULT, meta_schema].map(str::to_owned);
         let beside = own.clone().map(|schema| shadow_schema(&schema));
@@ -46,7 +44,6 @@ impl ProtectedSchemas {
     }
 
     /// Tells whether no job writes to this schema.
-    #[must_use]
     pub fn contains(&self, schema: &str) -> bool {
         self.0.contains(&folded(schema)) || schema.to_lowercase().starts_with(FILE_NAME_PREFIX)
     }

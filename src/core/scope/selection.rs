@@ -59,7 +59,6 @@ impl Selection {
     }
 
     /// Nothing but the exact tables of the spec.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty() && self.excludes.is_empty() && self.skip.is_empty()
     }
@@ -154,7 +153,6 @@ pub struct Renaming {
 
 impl Renaming {
     /// Everything stays.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -171,7 +169,6 @@ pub struct Chosen {
     pub apart: Vec<String>,
 }
 
-#[must_use]
 pub fn too_many_patterns(count: usize) -> Fault {
     Fault::new(
         ErrorCode::TooManyPatterns,
@@ -231,7 +228,6 @@ pub fn choose(exact: &[TableName], selection: &Selection, found: &[TableName]) -
 }
 
 /// What becomes of a table of this name; None: the job does not want it.
-#[must_use]
 pub fn choose_one(exact: &[TableName], selection: &Selection, name: &TableName) -> Option<Chosen> {
     let is_fit = |pattern: &TablePattern| Matcher::of(pattern).is_ok_and(|matcher| matcher.captures(name).is_some());
     if SYSTEM_SCHEMAS.contains(&name.schema.as_str()) || selection.excludes.iter().any(is_fit) {
@@ -249,7 +245,6 @@ pub fn choose_one(exact: &[TableName], selection: &Selection, name: &TableName) 
 }
 
 /// Tables of `found` that a rule would take if they did not look like those of an online schema change.
-#[must_use]
 pub fn left_to_tools(exact: &[TableName], selection: &Selection, found: &[TableName]) -> Vec<TableName> {
     let rules = rules_of(exact, selection);
     let is_fit =
@@ -278,7 +273,6 @@ fn matcher(pattern: &TablePattern) -> Result<Matcher<'_>, Faults> {
 }
 
 /// Schemas of the target that are known before the source was looked at.
-#[must_use]
 pub fn target_schemas(exact: &[TableName], selection: &Selection) -> BTreeSet<String> {
     let of_rule = |rule: &TableRule| match (&rule.to.schema, &rule.which.schema) {
         (Some(name), _) => (!name.contains('$')).then(|| name.clone()),

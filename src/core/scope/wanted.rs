@@ -16,13 +16,11 @@ pub struct Wanted {
 
 impl Wanted {
     /// What becomes of a table of this name; None: the job does not want it.
-    #[must_use]
     pub fn choice(&self, name: &TableName) -> Option<Chosen> {
         choose_one(&self.exact, &self.selection, name)
     }
 
     /// A table of this name does not go as it is: its name, columns, rows or kinds of change are others on the target.
-    #[must_use]
     pub fn is_changed(&self, name: &TableName) -> bool {
         let is_other = |chosen: Chosen| chosen.to != *name || chosen.way() != Way::default();
         !self.selection.skip.is_empty() || self.choice(name).is_some_and(is_other)
@@ -39,7 +37,6 @@ pub struct Way {
 }
 
 impl Chosen {
-    #[must_use]
     pub fn way(&self) -> Way {
         self.rule.as_ref().map_or_else(Way::default, |rule| Way {
             filter: rule.filter.clone(),

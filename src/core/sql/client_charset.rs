@@ -9,7 +9,6 @@ use crate::core::sql::token::{FOREIGN, Reading, SqlToken, characters, spanned};
 const VERBS: [&str; 5] = ["create", "alter", "drop", "rename", "truncate"];
 /// The statement may define tables, has characters that are not known here, and means the same once the server has written it in UTF-8:
 /// none of them stands in a text whose character set is named before it, `_latin1'…'`, and which is taken byte by byte.
-#[must_use]
 pub(crate) fn is_to_be_written_anew(text: &[u8], reading: Reading) -> bool {
     let Some(read) = characters(text, reading.client_collation) else {
         return false;

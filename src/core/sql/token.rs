@@ -22,13 +22,11 @@ pub struct Reading {
 
 impl Reading {
     /// `"` quotes names.
-    #[must_use]
     pub fn has_ansi_quotes(self) -> bool {
         self.sql_mode & ANSI_QUOTES != 0
     }
 
     /// Where `\` escapes.
-    #[must_use]
     pub fn escapes(self) -> Escapes {
         match (self.sql_mode & NO_BACKSLASH_ESCAPES == 0, self.has_ansi_quotes()) {
             (false, _) => Escapes::Nowhere,
@@ -55,7 +53,6 @@ impl Escapes {
     pub const ALL: [Self; 3] = [Self::Strings, Self::SingleQuoted, Self::Nowhere];
 
     /// Whether it does between these quotes.
-    #[must_use]
     pub fn are_in(self, quote: char) -> bool {
         match self {
             Self::Strings => quote != '`',
@@ -80,7 +77,6 @@ pub enum SqlToken {
 
 impl SqlToken {
     /// The content when it can be a name in some `sql_mode`.
-    #[must_use]
     pub fn any_name(&self) -> Option<&str> {
         match self {
             Self::Word(name) | Self::Quoted(name) | Self::DoubleQuoted(name) => Some(name),
@@ -89,7 +85,6 @@ impl SqlToken {
     }
 
     /// This keyword, in any case, not quoted.
-    #[must_use]
     pub fn is_word(&self, word: &str) -> bool {
         matches!(self, Self::Word(found) if found.eq_ignore_ascii_case(word))
     }
@@ -128,7 +123,6 @@ fn bytes_of(collation: u16) -> Option<Bytes> {
 
 /// The statement as characters; those outside of ASCII are `FOREIGN` unless the client spoke UTF-8. None: the character set is
 /// not known, or the text is not of it.
-#[must_use]
 pub fn characters(text: &[u8], client_collation: u16) -> Option<String> {
     if text.is_ascii() {
         return std::str::from_utf8(text).ok().map(str::to_owned);
@@ -165,13 +159,11 @@ fn length(bytes: Bytes, first: u8, second: Option<u8>) -> usize {
 }
 
 /// The tokens of a statement.
-#[must_use]
 pub fn tokens(text: &str, escapes: Escapes) -> Vec<SqlToken> {
     spanned(text, escapes).into_iter().map(|(token, _)| token).collect()
 }
 
 /// The tokens of a statement, each with the bytes of `text` it stands in, quotes included.
-#[must_use]
 pub fn spanned(text: &str, escapes: Escapes) -> Vec<(SqlToken, Range<usize>)> {
     let mut found = Vec::new();
     let mut rest = text;
@@ -214,7 +206,6 @@ pub fn spanned(text: &str, escapes: Escapes) -> Vec<(SqlToken, Range<usize>)> {
 }
 
 /// The bytes of the statement that hold these bytes of its `characters`.
-#[must_use]
 pub fn bytes_of_characters(text: &[u8], client_collation: u16, read: &str, span: Range<usize>) -> Range<usize> {
     if text == read.as_bytes() {
         return span;

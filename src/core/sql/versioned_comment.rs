@@ -13,7 +13,6 @@ const VERSION_ALWAYS: u32 = 80_000;
 const SIX_DIGITS_SINCE: u32 = 80_100;
 
 /// The number of a version, `9.7.4-commercial` → 90704; None: it is of another form.
-#[must_use]
 pub(crate) fn number(version: &str) -> Option<u32> {
     let numbers = version.split(|c: char| !c.is_ascii_digit()).take(3);
     let numbers: Vec<u32> = numbers.map_while(|part| part.parse().ok()).collect();
@@ -22,14 +21,12 @@ pub(crate) fn number(version: &str) -> Option<u32> {
 }
 
 /// The text holds something that some supported servers read as a comment and others execute.
-#[must_use]
 pub(crate) fn depends_on_version(text: &str, escapes: Escapes) -> bool {
     text.contains("/*!") && executed_by(text, escapes, VERSION_ALWAYS) != text
 }
 
 /// The text as a server of this version executes it, as long as it was: comments for it bare, those for newer ones gone. Comments that
 /// every supported server executes alike stay.
-#[must_use]
 pub(crate) fn executed_by(text: &str, escapes: Escapes, version: u32) -> String {
     let mut out = text.as_bytes().to_vec();
     // Of each comment that is executed and open: its marks go.

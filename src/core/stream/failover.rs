@@ -41,7 +41,6 @@ pub(crate) fn choose(servers: &[ServerState]) -> Result<Option<&ServerState>, Sp
 impl ServerState {
     /// Whether a job should leave this server for the one that was chosen a while ago. Comparing with an older answer keeps it from hopping between
     /// servers that overtake each other.
-    #[must_use]
     pub(crate) fn is_superseded_by(&self, chosen_before: &Self) -> bool {
         let is_behind = self.executed.count() < chosen_before.executed.count();
         self.address != chosen_before.address

@@ -144,7 +144,6 @@ impl GtidSet {
         intervals.splice(from..to, [merged]);
     }
 
-    #[must_use]
     pub fn contains(&self, gtid: &Gtid) -> bool {
         self.intervals.get(&gtid.source).is_some_and(|intervals| {
             let at = intervals.partition_point(|known| known.1 < gtid.number);
@@ -173,17 +172,14 @@ impl GtidSet {
         Self { intervals: rest }
     }
 
-    #[must_use]
     pub fn is_subset_of(&self, other: &Self) -> bool {
         self.subtract(other).is_empty()
     }
 
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.intervals.is_empty()
     }
 
-    #[must_use]
     pub fn count(&self) -> u64 {
         self.intervals
             .values()

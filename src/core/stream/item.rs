@@ -92,7 +92,6 @@ pub enum Item {
 
 impl Item {
     /// What it is, for errors.
-    #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Start { .. } => "a start",

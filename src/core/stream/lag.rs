@@ -83,13 +83,11 @@ impl LagClock {
     }
 
     /// Something was received and is not applied.
-    #[must_use]
     pub(crate) fn is_waiting(&self) -> bool {
         !self.pending_us.is_empty()
     }
 
     /// The lag; None before the first heartbeat.
-    #[must_use]
     pub(crate) fn lag_ms(&self, now: Duration) -> Option<u64> {
         let last = self.last.as_ref()?;
         let silence = now.saturating_sub(last.at);
@@ -113,7 +111,6 @@ impl LagClock {
     }
 
     /// All that the source had at the last heartbeat is applied, and that heartbeat is fresh.
-    #[must_use]
     pub(crate) fn is_caught_up(&self, now: Duration) -> bool {
         self.last
             .as_ref()

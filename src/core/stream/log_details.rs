@@ -26,7 +26,6 @@ pub struct RowPlace {
 }
 
 impl RowPlace {
-    #[must_use]
     pub fn query_bytes(&self) -> usize {
         self.query.as_deref().map_or(0, str::len)
     }

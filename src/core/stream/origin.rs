@@ -26,7 +26,6 @@ pub struct Origin(Vec<String>);
 
 impl Origin {
     /// Reads what [`Origin`] writes as text. `None` if that is no list of `server_uuid`s.
-    #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if text.is_empty() {
             return Some(Self::default());
@@ -37,19 +36,16 @@ impl Origin {
     }
 
     /// An application wrote the transaction on the source.
-    #[must_use]
     pub fn is_local(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The transaction was in this database.
-    #[must_use]
     pub fn contains(&self, server_uuid: &str) -> bool {
         self.0.iter().any(|uuid| uuid == server_uuid)
     }
 
     /// Reads the origin in the text of a DDL statement. `None` if peer did not write it.
-    #[must_use]
     pub fn of_statement(text: &str) -> Option<Self> {
         if let Some(rest) = text.trim_start().strip_prefix(COMMENT) {
             return Self::parse(rest.split_once(" */")?.0);
@@ -65,13 +61,11 @@ impl Origin {
     }
 
     /// The comment for the front of a statement.
-    #[must_use]
     pub fn comment(&self) -> String {
         format!("{COMMENT}{self} */ ")
     }
 
     /// Returns the names of the marker tables for a DROP TABLE. With the connection's id in them, two jobs do not drop each other's.
-    #[must_use]
     pub fn marker_tables(&self, connection_id: u32) -> Vec<String> {
         self.0
             .iter()

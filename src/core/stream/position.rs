@@ -18,14 +18,12 @@ pub enum Position {
 
 impl Position {
     /// The transactions as GTIDs, for what only a MySQL source has.
-    #[must_use]
     pub fn gtids(&self) -> &GtidSet {
         let Self::MySql(set) = self;
         set
     }
 
     /// Returns whether the transaction is behind this position.
-    #[must_use]
     pub fn contains(&self, gtid: &Gtid) -> bool {
         let Self::MySql(set) = self;
         set.contains(gtid)

@@ -48,25 +48,21 @@ pub struct Progress {
 
 impl Progress {
     /// Nothing was committed for this job yet.
-    #[must_use]
     pub fn is_fresh(&self) -> bool {
         self.seq == Seq(0)
     }
 
     /// A copy was begun, and all rows of its tables are on the target.
-    #[must_use]
     pub fn has_all_rows(&self) -> bool {
         !self.is_fresh() && self.copy.iter().all(|row| row.is_done)
     }
 
     /// The same, and the tables have their indexes.
-    #[must_use]
     pub fn is_copied(&self) -> bool {
         self.has_all_rows() && !self.copy.iter().any(|row| row.lacks_indexes)
     }
 
     /// A table has all its rows and may lack indexes.
-    #[must_use]
     pub fn is_index_due(&self) -> bool {
         self.copy.iter().any(|row| row.is_done && row.lacks_indexes)
     }
@@ -96,7 +92,6 @@ pub struct CopyRow {
 }
 
 impl CopyRow {
-    #[must_use]
     pub fn begun(table: TableName, rows_estimate: Option<u64>) -> Self {
         Self {
             table,
@@ -130,19 +125,16 @@ pub enum OldRows {
 }
 
 impl OldRows {
-    #[must_use]
     pub fn is_none(&self) -> bool {
         *self == Self::None
     }
 
     /// Chunks meet them.
-    #[must_use]
     pub fn are_met(self) -> bool {
         matches!(self, Self::Replaced | Self::Merged)
     }
 
     /// The table must be emptied or made anew before its first chunk.
-    #[must_use]
     pub fn is_due(self) -> bool {
         matches!(self, Self::Emptied | Self::Dropped)
     }

@@ -25,7 +25,6 @@ impl BinlogExtent {
     ///
     /// A server on which a script or a size limit purges keeps about as many transactions as it has now. Those that the job has passed go first, at
     /// the rate at which new ones have come since.
-    #[must_use]
     pub(crate) fn time_left_ms(&self, applied: &GtidSet, lag_ms: u64) -> Option<u64> {
         if !self.purged.is_subset_of(applied) {
             return Some(0);
@@ -65,13 +64,11 @@ impl BinlogReport {
     }
 
     /// Whether it has nothing to tell an operator.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.time_left_ms.is_none() && self.relay_bytes.is_none() && self.relay_fault.is_none()
     }
 
     /// Returns the time that is left if an operator should act; `None` if not.
-    #[must_use]
     pub fn warning_ms(&self, lag_ms: u64) -> Option<u64> {
         self.time_left_ms
             .filter(|left| *left < lag_ms.saturating_mul(10).clamp(WARNING_MS.0, WARNING_MS.1))

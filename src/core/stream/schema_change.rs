@@ -83,12 +83,10 @@ impl DdlKind {
         ("drop-database", Self::DropDatabase),
     ];
 
-    #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind)
     }
 
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         Self::ALL
             .iter()
@@ -97,7 +95,6 @@ impl DdlKind {
     }
 
     /// Leaving it out still leaves known which row belongs to which table.
-    #[must_use]
     pub fn can_be_skipped(self) -> bool {
         self != Self::RenameTable
     }
@@ -116,7 +113,6 @@ pub enum DdlResolution {
 
 impl Ddl {
     /// The text for people, in one line: at most 200 characters of it.
-    #[must_use]
     pub fn excerpt(&self) -> Redactable {
         let text = String::from_utf8_lossy(&self.statement[..self.statement.len().min(800)]);
         let text: String = text.chars().take(200).collect();
@@ -124,7 +120,6 @@ impl Ddl {
     }
 
     /// What it does, in a few words: `ALTER TABLE shop.orders`. The beginning of its text if it is about no single table.
-    #[must_use]
     pub fn headline(&self) -> Redactable {
         let (verb, table) = match self.steps.first() {
             Some(DdlStep::Execute { table }) => ("ALTER TABLE", table),
@@ -141,7 +136,6 @@ impl Ddl {
     }
 
     /// Returns the name and the text of the table that a job with a loop guard made with this statement; `None` for any other statement.
-    #[must_use]
     pub fn table_made_by_peer(&self) -> Option<TableSchema> {
         let [DdlStep::Replace { table, by }] = &self.steps[..] else {
             return None;
@@ -160,7 +154,6 @@ impl Ddl {
     }
 
     /// The table that gets another definition, when its indexes may be others afterwards.
-    #[must_use]
     pub fn indexed_table(&self) -> Option<&TableName> {
         let text = self.statement.to_ascii_uppercase();
         let speaks_of = |word: &[u8]| text.windows(word.len()).any(|part| part == word);
@@ -171,7 +164,6 @@ impl Ddl {
     }
 
     /// The table must have its indexes before, or their build must have ended: a table that goes waits for it like any other.
-    #[must_use]
     pub fn needs_indexes(&self, copy: &CopyRow) -> bool {
         let table = &copy.table;
         self.steps.iter().any(|step| match step {
@@ -212,7 +204,6 @@ pub struct DdlSession {
 }
 
 impl DdlSession {
-    #[must_use]
     pub fn reading(&self) -> Reading {
         Reading {
             sql_mode: self.sql_mode,
@@ -272,7 +263,6 @@ pub struct DdlOutcome {
 }
 
 /// Progress once the statement is done: its transaction, the tables and the copy.
-#[must_use]
 pub fn progress_after(mut progress: Progress, ddl: &Ddl, outcome: &DdlOutcome) -> Progress {
     progress.executed.add(&ddl.gtid);
     progress.position = ddl.position.clone();
@@ -345,7 +335,6 @@ fn rename_parents(progress: &mut Progress, pairs: &[(TableName, TableName)]) {
 }
 
 /// A copy of the first cannot go on as one of the second where it was: the keys are others, or other bytes.
-#[must_use]
 pub fn has_other_key(before: &TableSchema, after: &TableSchema) -> bool {
     let key = |table: &TableSchema| {
         table.key.as_ref().map(|key| {

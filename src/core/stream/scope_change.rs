@@ -25,7 +25,6 @@ impl ConcernedTables {
     /// A table that both scopes want in the same way and the target does not know is not copied for this change: its CREATE TABLE is still to come in the
     /// stream, or was skipped. Tables whose rows the engine of the source changes without a word in its log, because rows of a copied table
     /// changed, are copied behind that one.
-    #[must_use]
     pub(crate) fn of(before: &JobScope, next: &JobScope, known: &[TableSchema], found: &[TableName]) -> Self {
         let mut concerned = Self::default();
         for table in known {
@@ -76,13 +75,11 @@ pub struct ScopeChange {
 
 impl ScopeChange {
     /// The definition of a table is another one after the change, or it has none any more.
-    #[must_use]
     pub fn concerns(&self, name: &TableName) -> bool {
         self.leaving.contains(name) || self.copied.iter().any(|by| by.table.name == *name)
     }
 
     /// Progress once the change is committed. `copy` has one row for each table that is copied, in their order.
-    #[must_use]
     pub fn progress_after(&self, mut progress: Progress, copy: Vec<CopyRow>) -> Progress {
         progress.tables.retain(|table| !self.leaving.contains(&table.name));
         progress.copy.retain(|row| !self.leaving.contains(&row.table));

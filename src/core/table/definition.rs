@@ -104,7 +104,6 @@ pub(crate) fn is_foreign_key(line: &str) -> bool {
 }
 
 /// The definition with these generated columns as plain ones of the same type: their values are written like all others.
-#[must_use]
 pub(crate) fn with_plain_columns(create_sql: &str, columns: &[String]) -> String {
     let is_named = |line: &str| {
         let name = line
@@ -120,7 +119,6 @@ pub(crate) fn with_plain_columns(create_sql: &str, columns: &[String]) -> String
 }
 
 /// The expression from which a column is made; `None`: it is a plain one.
-#[must_use]
 pub(crate) fn generated_from<'a>(create_sql: &'a str, column: &str) -> Option<&'a str> {
     let head = format!("  {} ", quoted(column));
     let line = create_sql.lines().find(|line| line.starts_with(&head))?;
@@ -167,7 +165,6 @@ fn outside_quotes(text: &str) -> impl Iterator<Item = usize> + '_ {
 
 /// The lines of checks and generated columns that speak of one of these columns or convert with the session's time zone, each with its own
 /// name.
-#[must_use]
 pub(crate) fn speaking_of<'a>(create_sql: &'a str, columns: &[&str]) -> Vec<SpeakingOf<'a>> {
     let columns = Columns {
         all: columns.to_vec(),
@@ -208,7 +205,6 @@ pub(crate) struct SpeakingOf<'a> {
 }
 
 impl SpeakingOf<'_> {
-    #[must_use]
     pub(crate) fn is_enforced_check(&self) -> bool {
         self.is_check && !self.line.ends_with("NOT ENFORCED */")
     }
@@ -216,7 +212,6 @@ impl SpeakingOf<'_> {
 
 /// The definition with the checks that speak of these columns not enforced: the server evaluates them in the time zone of whoever
 /// writes, and the rows have passed them on the source already.
-#[must_use]
 pub(crate) fn with_loose_checks(create_sql: &str, columns: &[&str]) -> String {
     const LOOSE: &str = " /*!80016 NOT ENFORCED */";
     let mut sql = create_sql.to_owned();
@@ -234,7 +229,6 @@ fn is_check(line: &str) -> bool {
     name.is_some_and(|rest| identifier_bytes(rest).is_some_and(|bytes| rest[bytes..].starts_with(" CHECK ")))
 }
 
-#[must_use]
 pub(crate) fn without_foreign_keys(create_sql: &str) -> String {
     let Some((lines, options)) = split_definition(create_sql) else {
         return create_sql.to_owned();
@@ -246,7 +240,6 @@ pub(crate) fn without_foreign_keys(create_sql: &str) -> String {
 
 /// The definition under another name, with other names of constraints and parents: `constraint` and `parent` tell them, the latter from
 /// the name as it stands there, with a schema or without.
-#[must_use]
 pub(crate) fn relocated(
     create_sql: &str,
     table: &str,
@@ -284,7 +277,6 @@ pub(crate) fn relocated(
 }
 
 /// Something stands in it that one server takes and another may not.
-#[must_use]
 pub(crate) fn is_risky(create_sql: &str) -> bool {
     const RISKY: [&str; 9] = [
         "GENERATED ALWAYS AS",
@@ -301,7 +293,6 @@ pub(crate) fn is_risky(create_sql: &str) -> bool {
 }
 
 /// The names of its foreign keys and checks.
-#[must_use]
 pub(crate) fn constraints(create_sql: &str) -> Vec<String> {
     let mut names = Vec::new();
     let note = |name: &str| {
@@ -313,7 +304,6 @@ pub(crate) fn constraints(create_sql: &str) -> Vec<String> {
 }
 
 /// The parents of its foreign keys as they stand there, with a schema or without.
-#[must_use]
 pub(crate) fn parents(create_sql: &str) -> Vec<(Option<String>, String)> {
     let found = std::cell::RefCell::new(Vec::new());
     let note = |schema: Option<&str>, table: &str| {
@@ -325,7 +315,6 @@ pub(crate) fn parents(create_sql: &str) -> Vec<(Option<String>, String)> {
 }
 
 /// Name and definition of each foreign key with CASCADE or SET NULL.
-#[must_use]
 pub(crate) fn cascading_keys(create_sql: &str) -> Vec<(&str, &str)> {
     let is_cascading = |(_, key): &(&str, &str)| {
         let rules = key.rsplit_once(')').map_or("", |(_, rules)| rules);
@@ -334,7 +323,6 @@ pub(crate) fn cascading_keys(create_sql: &str) -> Vec<(&str, &str)> {
     foreign_keys(create_sql).into_iter().filter(is_cascading).collect()
 }
 
-#[must_use]
 pub(crate) fn foreign_keys(create_sql: &str) -> Vec<(&str, &str)> {
     let lines = split_definition(create_sql).map(|(lines, _)| lines).unwrap_or_default();
     fn key(line: &str) -> Option<(&str, &str)> {
@@ -346,7 +334,6 @@ pub(crate) fn foreign_keys(create_sql: &str) -> Vec<(&str, &str)> {
 }
 
 /// The names in the first list in brackets of a key's definition, as long as they are whole columns.
-#[must_use]
 pub(crate) fn listed_columns(definition: &str) -> Vec<String> {
     let mut names = Vec::new();
     let mut rest = definition.split_once('(').map_or("", |(_, rest)| rest);
@@ -419,7 +406,6 @@ pub(crate) fn renamed(text: &str, columns: &Columns<'_>) -> Result<String, Strin
 }
 
 /// The default of a column as the printed definition writes it: `'…'`, `0x…` or `b'…'`; `None` if it has none, or an expression.
-#[must_use]
 pub(crate) fn literal_default<'a>(create_sql: &'a str, column: &str) -> Option<&'a str> {
     let (lines, _) = split_definition(create_sql)?;
     let is_it = |line: &&str| identifier_bytes(line).is_some_and(|bytes| unquoted(&line[..bytes]) == column);
@@ -509,7 +495,6 @@ pub(crate) struct PlainIndex {
 }
 
 /// All plain indexes of a definition. Those of expressions are not: no server builds them while rows are written.
-#[must_use]
 pub(crate) fn plain_indexes(create_sql: &str) -> Vec<PlainIndex> {
     let read = |line: &str| {
         let quoted = line.strip_prefix("  KEY ")?;

@@ -209,7 +209,6 @@ fn quoted(name: &str) -> String {
 }
 
 /// The same definition, whatever the order of its indexes and constraints.
-#[must_use]
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
     let (Ok(mut one), Ok(mut other)) = (Definition::of(one), Definition::of(other)) else {
         return false;
@@ -224,7 +223,6 @@ pub(crate) fn is_same(one: &str, other: &str) -> bool {
 
 /// `now` shows what makes `after` of `before`: what came is there as it came, what went is not, the columns are those of `after`. What
 /// only `now` has does not matter. False when the two are the same: then nothing shows.
-#[must_use]
 pub(crate) fn shows_effect(before: &str, after: &str, now: &str) -> bool {
     let (Ok(before), Ok(after), Ok(now)) = (Definition::of(before), Definition::of(after), Definition::of(now)) else {
         return false;

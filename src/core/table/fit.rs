@@ -51,7 +51,6 @@ fn holds(found: &ColumnKind, wanted: &ColumnKind) -> bool {
 }
 
 /// The table of the target has other columns than the source's, or others of another type, though each row fits.
-#[must_use]
 pub(crate) fn is_wider(wanted: &[Column], found: &[Column]) -> bool {
     let is_other = |(one, other): (&Column, &Column)| one.kind != other.kind || one.is_nullable != other.is_nullable;
     wanted.len() != found.len() || wanted.iter().zip(found).any(is_other)
@@ -59,7 +58,6 @@ pub(crate) fn is_wider(wanted: &[Column], found: &[Column]) -> bool {
 
 /// What the table has otherwise than it should; empty: it will do. `wanted` are the columns as the target shall have them, `needed` the names of
 /// those that are there and that no row can do without.
-#[must_use]
 pub(crate) fn column_differences(wanted: &[Column], found: &[Column], needed: &[String]) -> Vec<String> {
     let is_same = |one: &Column, other: &Column| one.name.to_lowercase() == other.name.to_lowercase();
     let is_needed = |column: &Column| needed.iter().any(|name| name.to_lowercase() == column.name.to_lowercase());

@@ -17,7 +17,6 @@ pub(crate) struct Alike {
 
 /// The table with the columns of its foreign keys like those that they refer to, and referred columns like those that refer to them. `made`
 /// are the tables that are there. `None` if all are alike already.
-#[must_use]
 pub(crate) fn alike(table: &TableSchema, made: &[TableSchema]) -> Option<Alike> {
     let mut found = Alike {
         create_sql: table.create_sql.clone(),

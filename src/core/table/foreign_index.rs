@@ -8,7 +8,6 @@ use crate::core::table::definition::{
 };
 
 /// Indexes as a server makes them for a foreign key, for which another index serves too: it may have taken them away.
-#[must_use]
 pub(crate) fn dispensable(create_sql: &str) -> Vec<PlainIndex> {
     let all = indexes(create_sql);
     let is_served = |index: &PlainIndex| {
@@ -20,7 +19,6 @@ pub(crate) fn dispensable(create_sql: &str) -> Vec<PlainIndex> {
 }
 
 /// Indexes as a server makes them for a foreign key.
-#[must_use]
 pub(crate) fn made_for_keys(create_sql: &str) -> Vec<PlainIndex> {
     let keys: Vec<Vec<String>> = foreign_keys(create_sql).iter().map(|(_, key)| listed_columns(key)).collect();
     let is_made = |index: &PlainIndex| {
@@ -32,7 +30,6 @@ pub(crate) fn made_for_keys(create_sql: &str) -> Vec<PlainIndex> {
 
 /// What stands behind `ADD` to make the index that a server made under this name for a foreign key of the table; `None` if it would give none
 /// this name.
-#[must_use]
 pub(crate) fn remade(create_sql: &str, name: &str) -> Option<String> {
     let is_named = |(constraint, key): &(&str, &str)| {
         let first = listed_columns(key).into_iter().next();
@@ -45,7 +42,6 @@ pub(crate) fn remade(create_sql: &str, name: &str) -> Option<String> {
 
 /// An index of this table that the source's server has made under another name, with that name: it takes a new key's own one where an index of
 /// an earlier key serves here. `there` are the source's indexes.
-#[must_use]
 pub(crate) fn renamed(create_sql: &str, there: &[String]) -> Option<(String, String)> {
     let is_there = |name: &str| there.iter().any(|other| other.eq_ignore_ascii_case(name));
     let own = made_for_keys(create_sql);

@@ -52,7 +52,6 @@ pub struct MappedColumn {
 
 impl TableMap {
     /// A column of the source is a plain one on the target, whatever it is on the source.
-    #[must_use]
     pub fn is_plain(&self, column: &str) -> bool {
         self.plain_columns.iter().any(|name| is_same(name, column))
     }
@@ -60,7 +59,6 @@ impl TableMap {
 
 impl TableSchema {
     /// The table as the target has it: rows on the link have these columns.
-    #[must_use]
     pub fn on_target(&self) -> Cow<'_, Self> {
         let Some(map) = &self.map else {
             return Cow::Borrowed(self);
@@ -88,7 +86,6 @@ impl TableSchema {
     }
 
     /// The table of the source with those columns plain that are plain on the target: a definition that the target can have.
-    #[must_use]
     pub fn with_plain_columns(&self) -> Cow<'_, Self> {
         let Some(map) = self.map.as_ref().filter(|map| !map.plain_columns.is_empty()) else {
             return Cow::Borrowed(self);
@@ -102,7 +99,6 @@ impl TableSchema {
     }
 
     /// The columns of its key, in lower case; empty without one.
-    #[must_use]
     pub fn key_names(&self) -> Vec<String> {
         let of_key = self.key.iter().flat_map(|key| &key.columns);
         of_key.map(|at| self.columns[*at].name.to_lowercase()).collect()

@@ -10,7 +10,6 @@ use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 /// since it may be a unique key that a later DROP INDEX removes.
 const LOGGED_KEY: &str = "primary";
 
-#[must_use]
 pub(crate) fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
     TableSchema {
         name: name.clone(),
@@ -21,7 +20,6 @@ pub(crate) fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
 }
 
 /// Returns the table without these columns; `None` if it lacks one of them, or if its key or another column needs one.
-#[must_use]
 pub(crate) fn without_columns(table: &TableSchema, names: &[String]) -> Option<TableSchema> {
     let all: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
     let stays = |at: &usize| !names.iter().any(|name| name.to_lowercase() == all[*at].to_lowercase());
@@ -64,7 +62,6 @@ pub(crate) struct LoggedTable {
 impl LoggedTable {
     /// Returns the whole definition. What the binlog lacks, such as defaults and comments, comes from the first of `known` that has the same
     /// column.
-    #[must_use]
     pub(crate) fn definition(&self, name: &TableName, known: &[&TableSchema]) -> TableSchema {
         if let Some(same) = known.iter().find(|table| self.describes(table)) {
             return renamed(same, name);

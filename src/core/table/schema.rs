@@ -19,7 +19,6 @@ pub struct TableName {
 }
 
 impl TableName {
-    #[must_use]
     pub fn new(schema: impl Into<String>, table: impl Into<String>) -> Self {
         Self {
             schema: schema.into(),
@@ -70,7 +69,6 @@ pub struct TableSchema {
 
 impl TableSchema {
     /// A table of which only the columns are known. The first `key` of them are its primary key; 0: it has none.
-    #[must_use]
     pub fn new(name: TableName, columns: Vec<Column>, key: usize) -> Self {
         Self {
             name,
@@ -106,7 +104,6 @@ pub struct Column {
 
 impl Column {
     /// A column as a definition without more than name and type makes it: NULL is allowed. It has no character set yet.
-    #[must_use]
     pub fn new(name: impl Into<String>, kind: ColumnKind) -> Self {
         Self {
             name: name.into(),
@@ -269,7 +266,6 @@ impl fmt::Display for ColumnKind {
 }
 
 impl ColumnKind {
-    #[must_use]
     pub fn storage(&self) -> Storage {
         match self {
             Self::Int { bytes, .. } => Storage::Fixed(*bytes),

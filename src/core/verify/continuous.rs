@@ -97,7 +97,6 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl PassResult {
-    #[must_use]
     pub fn of(pass: &VerifyReport, ended_at: String, ended_ms: u64) -> Self {
         let mut failed = pass
             .tables
@@ -142,7 +141,6 @@ impl KnownResults {
 
 impl ContinuousReport {
     /// Rows that differ as far as is known now.
-    #[must_use]
     pub fn differences(&self) -> u64 {
         let running = self.pass.as_ref().map_or(0, |pass| pass.differences);
         let last = self.last_pass.as_ref().map_or(0, |pass| pass.differences);

@@ -47,7 +47,6 @@ impl RecentChanges {
     }
 
     /// Rows that changed in tables with a key.
-    #[must_use]
     pub(crate) fn seen(&self) -> u64 {
         self.seen
     }

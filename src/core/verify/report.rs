@@ -137,7 +137,6 @@ impl NamedDifference {
 
 impl VerifyReport {
     /// Returns how many more rows of a table are named.
-    #[must_use]
     pub fn room(&self, table: usize) -> usize {
         match self.named_chars {
             NAMED_CHARS_MAX.. => 0,
@@ -166,7 +165,6 @@ impl VerifyReport {
     }
 
     /// Rows that differ and were not repaired, in all tables.
-    #[must_use]
     pub fn differences(&self) -> u64 {
         self.tables
             .iter()
@@ -175,7 +173,6 @@ impl VerifyReport {
     }
 
     /// Whether it has read every row of the job, and all of them are equal or were repaired.
-    #[must_use]
     pub fn proves_equal(&self) -> bool {
         let is_whole = self.is_done && self.order.tables.is_empty() && self.order.one_of <= 1;
         is_whole
@@ -187,7 +184,6 @@ impl VerifyReport {
     }
 
     /// Rows of the source that were read, in all tables.
-    #[must_use]
     pub fn rows(&self) -> u64 {
         self.tables.iter().map(|table| table.rows).sum()
     }

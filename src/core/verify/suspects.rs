@@ -99,19 +99,16 @@ impl Suspects {
     }
 
     /// Nothing is left to be looked at again.
-    #[must_use]
     pub(crate) fn is_settled(&self) -> bool {
         self.rows.is_empty()
     }
 
     /// Rows that are still to be looked at.
-    #[must_use]
     pub(crate) fn open(&self) -> u64 {
         self.rows.len() as u64
     }
 
     /// Their keys; empty for a table without a key, which is looked at as a whole.
-    #[must_use]
     pub(crate) fn keys(&self) -> Vec<Key> {
         self.rows.keys().filter_map(|(key, _)| key.clone()).collect()
     }
@@ -149,7 +146,6 @@ impl Suspects {
     }
 
     /// The rows that differ, proven.
-    #[must_use]
     pub(crate) fn into_differences(self) -> Vec<RowDifference> {
         self.proven
     }

@@ -19,23 +19,19 @@ pub struct LiveLimits {
 
 impl LiveLimits {
     /// Limits of `[apply]`; `bytes_max` is what the flow's memory has room for.
-    #[must_use]
     pub fn new(live: watch::Receiver<Arc<JobSpec>>, bytes_max: u64) -> Self {
         Self { live, bytes_max }
     }
 
-    #[must_use]
     pub fn conflict_policy(&self) -> ConflictPolicy {
         self.live.borrow().conflict_policy()
     }
 
     /// The job asks for other tables than this scope has.
-    #[must_use]
     pub fn has_other_scope(&self, scope: &JobScope) -> bool {
         self.live.borrow().scope() != *scope
     }
 
-    #[must_use]
     pub fn now(&self) -> GroupLimits {
         let apply = &self.live.borrow().apply;
         GroupLimits {

@@ -94,7 +94,6 @@ impl Default for SinkMeter {
 impl SinkMeter {
     /// Creates the meter. Until the source is heard, the lag is `lag_before` plus the time since the start. `feed` receives the
     /// rows that change.
-    #[must_use]
     pub fn new(lag_before: Option<Duration>, feed: VerifyFeed) -> Self {
         Self {
             lag_before,
@@ -208,7 +207,6 @@ impl SinkMeter {
     }
 
     /// Returns whether a lock of somebody else may be the reason why nothing was committed lately.
-    #[must_use]
     pub fn may_wait_for_a_lock(&self) -> bool {
         let now = self.now();
         let state = self.lock();
@@ -217,7 +215,6 @@ impl SinkMeter {
     }
 
     /// Heartbeats of the source arrive.
-    #[must_use]
     pub fn is_source_healthy(&self) -> bool {
         let now = self.now();
         self.lock()
@@ -306,7 +303,6 @@ impl SinkMeter {
     }
 
     /// What is committed, for the source.
-    #[must_use]
     pub fn durable(&self) -> Durable {
         let state = self.lock();
         Durable {
@@ -315,7 +311,6 @@ impl SinkMeter {
         }
     }
 
-    #[must_use]
     pub fn status(&self) -> SinkStatus {
         let now = self.now();
         let state = &mut *self.lock();

@@ -150,7 +150,6 @@ pub struct ApplyJob {
 
 impl ApplyJob {
     /// Returns whether the job ends when its copy is complete. It does not while a change of its tables is pending.
-    #[must_use]
     pub fn ends_with_copy(&self, progress: &Progress) -> bool {
         self.spec.source.start == StartPoint::SnapshotOnly
             && !progress
@@ -183,7 +182,6 @@ pub struct SinkReporter {
 
 impl SinkReporter {
     /// Reports to `meter`. The receivers have the bytes that were applied so far, and the tables of which minimal images are enough.
-    #[must_use]
     pub fn new(meter: Arc<SinkMeter>) -> (Self, watch::Receiver<u64>, watch::Receiver<Vec<SchemaId>>) {
         let (applied, applied_rx) = watch::channel(0);
         let (minimal, minimal_rx) = watch::channel(Vec::new());
@@ -191,7 +189,6 @@ impl SinkReporter {
         (reporter, applied_rx, minimal_rx)
     }
 
-    #[must_use]
     pub fn meter(&self) -> &SinkMeter {
         &self.meter
     }

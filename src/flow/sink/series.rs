@@ -10,7 +10,6 @@ use crate::telemetry::metrics::{
     VERIFY_FAILED_TABLES, VERIFY_PASS_ENDED,
 };
 
-#[must_use]
 pub(crate) fn task_label(job: &JobName) -> String {
     format!("{job}/sink")
 }
@@ -36,7 +35,6 @@ pub(crate) struct SinkSeries {
 }
 
 impl SinkSeries {
-    #[must_use]
     pub(crate) fn of(task: &str) -> Self {
         Self {
             bytes: RECEIVER_BYTES.of(task),

@@ -67,7 +67,6 @@ impl SourceChoice {
 
     /// Returns how many peers seem to have crashed on the source task, and how much longer no peer is asked to run it; `None` if
     /// there is no such wait.
-    #[must_use]
     pub(crate) fn held(&self) -> Option<(u32, Duration)> {
         let left = self.crashes.held_until?.saturating_duration_since(Instant::now());
         (!left.is_zero()).then_some((self.crashes.deaths, left))
@@ -101,7 +100,6 @@ impl SourceChoice {
     }
 
     /// Returns how long to wait before this peer is asked. Only a peer that has failed gets a pause.
-    #[must_use]
     pub(crate) fn pause(&self, node: &NodeId) -> Duration {
         self.last_failure(node)
             .map_or(Duration::ZERO, |last| last.pause.saturating_sub(last.at.elapsed()))

@@ -74,7 +74,6 @@ impl VerifyFeed {
     }
 
     /// Returns the sink's current position. A comparison polls this often, and `SinkStatus` would be out of date.
-    #[must_use]
     pub fn applied(&self) -> Applied {
         self.lock().applied.clone()
     }
@@ -91,7 +90,6 @@ impl VerifyFeed {
     }
 
     /// Takes the rows that changed at least `delay` ago, by the names of their tables on the target.
-    #[must_use]
     pub fn due(&self, delay: Duration) -> BTreeMap<TableName, Vec<Key>> {
         let state = &mut *self.lock();
         state.changes.due(state.started_at.elapsed(), delay)
@@ -109,7 +107,6 @@ impl VerifyFeed {
     }
 
     /// Takes what `offer_proof` handed over; `None` if there is nothing new.
-    #[must_use]
     pub fn take_proof(&self) -> Option<(VerifyReport, Instant)> {
         self.lock().proof.take()
     }
@@ -122,7 +119,6 @@ impl VerifyFeed {
     }
 
     /// What the comparison found. `None` if the job has none.
-    #[must_use]
     pub fn report(&self) -> Option<ContinuousReport> {
         let state = self.lock();
         let mut report = state.report.clone()?;
@@ -142,7 +138,6 @@ pub struct VerifyFeeds(Arc<Mutex<BTreeMap<JobId, Weak<Mutex<State>>>>>);
 
 impl VerifyFeeds {
     /// A feed for a sink that starts. It ends with whoever holds it.
-    #[must_use]
     pub fn begin(&self, job: &JobId) -> VerifyFeed {
         let feed = VerifyFeed::default();
         let mut feeds = self.lock();
@@ -152,7 +147,6 @@ impl VerifyFeeds {
     }
 
     /// The jobs whose sinks run now.
-    #[must_use]
     pub fn jobs(&self) -> Vec<JobId> {
         let feeds = self.lock();
         let running = feeds.iter().filter(|(_, known)| known.strong_count() > 0);
@@ -160,7 +154,6 @@ impl VerifyFeeds {
     }
 
     /// The feed of the job's sink. `None` if none runs.
-    #[must_use]
     pub fn of(&self, job: &JobId) -> Option<VerifyFeed> {
         let state = self.lock().get(job)?.upgrade()?;
         Some(VerifyFeed { state })

@@ -19,14 +19,12 @@ pub struct WindowShare {
 }
 
 impl WindowBudget {
-    #[must_use]
     pub fn new(bytes: u64) -> Self {
         let left = Arc::new(Mutex::new(bytes));
         Self { left }
     }
 
     /// The share of a stream, empty yet.
-    #[must_use]
     pub fn share(&self) -> WindowShare {
         WindowShare {
             budget: self.clone(),

@@ -24,7 +24,6 @@ pub struct LatestHeartbeat {
 impl LatestHeartbeat {
     /// Creates heartbeats from the source's `answers`. Transactions that are `prepared` are left out: their rows are not visible
     /// on the source yet, so the target does not lack them.
-    #[must_use]
     pub const fn new(answers: watch::Receiver<SourceHeartbeat>, prepared: watch::Receiver<GtidSet>) -> Self {
         Self { answers, prepared }
     }

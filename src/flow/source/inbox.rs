@@ -44,7 +44,6 @@ pub(crate) enum Piece {
 }
 
 impl Inbox {
-    #[must_use]
     pub(crate) fn new(channel: ByteReceiver<Outgoing>, link: &LinkSpec) -> Self {
         Self {
             channel,
@@ -59,7 +58,6 @@ impl Inbox {
     }
 
     /// Bytes that wait in the channel.
-    #[must_use]
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.channel.depth().bytes
     }

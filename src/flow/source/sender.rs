@@ -58,7 +58,6 @@ pub enum Outgoing {
 
 impl Outgoing {
     /// Bytes it takes on the link before compression, at most. It counts as much in the byte channel.
-    #[must_use]
     pub fn wire_bytes(&self) -> usize {
         match self {
             Self::Item(item) => item_bytes(item),

@@ -45,7 +45,6 @@ impl SenderMeter {
     }
 
     /// Reads the clocks of a sender in front of which `queue_bytes` wait.
-    #[must_use]
     pub fn read(&self, queue_bytes: u64) -> SenderWaits {
         let [credit, rate, link] = self.lock().each_mut().map(|clock| clock.read(self.started_at.elapsed()));
         SenderWaits {

@@ -20,7 +20,6 @@ pub struct ReaderSeries {
 }
 
 impl ReaderSeries {
-    #[must_use]
     pub fn of(task: &str) -> Self {
         Self {
             transactions: READER_TRANSACTIONS.of(task),
@@ -61,7 +60,6 @@ pub struct CopySeries {
 }
 
 impl CopySeries {
-    #[must_use]
     pub fn of(task: &str) -> Self {
         Self {
             chunks: COPY_CHUNKS.of(task),
@@ -82,7 +80,6 @@ pub struct SenderSeries {
 }
 
 impl SenderSeries {
-    #[must_use]
     pub fn of(task: &str) -> Self {
         Self {
             batches: SENDER_BATCHES.of(task),
@@ -107,7 +104,6 @@ pub struct SenderWaitSeries {
 }
 
 impl SenderWaitSeries {
-    #[must_use]
     pub fn of(task: &str) -> Self {
         Self {
             queue: SENDER_QUEUE.of(task),

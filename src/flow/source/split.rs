@@ -7,7 +7,6 @@ use crate::core::stream::item::TxnPart;
 use crate::wire::batch::change_bytes;
 
 /// The parts of a transaction in order, each with at most `bytes_max` bytes of changes or with a single change.
-#[must_use]
 pub(crate) fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
     let changes = std::mem::take(&mut part.changes);
     let mut pieces: Vec<Vec<Change>> = Vec::new();

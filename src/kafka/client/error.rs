@@ -70,7 +70,6 @@ impl ClientError {
         variant_of(error)(redactable!("cannot {action}: {}", message_of(error)))
     }
 
-    #[must_use]
     pub fn message(&self) -> &Redactable {
         let (Self::Unreachable(text)
         | Self::LoginRefused(text)

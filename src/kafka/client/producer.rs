@@ -45,7 +45,6 @@ pub struct ProducerSettings {
 
 impl ProducerSettings {
     /// Returns the size of the largest record that the producer has room for.
-    #[must_use]
     pub fn largest_record_bytes(&self) -> usize {
         self.record_bytes_max
             .clamp(BUFFER_BYTES - BATCH_BYTES_MAX, BUFFER_BYTES_MAX - BATCH_BYTES_MAX)

@@ -65,7 +65,6 @@ pub async fn reach(endpoint: &DatabaseSpec) -> Option<NotReached> {
 }
 
 /// An error as what it means for other peers.
-#[must_use]
 pub fn not_reached(error: &Error) -> NotReached {
     NotReached {
         fault: error.fault(),
@@ -121,7 +120,6 @@ pub(in crate::mysql) fn check_identity(session: &Session, side: &str) -> Option<
     })
 }
 
-#[must_use]
 pub fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
 }

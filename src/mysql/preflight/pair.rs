@@ -65,7 +65,6 @@ pub(in crate::mysql) async fn check(
 }
 
 /// Source and target are one server: every change would come back. For whoever has connected to both.
-#[must_use]
 pub fn check_pair(source_uuid: &str, target_uuid: &str) -> Finding {
     let object = "source and target";
     if source_uuid == target_uuid {

@@ -66,7 +66,6 @@ impl Target {
         &mut self.writer
     }
 
-    #[must_use]
     pub fn queue(&self) -> &CommitQueue {
         &self.queue
     }
@@ -108,7 +107,6 @@ impl Target {
     }
 
     /// Returns whether groups may run in parallel: no commit needs individual handling, and the last ones did not fail.
-    #[must_use]
     pub fn may_submit_groups(&self) -> bool {
         !self.queue.is_cautious() && !self.writer.committed().has_notes() && !self.writer.is_paired()
     }
@@ -116,7 +114,6 @@ impl Target {
     /// Returns whether a chunk may run in parallel, with the empty transactions `before` it. It may not after recent failures, or
     /// if one of those transactions was skipped or paused the job. Nor may a chunk that replaces old rows, because two such
     /// chunks would wait for each other's locks.
-    #[must_use]
     pub fn may_submit_chunk(&self, chunk: &Chunk, before: Option<&Group>) -> bool {
         !self.queue.is_cautious_with_chunks()
             && !self.writer.committed().old_rows(chunk).are_met()

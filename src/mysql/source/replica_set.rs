@@ -39,13 +39,11 @@ struct WatchedServer {
 
 impl ReplicaSet {
     /// Connects to nothing yet.
-    #[must_use]
     pub(crate) fn of(source: &SourceSpec) -> Self {
         Self::new(source.servers())
     }
 
     /// The same for one server or more.
-    #[must_use]
     pub(crate) fn new(servers: Vec<DatabaseSpec>) -> Self {
         let watched = |spec| WatchedServer {
             spec,

@@ -67,7 +67,6 @@ pub struct ChunkTasks {
 }
 
 impl ChunkTasks {
-    #[must_use]
     pub fn new(spec: DatabaseSpec, source_uuid: String) -> Self {
         Self {
             spec,
@@ -86,7 +85,6 @@ impl ChunkTasks {
         Self { snapshot, ..self }
     }
 
-    #[must_use]
     pub fn is_idle(&self) -> bool {
         self.running.is_empty()
     }

@@ -99,7 +99,6 @@ struct Waiting {
 
 impl Merger {
     /// A merger for a stream that begins behind `from`; `copy` is what the target has of the tables to be copied.
-    #[must_use]
     pub fn new(source: &DatabaseSpec, tables: &[TableSchema], copy: &[CopyRow], from: Position) -> Self {
         let published = copy.iter().filter(|row| row.old_rows == OldRows::Published);
         let id_of = |row: &CopyRow| tables.iter().position(|table| table.name == row.table).map(schema_id);
@@ -131,19 +130,16 @@ impl Merger {
         self
     }
 
-    #[must_use]
     pub fn copy(&self) -> &CopyState {
         &self.copy
     }
 
     /// `W` of docs/algorithms/copy.md: all transactions that were merged, whether they were emitted, folded into a chunk or dropped.
-    #[must_use]
     pub fn merged(&self) -> &Position {
         &self.merged
     }
 
     /// Prepared transactions that were merged and wait for their XA COMMIT.
-    #[must_use]
     pub fn waiting(&self) -> GtidSet {
         let mut set = GtidSet::default();
         for waiting in &self.waiting {
@@ -153,13 +149,11 @@ impl Merger {
     }
 
     /// A prepared transaction waits for its XA COMMIT.
-    #[must_use]
     pub const fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
     /// The prepared transactions as an operator sees them. `None` if none waits.
-    #[must_use]
     pub fn waiting_view(&self) -> Option<PreparedWait> {
         self.waiting.first().map(|oldest| PreparedWait {
             transactions: self.waiting.len() as u64,
@@ -169,13 +163,11 @@ impl Merger {
         })
     }
 
-    #[must_use]
     pub fn position(&self) -> &BinlogPosition {
         &self.position
     }
 
     /// No transaction is open: chunks may open and close.
-    #[must_use]
     pub fn is_between(&self) -> bool {
         self.txn.is_none()
     }

@@ -24,7 +24,6 @@ pub struct MinimalCut {
 
 impl MinimalCut {
     /// `SchemaId` n is element n of `tables`.
-    #[must_use]
     pub fn new(tables: &[TableSchema], wanted: watch::Receiver<MinimalTables>) -> Self {
         let cut = |(at, table): (usize, &TableSchema)| {
             let images = MinimalImages::of(table)?;

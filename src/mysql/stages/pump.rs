@@ -34,7 +34,6 @@ pub(crate) struct Pump {
 }
 
 impl Pump {
-    #[must_use]
     pub(crate) fn new(series: ReaderSeries, spill: SpillFolder, out: ByteSender<Vec<ReaderEvent>>) -> Self {
         Self {
             series,
@@ -74,7 +73,6 @@ impl Pump {
         }
     }
 
-    #[must_use]
     pub(crate) fn into_out(self) -> ByteSender<Vec<ReaderEvent>> {
         self.out
     }

@@ -29,7 +29,6 @@ const EVENTS_AHEAD: usize = 4;
 
 /// Returns `applied` plus all transactions that follow it in the relay log without a gap. Segments of other servers do not count,
 /// because a binlog position is valid only on its own server.
-#[must_use]
 pub(crate) fn reach(log: &RelayLog, server_uuid: &str, applied: &GtidSet) -> GtidSet {
     let mut reached = applied.clone();
     for segment in block_in_place(|| log.segments()) {

@@ -64,7 +64,6 @@ impl ScopeLookup {
     }
 
     /// Returns whether the lookup is so old that `end` would be slow.
-    #[must_use]
     pub fn is_old(&self) -> bool {
         self.made_at.elapsed() > AGE_MAX
     }

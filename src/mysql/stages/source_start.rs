@@ -303,7 +303,6 @@ fn table_items(tables: &[TableSchema]) -> Vec<Item> {
 }
 
 /// The number of the table at this place in the list.
-#[must_use]
 pub(crate) fn schema_id(at: usize) -> SchemaId {
     SchemaId(u32::try_from(at).expect("a job has fewer than 2^32 tables"))
 }

@@ -47,7 +47,6 @@ struct HeldRows {
 }
 
 impl XaSpill {
-    #[must_use]
     pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {
             folder,

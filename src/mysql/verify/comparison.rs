@@ -747,7 +747,6 @@ fn in_batches(keys: Vec<Key>) -> Vec<Vec<Key>> {
 }
 
 /// `id=7, name='x'`.
-#[must_use]
 pub(crate) fn key_text(table: &TableSchema, key: &Key) -> String {
     let columns = table.key.iter().flat_map(|key| &key.columns).map(|at| &table.columns[*at]);
     let one = |(column, bytes): (&Column, &Vec<u8>)| {

@@ -40,7 +40,6 @@ pub(crate) struct RowDigester {
 
 impl RowDigester {
     /// Digests rows on a connection to one side. `table` is the job's table as it is there: with its map on the source, `on_target` on the target.
-    #[must_use]
     pub(crate) fn new(reader: ChunkReader, table: TableSchema) -> Self {
         Self {
             reader,

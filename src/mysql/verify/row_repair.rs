@@ -33,7 +33,6 @@ pub(crate) struct RepairSql(TableSql);
 
 impl RepairSql {
     /// `table` is the table as the target has it.
-    #[must_use]
     pub(crate) fn new(table: TableSchema) -> Self {
         Self(TableSql::new(Arc::new(GroupTable::new(table))))
     }
@@ -60,7 +59,6 @@ impl RepairSql {
         })
     }
 
-    #[must_use]
     pub(crate) fn differences(&self, (target, source): RowPair<'_>) -> Vec<ColumnDifference> {
         match (source, target) {
             (Some(source), Some(target)) => row_display::differences(self.0.table(), source, target),

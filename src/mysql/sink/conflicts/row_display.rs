@@ -44,7 +44,6 @@ pub(crate) fn display(table: &GroupTable, row: &Row) -> RowDisplay {
 }
 
 /// The columns in which two rows of a table differ, by their bytes. Columns that the server computes are left out.
-#[must_use]
 pub(crate) fn differences(table: &GroupTable, source: &Row, target: &Row) -> Vec<ColumnDifference> {
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     if table.layout.split(&source.0, &mut ours).is_err() || table.layout.split(&target.0, &mut theirs).is_err() {

@@ -21,7 +21,6 @@ pub(crate) struct RowVersions {
 }
 
 impl RowVersions {
-    #[must_use]
     pub(crate) fn new(folder: SpillFolder) -> Self {
         Self {
             generations: [(); 2].map(|()| (SpillMap::new(folder.clone()), GtidSet::default())),

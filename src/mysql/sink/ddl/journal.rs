@@ -70,7 +70,6 @@ fn hashes(attempt: &Attempt) -> (&str, String) {
 }
 
 /// Writes an intent in place of what is there; for the transaction of group `seq`.
-#[must_use]
 pub(crate) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, attempt: &Attempt) -> [String; 2] {
     let (before, after) = hashes(attempt);
     [
@@ -93,7 +92,6 @@ pub(crate) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, a
 }
 
 /// Notes that the target refused the intent of group `seq`.
-#[must_use]
 pub(crate) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
     format!(
         "UPDATE {} SET after_hash = '{REFUSED}' WHERE {} AND commit_seq = {seq} AND state = 'intent'",
@@ -103,7 +101,6 @@ pub(crate) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
 }
 
 /// Marks the intent of group `seq` done and forgets all but it: for the transaction that holds the new definitions.
-#[must_use]
 pub(crate) fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &Gtid) -> [String; 2] {
     let (table, of_job) = (meta.table("ddl_journal"), of_job(job));
     [
@@ -124,7 +121,6 @@ pub(crate) struct Marker {
 }
 
 impl Marker {
-    #[must_use]
     pub(crate) fn of(meta: &Meta, job: &JobId) -> Self {
         let hash = hex256(job.to_string().as_bytes());
         let name = |state: &str| format!("ddl_{state}_{}", &hash[..24]);
@@ -155,7 +151,6 @@ impl Marker {
     }
 
     /// Returns one atomic statement that renames the pairs and the marker.
-    #[must_use]
     pub(crate) fn rename_statement(&self, pairs: &[(TableName, TableName)]) -> String {
         let pairs = pairs.iter().map(|(from, to)| (quote::table(from), quote::table(to)));
         let marker = (self.meta.table(&self.before), self.meta.table(&self.after));

@@ -179,19 +179,16 @@ pub struct Meta {
 }
 
 impl Meta {
-    #[must_use]
     pub fn new(schema: impl Into<String>) -> Self {
         Self { schema: schema.into() }
     }
 
     /// `` `schema`.`table` ``.
-    #[must_use]
     pub fn table(&self, table: &str) -> String {
         quote::qualified(&self.schema, table)
     }
 
     /// The schema's name, unquoted.
-    #[must_use]
     pub fn schema(&self) -> &str {
         &self.schema
     }
@@ -277,13 +274,11 @@ impl Meta {
 }
 
 /// `job = … AND incarnation = …`.
-#[must_use]
 pub fn of_job(job: &JobId) -> String {
     format!("job = {} AND incarnation = {}", quote::text(&job.name.0), job.incarnation)
 }
 
 /// `'…', …`: the first two values of every row.
-#[must_use]
 pub fn job_values(job: &JobId) -> String {
     format!("{}, {}", quote::text(&job.name.0), job.incarnation)
 }

@@ -43,7 +43,6 @@ pub(crate) struct ProgressCommit {
 ///
 /// It does not read the fence, because a subquery costs the server 0.1 to 0.2 ms. Instead each new owner writes its epoch into
 /// the progress row too. If that row is missing, the INSERT collides with the sentinel row (`meta`) and fails the same check.
-#[must_use]
 pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit: &ProgressCommit) -> String {
     let (seq, before) = (commit.seq, commit.seq.0 - 1);
     let seq_after = if IS_FENCED {
@@ -70,14 +69,12 @@ pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit:
 }
 
 /// The same statement, which also fails when the one before it did not affect `expected` rows.
-#[must_use]
 pub(crate) fn expecting(progress_statement: &str, expected: u64) -> String {
     format!("{progress_statement}, incarnation = IF(ROW_COUNT() = {expected}, VALUES(incarnation), {NO_DOCUMENT})")
 }
 
 /// Returns statements that put the origin of a transaction into the binary log before its rows (docs/algorithms/two-way.md#rows). They insert a
 /// progress row and delete it again. Its key is far above every incarnation and differs by connection, so nobody waits for it.
-#[must_use]
 pub(crate) fn front_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
     const NUMBER: &str = "(1 << 63 | CONNECTION_ID())";
     let (table, name) = (meta.table("progress"), quote::text(&job.name.0));
@@ -88,7 +85,6 @@ pub(crate) fn front_mark(meta: &Meta, job: &JobId, origin: &Origin) -> String {
 }
 
 /// The statement that fails when the one before it did not affect `expected` rows.
-#[must_use]
 pub(crate) fn guard_statement(expected: u64) -> String {
     format!("DO IF(ROW_COUNT() = {expected}, 1, {NO_DOCUMENT})")
 }

@@ -173,7 +173,6 @@ fn parse_old_rows(text: &str) -> Option<OldRows> {
 }
 
 /// Keeps what the tables and the copy are made with.
-#[must_use]
 pub(crate) fn scope_statement(meta: &Meta, job: &JobId, scope: &JobScope) -> String {
     let definition = serde_json::to_string(scope).expect("a scope has only text keys");
     format!(
@@ -185,7 +184,6 @@ pub(crate) fn scope_statement(meta: &Meta, job: &JobId, scope: &JobScope) -> Str
 }
 
 /// Puts a copy row in its place; affects 1 row when new, 2 when changed.
-#[must_use]
 pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &CopyRow) -> String {
     let estimate = row.rows_estimate.map_or_else(|| "NULL".to_owned(), |rows| rows.to_string());
     let state = match (row.is_done, row.lacks_indexes) {
@@ -209,7 +207,6 @@ pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &Cop
     )
 }
 
-#[must_use]
 pub(crate) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, table: &TableSchema) -> String {
     let definition = serde_json::to_string(table).expect("a definition has only text keys");
     format!(
@@ -224,7 +221,6 @@ pub(crate) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version:
 }
 
 /// Puts the definitions and copy rows of `after` in the place of those of `before`. Only tables whose definition or place changed are written.
-#[must_use]
 pub(crate) fn replace_statements(meta: &Meta, job: &JobId, before: &Progress, after: &Progress) -> Vec<String> {
     let mut statements = Vec::new();
     let tables = changed(&before.tables, &after.tables);
@@ -278,7 +274,6 @@ fn delete_statement<'a>(meta: &Meta, job: &JobId, of: &str, tables: impl Iterato
 }
 
 /// Stamps the heartbeat of an owner that has nothing to commit.
-#[must_use]
 pub(crate) fn heartbeat_statement(meta: &Meta, job: &JobId, epoch: Epoch) -> String {
     format!(
         "INSERT INTO {} (job, incarnation, epoch, sent_at) VALUES ({}, {epoch}, NOW(6)) ON DUPLICATE KEY UPDATE \

@@ -48,7 +48,6 @@ pub struct Ownership {
 }
 
 impl Ownership {
-    #[must_use]
     pub fn of(sink: &MysqlSink) -> Self {
         Self {
             sink: sink.clone(),

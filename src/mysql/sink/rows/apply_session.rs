@@ -81,7 +81,6 @@ impl GroupFailure {
     };
 
     /// Returns the error behind it; `None` if it is a wrong count.
-    #[must_use]
     pub fn into_error(self) -> Option<Error> {
         match self {
             Self::Commit(error) | Self::Other(error) => Some(error),
@@ -90,7 +89,6 @@ impl GroupFailure {
     }
 
     /// The error behind it, unless it is a wrong count.
-    #[must_use]
     pub fn error(&self) -> Option<&Error> {
         match self {
             Self::Commit(error) | Self::Other(error) => Some(error),
@@ -175,7 +173,6 @@ impl ApplySession {
         Ok(is_taken)
     }
 
-    #[must_use]
     pub fn limits(&self) -> StatementLimits {
         StatementLimits {
             rows: STATEMENT_ROWS_MAX,

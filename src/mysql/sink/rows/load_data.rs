@@ -34,7 +34,6 @@ pub(crate) struct Loaded {
 }
 
 /// Returns the statement for a table; `None` if it has a column whose text the server could read as another value.
-#[must_use]
 pub(crate) fn statement(table: &TableSql) -> Option<String> {
     let columns = &table.table().schema.columns;
     if table.written().is_empty() || !table.written().iter().all(|at| is_exact(&columns[*at].kind)) {

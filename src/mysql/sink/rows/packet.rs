@@ -36,12 +36,10 @@ impl Packet {
         self.statements - 1
     }
 
-    #[must_use]
     pub(crate) fn bytes(&self) -> usize {
         self.sql.len()
     }
 
-    #[must_use]
     pub(crate) fn is_empty(&self) -> bool {
         self.statements == 0
     }

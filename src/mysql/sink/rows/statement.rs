@@ -72,7 +72,6 @@ pub struct TableSql {
 }
 
 impl TableSql {
-    #[must_use]
     pub fn new(table: Arc<GroupTable>) -> Self {
         let schema = &table.schema;
         let name = quote::table(&schema.name);
@@ -125,7 +124,6 @@ impl TableSql {
         }
     }
 
-    #[must_use]
     pub fn name(&self) -> &TableName {
         &self.table.schema.name
     }

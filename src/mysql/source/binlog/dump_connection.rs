@@ -103,7 +103,6 @@ impl DumpConnection {
     }
 
     /// When the last bytes came, whether they completed an event or not.
-    #[must_use]
     pub(crate) fn heard_at(&self) -> Instant {
         self.heard_at
     }

@@ -11,7 +11,6 @@ use crate::mysql::source::binlog::scope::Scope;
 
 /// Every row image that a table's changes hold in a stream of events, up to the first that is refused. Each event of `stream` is a
 /// type (1 byte), a length (2 bytes, little-endian) and a body.
-#[must_use]
 pub fn changes_in(table: &TableSchema, stream: &[u8]) -> Vec<Row> {
     let mut assembler = Assembler::new("fuzz:1".into(), Scope::new(vec![(SchemaId(0), table.clone())]));
     let mut rows = Vec::new();

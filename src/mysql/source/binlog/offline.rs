@@ -15,7 +15,6 @@ pub struct OfflineReader {
 }
 
 impl OfflineReader {
-    #[must_use]
     pub fn new(scope: Scope) -> Self {
         Self {
             feed: DumpFeed::new(),

@@ -57,7 +57,6 @@ pub struct ReaderOptions {
 
 impl ReaderOptions {
     /// The options of one of a job's readers of a server; `salt` tells several apart.
-    #[must_use]
     pub fn of_job(cluster: &ClusterId, job: &JobId, salt: u64, from: GtidSet, heartbeat: Duration) -> Self {
         Self {
             server_id: server_id(cluster, job, salt),
@@ -215,7 +214,6 @@ impl BinlogReader {
         }))
     }
 
-    #[must_use]
     pub fn server_uuid(&self) -> &str {
         &self.server_uuid
     }
@@ -342,7 +340,6 @@ fn sids(set: &GtidSet) -> Vec<Sid<'static>> {
 }
 
 /// A replica id that belongs to one job of one cluster (docs/algorithms/fenced-commit.md#identity); the salt gives another when somebody else uses it.
-#[must_use]
 pub fn server_id(cluster: &ClusterId, job: &JobId, salt: u64) -> u32 {
     let hash = hash64(&[
         b"server_id",
@@ -354,7 +351,6 @@ pub fn server_id(cluster: &ClusterId, job: &JobId, salt: u64) -> u32 {
     (1 << 31) | u32::try_from(hash >> 34).expect("30 bits are left")
 }
 
-#[must_use]
 pub fn replica_uuid(cluster: &ClusterId, job: &JobId, salt: u64) -> String {
     let digits = hex256(format!("replica_uuid\n{cluster}\n{}\n{}\n{salt}", job.name, job.incarnation).as_bytes());
     // Version 8, "custom", of RFC 9562: the digits are ours.

@@ -95,13 +95,11 @@ pub(crate) enum Meaning {
 }
 
 impl Scope {
-    #[must_use]
     pub fn new(tables: Vec<(SchemaId, TableSchema)>) -> Self {
         Self::of(tables, &[], None)
     }
 
     /// The scope of these tables in a job that selects `wanted`. `copy` tells which of them were inspected after the job began.
-    #[must_use]
     pub fn of(tables: Vec<(SchemaId, TableSchema)>, copy: &[CopyRow], wanted: Option<Wanted>) -> Self {
         let mut names_known = wanted.as_ref().map(|wanted| wanted.exact.clone()).unwrap_or_default();
         let mut schemas: HashMap<String, HashMap<String, Arc<ScopeTable>>> = HashMap::new();

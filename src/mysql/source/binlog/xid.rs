@@ -21,7 +21,6 @@ pub(crate) struct Xid {
 
 impl Xid {
     /// From a row of XA RECOVER: `data` holds both parts, the first of `global_bytes`. `None` if they do not fit.
-    #[must_use]
     pub(crate) fn of_recover(format: i64, global_bytes: i64, data: &[u8]) -> Option<Self> {
         let (global, branch) = data.split_at_checked(usize::try_from(global_bytes).ok()?)?;
         Some(Self {

@@ -46,7 +46,6 @@ pub enum CanonicalError {
 
 /// The SELECT list that gives every column of the table in the form `RowEncoder` reads: all columns, then the types within each
 /// JSON column. The table is read under its own name.
-#[must_use]
 pub fn select_list(table: &TableSchema) -> String {
     let json = table.columns.iter().filter(|column| column.kind == ColumnKind::Json);
     let types = json.map(|column| types_of_any_size(&quote::column(&table.name, &column.name)));
@@ -88,7 +87,6 @@ fn letters_at(document: &str, path: &str) -> String {
 }
 
 /// The expression that gives one column in the form `RowEncoder` reads.
-#[must_use]
 pub fn select_expression(column: &Column) -> String {
     let name = quote::identifier(&column.name);
     match column.kind {
@@ -108,7 +106,6 @@ pub struct RowEncoder<'a> {
 
 impl<'a> RowEncoder<'a> {
     /// An encoder for the rows of `select_list(table)`.
-    #[must_use]
     pub fn new(table: &'a TableSchema) -> Self {
         Self {
             table,

@@ -113,13 +113,11 @@ impl ChunkReader {
         })
     }
 
-    #[must_use]
     pub fn server_uuid(&self) -> &str {
         self.session.server_uuid()
     }
 
     /// `host:port`, for errors.
-    #[must_use]
     pub fn address(&self) -> &str {
         self.session.address()
     }

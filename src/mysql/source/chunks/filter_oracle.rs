@@ -41,7 +41,6 @@ pub struct FilterOracle {
 }
 
 impl FilterOracle {
-    #[must_use]
     pub fn new(spec: DatabaseSpec) -> Self {
         Self {
             spec,
@@ -51,7 +50,6 @@ impl FilterOracle {
     }
 
     /// The answer, when the question was asked.
-    #[must_use]
     pub fn answer(&self, table: SchemaId, constants: Constants) -> Option<bool> {
         self.answers.get(&(table, constants)).copied()
     }

@@ -65,7 +65,6 @@ pub(crate) struct KeyOracle {
 }
 
 impl KeyOracle {
-    #[must_use]
     pub(crate) fn new(spec: DatabaseSpec) -> Self {
         Self {
             spec,
@@ -75,13 +74,11 @@ impl KeyOracle {
     }
 
     /// The order, right for every question that was asked last.
-    #[must_use]
     pub(crate) fn answers(&self) -> &KeyAnswers {
         &self.answers
     }
 
     /// This table's keys need the server.
-    #[must_use]
     pub(crate) fn is_needed(table: &TableSchema) -> bool {
         KeyOrder::of(table) == KeyOrder::Server
     }

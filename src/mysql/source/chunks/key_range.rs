@@ -9,7 +9,6 @@ use crate::mysql::quote;
 use crate::mysql::source::chunks::key_literal::literal;
 
 /// The key's columns, quoted, in key order.
-#[must_use]
 pub fn columns(table: &TableSchema, key: &RowKey) -> Vec<String> {
     key.columns
         .iter()
