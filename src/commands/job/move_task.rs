@@ -132,7 +132,7 @@ impl MoveView {
         let verdict = named.ok_or_else(|| CommandError::unknown_peer(&self.peer))?;
         if verdict.verdict != Outcome::Eligible {
             return Err(self.refusal(
-                &format!("it is {}: {}", verdict.verdict.as_str(), verdict.rule),
+                format!("it is {}: {}", verdict.verdict.as_str(), verdict.rule),
                 "choose a peer that `peer plan` shows as eligible",
             ));
         }

@@ -205,7 +205,7 @@ pub(super) async fn check_position(session: &mut Session, grants: &Grants) -> Fi
             ErrorCode::BinlogPosition,
             object,
             &error,
-            &grant("REPLICATION CLIENT", "*.*", grants),
+            grant("REPLICATION CLIENT", "*.*", grants),
         ),
     }
 }
