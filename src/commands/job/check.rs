@@ -50,7 +50,6 @@ const DEEP_MARGIN: usize = 26;
 #[command(after_help = HELP)]
 #[serde(deny_unknown_fields)]
 pub struct Check {
-    /// The job.
     #[command(flatten)]
     pub file: JobText,
     /// List what is as it should be, too

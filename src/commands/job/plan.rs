@@ -60,7 +60,6 @@ const DIGEST_DIGITS: usize = 12;
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = HELP)]
 pub struct Plan {
-    /// The job.
     #[command(flatten)]
     pub file: JobText,
 }

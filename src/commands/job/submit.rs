@@ -44,7 +44,6 @@ use crate::core::job::spec_diff::differences;
 #[command(after_help = "Example: peer submit orders.toml --wait")]
 #[serde(deny_unknown_fields)]
 pub struct Submit {
-    /// The job.
     #[command(flatten)]
     pub file: JobText,
     /// Follow the job until it streams

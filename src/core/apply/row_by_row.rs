@@ -49,7 +49,7 @@ impl Reason {
 pub struct RowByRow {
     /// Database on the target.
     pub schema: String,
-    /// GroupTable on the target.
+    /// Table on the target.
     pub table: String,
     pub reason: Reason,
     pub rows: u64,
