@@ -1,4 +1,4 @@
-//! The longest time without a new row on the target during a planned move of a task. The goal is less than two seconds.
+//! The longest time without a new row on the target during a planned move of a task. A release build fails at two seconds.
 
 use std::time::{Duration, Instant};
 
@@ -45,6 +45,10 @@ pub async fn run() {
         }
         let pause = traffic.longest_pause_since(start).await;
         println!("pause during {action} of the {task} task's peer: {} ms", pause.as_millis());
+        assert!(
+            cfg!(debug_assertions) || pause < Duration::from_secs(2),
+            "the pause is too long"
+        );
     }
     traffic.end().await;
 }

@@ -15,12 +15,14 @@ use tracing::warn;
 
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::handle::PeerHandle;
+use crate::actors::supervisor::spawn_for_job;
 use crate::core::cutover::state::Cutover;
 use crate::core::disposition::Disposition;
 use crate::core::ids::{JobId, NodeId};
 use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::spec::{SourceSpec, Task};
 use crate::core::placement::ranking::rank;
+use crate::core::redactable::Redactable;
 use crate::core::stable_hash::hash64;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::lag::BEHIND_MS;
@@ -92,7 +94,11 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
             let start = || {
                 (
                     source.clone(),
-                    AbortOnDropHandle::new(tokio::spawn(WatchedJob::run(peer.clone(), job.clone(), source.clone()))),
+                    spawn_for_job(
+                        "binlog-watch",
+                        job.name.clone(),
+                        WatchedJob::run(peer.clone(), job.clone(), source.clone()),
+                    ),
                 )
             };
             let task = before
@@ -224,9 +230,9 @@ impl WatchedJob {
                     self.set_fault(None);
                     continue;
                 }
-                Ok(false) => ("it is full".to_owned(), REFUSED_PAUSE),
-                Err(error) if error.database_error().is_some_and(is_transient) => (error.to_string(), Duration::ZERO),
-                Err(error) => (error.to_string(), REFUSED_PAUSE),
+                Ok(false) => ("it is full".into(), REFUSED_PAUSE),
+                Err(error) if error.database_error().is_some_and(is_transient) => (error.message(), Duration::ZERO),
+                Err(error) => (error.message(), REFUSED_PAUSE),
             };
             self.set_fault(Some(fault));
             sleep(RETRY_PAUSE).await;
@@ -253,7 +259,7 @@ impl WatchedJob {
         }
     }
 
-    fn set_fault(&self, fault: Option<String>) {
+    fn set_fault(&self, fault: Option<Redactable>) {
         if let Some(reason) = fault.as_ref().filter(|_| self.report.borrow().relay_fault != fault) {
             warn!(job = %self.job, %reason, "the relay log does not follow the source");
         }

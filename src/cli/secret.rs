@@ -163,6 +163,7 @@ fn shown_by(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandErro
                 format!("{endpoint} has no TLS: it can log accounts in only as long as it remembers them (docs/secrets.md)")
             }
             Err(error) => {
+                let error = error.message().reveal().to_owned();
                 format!(
                     "{error}\n  what proves this server is not known yet: `peer secret trust {name}` when it answers\n  a Kafka broker never answers this, and need not (docs/kafka.md)"
                 )

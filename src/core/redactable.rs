@@ -114,8 +114,12 @@ fn render(json: &mut Value, audience: Audience) -> bool {
         Audience::Viewer => "$redacted",
         Audience::Operator => "$revealed",
     };
-    if let Some(text) = json.get_mut(form) {
-        *json = text.take();
+    // A row is an object too, and a column may have either name.
+    let is_marked = ["$redacted", "$revealed"]
+        .iter()
+        .all(|key| json.get(key).is_some_and(Value::is_string));
+    if is_marked && json.as_object().is_some_and(|fields| fields.len() == 2) {
+        *json = json[form].take();
         return true;
     }
     let render_next = |replaced: bool, json: &mut Value| replaced | render(json, audience);
@@ -188,6 +192,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_column_with_the_name_of_a_marker_is_left_alone() {
+        let row = serde_json::json!({ "id": "1", "$revealed": "x" });
+        assert_eq!(rendered(&row, Audience::Operator), None);
+    }
 
     fn conflict() -> Redactable {
         let table = "s.t";

@@ -205,7 +205,7 @@ pub enum Error {
     #[error("{found}")]
     Failover {
         /// What the servers answered.
-        found: String,
+        found: Redactable,
         fix: String,
     },
     /// The binlog stream is damaged or lacks events. Nothing of the transaction was committed; read it again.
@@ -303,6 +303,7 @@ impl Error {
             } => {
                 redactable!("transaction {gtid} on the source: found {}, expected {expected}", found)
             }
+            Self::Failover { found, .. } => found.clone(),
             Self::BrokenStream { address, gtid, reason } => {
                 redactable!("binlog stream of `{address}` at transaction {gtid}: {}", reason)
             }

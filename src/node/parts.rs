@@ -360,7 +360,7 @@ impl Parts {
         loops.run("reachability", &reaching, |reaching, stop| async move {
             reaching.lock().await.run(stop).await
         });
-        info!(node = %me.node(), boot = me.generation().0, "peer started");
+        info!(node = %me.node(), generation = me.generation().0, "peer started");
         Ok(Self {
             me,
             handle,

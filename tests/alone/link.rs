@@ -321,7 +321,8 @@ async fn a_frame_larger_than_the_window_passes_alone() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+/// The clock is virtual, so the rates do not depend on the speed of the machine.
+#[tokio::test]
 async fn the_link_carries_no_more_than_its_rate() {
     const RATE: u64 = 2_000_000;
     let mut link = link(Options {
@@ -329,6 +330,7 @@ async fn the_link_carries_no_more_than_its_rate() {
         ..Options::default()
     })
     .await;
+    tokio::time::pause();
     let to_sender = link.to_sender.clone();
     let feeding = tokio::spawn(async move {
         for number in 1.. {
@@ -339,19 +341,20 @@ async fn the_link_carries_no_more_than_its_rate() {
             }
         }
     });
-    let started = Instant::now();
+    let started = tokio::time::Instant::now();
     while started.elapsed() < Duration::from_secs(3) {
         link.apply().await.expect("more");
     }
     let carried = link.sent.borrow().bytes_wire as f64 / started.elapsed().as_secs_f64();
     assert!(carried <= RATE as f64 * 1.10, "{carried} bytes a second at a rate of {RATE}");
+    assert!(carried >= RATE as f64 * 0.85, "{carried} bytes a second at a rate of {RATE}");
 
     link.live.send_replace(job(RATE / 4));
-    let settle = Instant::now();
+    let settle = tokio::time::Instant::now();
     while settle.elapsed() < Duration::from_millis(500) {
         link.apply().await.expect("more");
     }
-    let (before, started) = (link.sent.borrow().bytes_wire, Instant::now());
+    let (before, started) = (link.sent.borrow().bytes_wire, tokio::time::Instant::now());
     while started.elapsed() < Duration::from_secs(2) {
         link.apply().await.expect("more");
     }

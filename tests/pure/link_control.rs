@@ -1,7 +1,5 @@
 //! Two links of one peer, each as its own `[link.NAME]` says, over long lines that lose packets.
 
-#![allow(missing_docs)]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::actors::handle::PeerHandle;
+use crate::actors::supervisor::spawn_for_job;
 use crate::core::cutover::state::Cutover;
 use crate::core::ids::NodeId;
 use crate::core::job::register::Register;
@@ -30,7 +31,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
                 continue;
             };
             let key = (record.name.clone(), cutover.number);
-            let start = || AbortOnDropHandle::new(tokio::spawn(driver::drive(peer.clone(), record.clone())));
+            let start = || spawn_for_job("cutover", record.name.clone(), driver::drive(peer.clone(), record.clone()));
             let task = before
                 .remove(&key)
                 .filter(|task| !task.is_finished())

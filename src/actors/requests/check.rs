@@ -22,6 +22,7 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Member, name_of};
 use crate::core::placement::reach::{ServerLogin, address};
 use crate::core::placement::summary::Placed;
+use crate::core::redactable::Redactable;
 use crate::mysql::preflight;
 use crate::mysql::source::binlog::reader::{replica_uuid, server_id};
 use crate::wire::json::Json;
@@ -148,9 +149,9 @@ async fn reached(me: &PeerContext, spec: &JobSpec, roster: &[Member]) -> Reached
     for (member, answered) in answers.await {
         let (source, target) = match answered {
             Ok(answered) => (text(answered.report.source_lost), text(answered.report.target_lost)),
-            Err(reason) => (Some((reason.clone(), false)), Some((reason, false))),
+            Err(reason) => (Some((reason.clone().into(), false)), Some((reason.into(), false))),
         };
-        let reach = |lost: Option<(String, bool)>| ReachAnswer {
+        let reach = |lost: Option<(Redactable, bool)>| ReachAnswer {
             peer: member.id.clone(),
             name: member.name.clone(),
             is_refused: lost.as_ref().is_some_and(|(_, is_refused)| *is_refused),
@@ -266,13 +267,13 @@ struct Reached {
     target: Vec<ReachAnswer>,
 }
 
-fn text(lost: Option<NotReached>) -> Option<(String, bool)> {
+fn text(lost: Option<NotReached>) -> Option<(Redactable, bool)> {
     lost.map(|lost| {
         let fault = lost.fault;
         // Only this peer knows what its secrets lack; that a database is far away needs no advice for each peer.
         let found = match fault.code.is_about_secrets() {
-            true => format!("{} {}; {}", fault.code, fault.found, fault.fix),
-            false => fault.found.to_string(),
+            true => format!("{} {}; {}", fault.code, fault.found, fault.fix).into(),
+            false => fault.found,
         };
         (found, lost.is_refused)
     })

@@ -17,6 +17,7 @@ use tracing::{info, warn};
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::row_settlement::name_rows;
 use crate::actors::requests::verification::{Verifications, applied, begin, copies, sink_status, spec_of};
+use crate::actors::supervisor::spawn_for_job;
 use crate::core::ids::JobId;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkPhase;
@@ -67,7 +68,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
             if !running.contains_key(&job)
                 && let Some(comparison) = Continuous::of(&peer, &job)
             {
-                let task = AbortOnDropHandle::new(tokio::spawn(comparison.run()));
+                let task = spawn_for_job("continuous-verification", job.name.clone(), comparison.run());
                 running.insert(job, (version, task));
             }
         }

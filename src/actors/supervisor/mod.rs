@@ -7,12 +7,17 @@
 mod fault_injection;
 mod root;
 
+use std::panic::AssertUnwindSafe;
+
 use futures_util::FutureExt;
 use ractor::{Actor, ActorCell, ActorRef, SpawnErr};
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::actors::supervisor::root::{Root, RootMsg, Supervised};
+use crate::core::ids::JobName;
 use crate::core::supervision::{ComponentState, PeerStage, Readiness};
+use crate::telemetry::metrics::COMPONENT_FAILURES;
 
 #[derive(Clone)]
 pub(crate) struct Supervisor {
@@ -68,4 +73,19 @@ impl Supervisor {
         let name = failed.as_ref().ok().and_then(|now| now.find(ComponentState::Failed));
         name.unwrap_or("supervisor").to_owned()
     }
+}
+
+/// Spawns the work that a component does for one job. A panic is logged and counted, and the component restarts the work.
+/// The peer stays ready, because its other jobs are not affected.
+pub(crate) fn spawn_for_job(
+    component: &'static str,
+    job: JobName,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(tokio::spawn(async move {
+        if AssertUnwindSafe(work).catch_unwind().await.is_err() {
+            COMPONENT_FAILURES.of(component).increment(1);
+            tracing::error!(component, %job, "a background task of a job panicked and will be restarted");
+        }
+    }))
 }

@@ -3,8 +3,11 @@
 //! What is measured comes from the owner's report, the rest from the job table, gossip and placement. `None` means that something is not
 //! known here, never zero.
 
+use std::sync::LazyLock;
+
 use clap::Args;
 use futures_util::future::join_all;
+use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use crate::actors::binlog_watch;
@@ -511,8 +514,8 @@ impl FailureView {
             .filter(|hold| matches!(hold.kind, HoldKind::Failed | HoldKind::Pause));
         let (hold, cause) = failed.rev().find_map(|hold| Some((hold, hold.cause.as_deref()?)))?;
         let job = &record.name;
-        let mend = cause.error.fix.map(|fix| match fix {
-            "" => "mend what the error names".to_owned(),
+        let advice = cause.error.fix.map(|fix| match fix {
+            "" => "fix what the error names".to_owned(),
             fix => named(fix, job),
         });
         let is_held = record.holds.values().any(|hold| hold.kind.is_manual());
@@ -527,9 +530,8 @@ impl FailureView {
             peer: hold.author.clone(),
             error: ErrorReport {
                 fix: match hold.kind {
-                    HoldKind::Pause => mend,
-                    _ if mend.contains("`peer restart") => redactable!("{}{resume}", mend),
-                    _ => redactable!("{}; then `peer restart {job}`{resume}", mend),
+                    HoldKind::Pause => advice,
+                    _ => redactable!("{}; the job stays failed until `peer restart {job}`{resume}", advice),
                 },
                 faults: Vec::new(),
                 ..cause.error.clone()
@@ -551,13 +553,11 @@ fn for_people(mut report: TaskReport, roster: &[Member]) -> TaskReport {
     report
 }
 
-/// A fix whose commands name the job, so that they can be run as they are.
+/// Fills the job's name into the `peer` commands of a fix, so that they can be pasted. The SQL in a fix is left alone.
 fn named(fix: &str, job: &JobName) -> String {
-    let mut fix = fix.replace("JOB", &job.0);
-    for command in ["restart", "resume", "purge"] {
-        fix = fix.replace(&format!("`peer {command}`"), &format!("`peer {command} {job}`"));
-    }
-    fix
+    static COMMAND: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"(`peer [a-z]+) JOB\b|(`peer (?:restart|resume|purge))(`)").expect("a valid pattern"));
+    COMMAND.replace_all(fix, format!("${{1}}${{2}} {job}${{3}}")).into_owned()
 }
 
 fn reason_of(
@@ -612,4 +612,21 @@ fn history(seen: &JobSummary<'_>) -> Vec<HistoryView> {
         event: entry.note.map(|note| event(&entry.what, entry.version, note)),
     };
     seen.record.history.iter().map(view).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_job_goes_into_commands_and_not_into_sql() {
+        let fix = named(
+            "DROP TRIGGER JOB_LOG, then `peer restart` or `peer skip JOB 1`",
+            &JobName("orders".into()),
+        );
+        assert_eq!(
+            fix,
+            "DROP TRIGGER JOB_LOG, then `peer restart orders` or `peer skip orders 1`"
+        );
+    }
 }

@@ -8,6 +8,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::ids::NodeId;
 use crate::core::job::spec::Task;
 use crate::core::placement::ranking::Ranking;
+use crate::core::redactable::{Redactable, redactable};
 
 /// How far two clocks may be apart, microseconds: lag and times in logs are as wrong as they.
 const SKEW_MAX_US: u64 = 1_000_000;
@@ -27,7 +28,7 @@ pub struct ReachAnswer {
     pub peer: NodeId,
     pub name: String,
     /// Why it does not reach it; None: it does.
-    pub fault: Option<String>,
+    pub fault: Option<Redactable>,
     /// The server answered it, and refused.
     pub is_refused: bool,
 }
@@ -55,15 +56,19 @@ pub fn reached(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
         .filter(|one| one.fault.is_none())
         .map(|one| one.name.as_str())
         .collect();
-    let not_reaching: Vec<String> = answers
+    let not_reaching: Vec<Redactable> = answers
         .iter()
-        .filter_map(|one| one.fault.as_ref().map(|fault| format!("{}: {fault}", one.name)))
+        .filter_map(|one| {
+            one.fault
+                .as_ref()
+                .map(|fault| redactable!("{}: {}", Redactable::from(&one.name), fault))
+        })
         .collect();
     if names.is_empty() {
         let found = if not_reaching.is_empty() {
-            "no peer answered".to_owned()
+            "no peer answered".into()
         } else {
-            format!("none; {}", not_reaching.join("; "))
+            redactable!("none; {}", Redactable::join(&not_reaching, "; "))
         };
         let fix =
             format!("mend what the peers say, start one in the {side}'s network, or open the way from one of these to {address}");
@@ -71,15 +76,15 @@ pub fn reached(task: Task, address: &str, answers: &[ReachAnswer]) -> Finding {
     }
     if names.len() == 1 {
         let rest = if not_reaching.is_empty() {
-            String::new()
+            Redactable::default()
         } else {
-            format!("; not {}", not_reaching.join("; "))
+            redactable!("; not {}", Redactable::join(&not_reaching, "; "))
         };
         return Finding::bad(
             Severity::Warn,
             id,
             object,
-            format!("{} only{rest}", names[0]),
+            redactable!("{} only{}", Redactable::from(names[0]), rest),
             "two peers: when the one ends, the job waits for it",
             format!("start a second peer that reaches {address}"),
         );

@@ -95,7 +95,6 @@ pub struct Survey {
 
 /// The kinds of objects, in the order in which they are made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "each is the keyword of its CREATE statement")]
 pub enum ObjectKind {
     Function,
     Procedure,

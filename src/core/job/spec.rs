@@ -536,8 +536,7 @@ pub struct Constraint {
     pub value: String,
 }
 
-/// Wishes about where a task runs: they order the peers that may run it. Absent in the stored text when there are none, so
-/// that a job from before they existed reads and compares as it did.
+/// Wishes about where a task runs: they order the peers that may run it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Preferences {
     /// Draw to or away from peers.

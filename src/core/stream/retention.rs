@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::redactable::Redactable;
 use crate::core::stream::gtid_set::GtidSet;
 
 /// The time left is warned of when it is below ten times the lag, within these bounds. A server that keeps one day then causes no warning at every pause.
@@ -54,7 +55,7 @@ pub struct BinlogReport {
     /// Bytes of the relay log, and its limit; `None` if the job has none.
     pub relay_bytes: Option<(u64, u64)>,
     /// Why the relay log does not follow the source; `None` if it does.
-    pub relay_fault: Option<String>,
+    pub relay_fault: Option<Redactable>,
 }
 
 impl BinlogReport {

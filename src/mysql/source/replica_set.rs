@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::core::job::spec::{DatabaseSpec, SourceSpec};
 use crate::core::placement::reach::address;
+use crate::core::redactable::{Redactable, redactable};
 use crate::core::stream::failover::{ServerState, SplitBrain, choose};
 use crate::mysql::error::Error;
 use crate::mysql::group_primaries;
@@ -34,7 +35,7 @@ struct WatchedServer {
     spec: DatabaseSpec,
     session: Option<Session>,
     /// When and why it refused the last login; `None` if it did not.
-    refusal: Option<(Instant, String)>,
+    refusal: Option<(Instant, Redactable)>,
 }
 
 impl ReplicaSet {
@@ -108,7 +109,7 @@ impl ReplicaSet {
         match (best, self.servers.iter().find_map(|server| server.refusal.as_ref())) {
             // The one that refuses may be the primary, and the job would seem up to date without its writes.
             (Some(best), Some((_, refusal))) if !best.is_writable => Err(Error::Failover {
-                found: format!("{} is read-only, and {refusal}", best.address),
+                found: redactable!("{} is read-only, and {}", Redactable::from(&best.address), refusal),
                 fix:
                     "give the job's account and its secret access to every server in `hosts`; `peer check` names what is missing"
                         .into(),
@@ -120,7 +121,7 @@ impl ReplicaSet {
 
 fn taken_over(new: &str, old: &str) -> Error {
     Error::Failover {
-        found: format!("{new} has taken over from {old}"),
+        found: format!("{new} has taken over from {old}").into(),
         fix: "No action needed: the job goes on there.".into(),
     }
 }
@@ -137,7 +138,8 @@ fn split_brain(SplitBrain(one, other): SplitBrain<'_>) -> Error {
             other.address,
             only(one, other),
             only(other, one)
-        ),
+        )
+        .into(),
         fix: "run SET GLOBAL super_read_only = ON on the one that is not the primary".into(),
     }
 }
@@ -155,7 +157,7 @@ impl WatchedServer {
             .as_ref()
             .err()
             .filter(is_refusal)
-            .map(|error| (Instant::now(), error.to_string()));
+            .map(|error| (Instant::now(), error.message()));
         answer.ok()
     }
 

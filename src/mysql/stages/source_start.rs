@@ -331,7 +331,8 @@ async fn check_history(session: &mut Session, progress: &Progress, may_fail_over
                     "{} lacks {} transactions that the job has applied: {missing}",
                     session.address(),
                     missing.count()
-                ),
+                )
+                .into(),
                 fix: "the job goes on when that server has caught up; if the transactions are lost, see docs/failover.md".into(),
             });
         }
@@ -368,7 +369,7 @@ async fn check_kept(session: &mut Session, applied: &GtidSet, log: Option<&Relay
     let reached = relay::reach(log, session.server_uuid(), applied);
     check_purged(session, &reached).await.map_err(|error| match error {
         Error::Unsuitable { found, fix, .. } => Error::Failover {
-            found: format!("{found}, and the relay log on this peer lacks them"),
+            found: format!("{found}, and the relay log on this peer lacks them").into(),
             fix: format!("start the peer that ran the source task before; if its relay log was full, {fix}"),
         },
         other => other,

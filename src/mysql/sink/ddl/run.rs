@@ -496,8 +496,11 @@ fn name_before(steps: &[DdlStep], name: &TableName) -> TableName {
 /// A bug: steps are made for tables that the job knows.
 fn unknown_table(ddl: &Ddl, table: &TableName) -> Error {
     Error::Unsuitable {
-        object: format!("transaction {} on the source, `{}`", ddl.gtid, ddl.excerpt()),
-        found: format!("table {table}, of which the target holds no definition").into(),
+        object: format!("transaction {} on the source", ddl.gtid),
+        found: redactable!(
+            "table {table} in `{}`, of which the target holds no definition",
+            ddl.excerpt()
+        ),
         expected: "a table of the job".into(),
         fix: "this is a bug: report it with the job's file".into(),
     }

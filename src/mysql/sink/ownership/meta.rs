@@ -212,7 +212,7 @@ impl Meta {
                 found: format!("a table `fence` with the comment `{comment}`").into(),
                 expected: format!("the comment `{FENCE_COMMENT}`, or no such table"),
                 fix: "set meta_schema of the sink to a schema that only peer uses; if another version of peer created this one, run that \
-                      version, or purge its jobs with `peer purge JOB --target` and drop the schema"
+                      version, or purge its jobs with `peer purge JOB --target` and drop the schema, which loses their positions"
                     .into(),
             }),
         }

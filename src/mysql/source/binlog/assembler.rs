@@ -454,7 +454,10 @@ impl Assembler {
                 return self.commit(end);
             }
             return Err(self.refused(
-                format!("XA COMMIT {xid} of a transaction whose XA PREPARE was before the start of the job"),
+                redactable!(
+                    "XA COMMIT {} of a transaction whose XA PREPARE was before the start of the job",
+                    Redactable::sensitive(xid.to_string())
+                ),
                 "no prepared transaction at the start",
                 "its rows cannot be known: copy the tables again with a new job",
             ));
@@ -715,7 +718,7 @@ mod tests {
         let mut assembler = assembler();
         last_of(&mut assembler, &[gtid(1), query("", "BEGIN"), load("x")]);
         let error = assembler.take(&load("s")).unwrap_err();
-        assert!(error.to_string().contains("LOAD DATA INFILE 'f'"), "{error}");
+        assert!(error.message().reveal().contains("LOAD DATA INFILE 'f'"), "{error}");
     }
 
     #[test]
@@ -879,7 +882,7 @@ mod tests {
         assembler.set_copied_until(Some(assembler.position(199)));
         assembler.take(&gtid(2)).unwrap();
         let error = assembler.take(&unknown).unwrap_err();
-        assert!(error.to_string().contains("XA COMMIT X'61',X'',1"), "{error}");
+        assert!(error.message().reveal().contains("XA COMMIT X'61',X'',1"), "{error}");
     }
 
     #[test]

@@ -125,7 +125,7 @@ impl<'a> DumpPlayer<'a> {
 /// Returns the error of a relay log that cannot be read. Another peer may have one that can.
 pub(crate) fn unreadable(reason: impl ToString) -> Error {
     Error::Failover {
-        found: format!("the relay log cannot be read: {}", reason.to_string()),
+        found: format!("the relay log cannot be read: {}", reason.to_string()).into(),
         fix: "if no other peer has one, copy again with a new job".into(),
     }
 }
