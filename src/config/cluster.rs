@@ -18,7 +18,7 @@ use crate::config::secrets::SecretStore;
 use crate::core::access::role::Role;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
-use crate::core::size::{SIZE_FORM, parse_size, show_size};
+use crate::core::size::show_size;
 
 /// Bounds of `limits.memory`. Below, one data frame (16 MiB) would not fit; above is a slip of the unit.
 const MEMORY_BYTES: (u64, u64) = (16 << 20, 1 << 40);
@@ -125,6 +125,15 @@ fn host_name() -> String {
     if name.is_empty() { "peer".to_owned() } else { name.to_owned() }
 }
 
+/// A value that a flag or a variable gave, and which therefore has no place in the file.
+fn typed_value(over: &Override, value: &str) -> Found<String> {
+    Found {
+        value: value.to_owned(),
+        key: over.origin.clone(),
+        at: FaultList::OUTSIDE,
+    }
+}
+
 struct Reader<'o> {
     folder: Option<&'o Path>,
     overrides: &'o Overrides,
@@ -155,7 +164,9 @@ impl Reader<'_> {
         let advertise_peer = self.advertise(&advertise);
         self.two_listeners(&listen, listen_admin, listen_http);
         let (seeds, meta, capacity) = (self.seeds(&cluster), self.meta(&peer), self.capacity(&peer));
-        let memory_bytes = self.memory(&limits);
+        let memory_bytes = limits
+            .size("memory", MEMORY_BYTES, "64 MiB", &mut self.faults)
+            .unwrap_or(64 << 20);
         let links = LinkLimits::read(root, &limits, &mut self.faults);
         let secrets = self.secrets(root, &data_dir);
         let access = self.access(root);
@@ -186,37 +197,24 @@ impl Reader<'_> {
     /// Takes the override, else the file's text, each with its place for faults.
     fn text(&mut self, section: &Section<'_, '_>, key: &str, over: Option<&Override>, example: &str) -> Option<Found<String>> {
         let of_file = section.text(key, example, &mut self.faults);
-        match over {
-            Some(over) => Some(Found {
-                value: over.text.clone(),
-                key: over.origin.clone(),
-                at: FaultList::OUTSIDE,
-            }),
-            None => of_file,
-        }
+        over.map(|over| typed_value(over, &over.text)).or(of_file)
     }
 
     fn label(&mut self, section: &Section<'_, '_>, key: &str, over: Option<&Override>, default: &str) -> Option<String> {
         let example = if default.is_empty() { "big" } else { default };
         let Some(found) = self.text(section, key, over, example) else {
-            return Some(default.to_owned())
-                .filter(|_| rules::is_label(default) || default.is_empty())
-                .or_else(|| {
-                    let place = Found {
-                        value: (),
-                        key: format!("the host name as {}", section.full(key)),
-                        at: FaultList::OUTSIDE,
-                    };
-                    self.faults
-                        .value(&place, &format!("`{default}`"), rules::LABEL_FORM, "give --name");
-                    None
-                });
+            if rules::is_label(default) || default.is_empty() {
+                return Some(default.to_owned());
+            }
+            let (key, found) = (format!("the host name as {}", section.full(key)), format!("`{default}`"));
+            self.faults
+                .value_at(&key, FaultList::OUTSIDE, &found, rules::LABEL_FORM, "give --name");
+            return None;
         };
         let may_be_empty = default.is_empty() && found.value.is_empty();
         if !rules::is_label(&found.value) && !may_be_empty {
             let fix = format!("{key} = \"{example}\"");
-            self.faults
-                .value(&found, &format!("`{}`", found.value), rules::LABEL_FORM, &fix);
+            self.faults.wrong_text(&found, rules::LABEL_FORM, &fix);
         }
         Some(found.value)
     }
@@ -246,8 +244,7 @@ impl Reader<'_> {
         let address = rules::address(&found.value);
         if address.is_none() {
             let fix = format!("{key} = \"{default}\"");
-            self.faults
-                .value(&found, &format!("`{}`", found.value), "an address and port, IP:PORT", &fix);
+            self.faults.wrong_text(&found, "an address and port, IP:PORT", &fix);
         }
         address
     }
@@ -258,8 +255,7 @@ impl Reader<'_> {
         let address = rules::address(&found.value).filter(|address| !address.ip().is_unspecified() && address.port() != 0);
         if address.is_none() {
             let expected = "an address that others can reach, with a port";
-            self.faults
-                .value(&found, &format!("`{}`", found.value), expected, "peer = \"203.0.113.7:7420\"");
+            self.faults.wrong_text(&found, expected, "peer = \"203.0.113.7:7420\"");
         }
         address
     }
@@ -267,38 +263,23 @@ impl Reader<'_> {
     fn two_listeners(&mut self, listen: &Section<'_, '_>, admin: Option<SocketAddr>, http: Option<SocketAddr>) {
         if admin.is_some() && admin == http && admin.is_some_and(|address| address.port() != 0) {
             let at = listen.key_at("http").or(listen.key_at("admin")).unwrap_or(FaultList::OUTSIDE);
-            let place = Found {
-                value: (),
-                key: "listen.http".into(),
-                at,
-            };
-            self.faults.value(
-                &place,
-                "the address of listen.admin",
-                "an address of its own",
-                "http = \"127.0.0.1:7422\"",
-            );
+            let (found, fix) = ("the address of listen.admin", "http = \"127.0.0.1:7422\"");
+            self.faults.value_at("listen.http", at, found, "an address of its own", fix);
         }
     }
 
     fn seeds(&mut self, section: &Section<'_, '_>) -> Vec<String> {
         let mut all = section.texts("seeds", "10.0.0.1:7420", &mut self.faults).unwrap_or_default();
         let typed = self.overrides.seeds.iter();
-        all.extend(typed.map(|over| Found {
-            value: over.text.clone(),
-            key: over.origin.clone(),
-            at: FaultList::OUTSIDE,
-        }));
+        all.extend(typed.map(|over| typed_value(over, &over.text)));
         let mut seeds = Vec::new();
         for found in all {
             match rules::seed(&found.value) {
                 Some(seed) if seeds.contains(&seed) => {}
                 Some(seed) => seeds.push(seed),
-                None => {
-                    let shown = format!("`{}`", found.value);
-                    self.faults
-                        .value(&found, &shown, "HOST or HOST:PORT", "seeds = [\"10.0.0.1:7420\"]");
-                }
+                None => self
+                    .faults
+                    .wrong_text(&found, "HOST or HOST:PORT", "seeds = [\"10.0.0.1:7420\"]"),
             }
         }
         seeds
@@ -309,11 +290,7 @@ impl Reader<'_> {
             .text_map("meta", "{ rack = \"r1\" }", &mut self.faults)
             .unwrap_or_default();
         for over in &self.overrides.meta {
-            let found = |value: &str| Found {
-                value: value.to_owned(),
-                key: over.origin.clone(),
-                at: FaultList::OUTSIDE,
-            };
+            let found = |value: &str| typed_value(over, value);
             match over.text.split_once('=') {
                 Some((key, value)) => drop(all.insert(key.to_owned(), found(value))),
                 None => self
@@ -360,7 +337,7 @@ impl Reader<'_> {
         {
             let expected = "the beginning of variables that hold nothing but secrets: capitals, digits and _, ending with _; or \"\" for none";
             let fix = format!("variables = \"{SECRET_VARIABLES}\"");
-            self.faults.value(found, &format!("`{}`", found.value), expected, &fix);
+            self.faults.wrong_text(found, expected, &fix);
         }
         SecretStore::new(folder, variables.map_or(SECRET_VARIABLES.to_owned(), |found| found.value))
     }
@@ -376,8 +353,7 @@ impl Reader<'_> {
         let group_role = role.as_ref().map_or(Some(Role::Operator), |found| Role::parse(&found.value));
         if let (None, Some(found)) = (group_role, &role) {
             let expected = "viewer, operator or admin";
-            self.faults
-                .value(found, &format!("`{}`", found.value), expected, "group_role = \"operator\"");
+            self.faults.wrong_text(found, expected, "group_role = \"operator\"");
         }
         let loopback = section.text("loopback", "users", &mut self.faults);
         if let Some(found) = loopback
@@ -385,8 +361,7 @@ impl Reader<'_> {
             .filter(|found| !matches!(found.value.as_str(), "users" | "tokens"))
         {
             let expected = "users, whom the kernel names, or tokens";
-            self.faults
-                .value(found, &format!("`{}`", found.value), expected, "loopback = \"tokens\"");
+            self.faults.wrong_text(found, expected, "loopback = \"tokens\"");
         }
         let certificate = self.path(&section, "certificate", None);
         let key = self.path(&section, "key", None);
@@ -396,13 +371,10 @@ impl Reader<'_> {
             } else {
                 ("certificate", "key")
             };
-            let place = Found {
-                value: (),
-                key: format!("access.{there}"),
-                at: section.key_at(there).unwrap_or(FaultList::OUTSIDE),
-            };
+            let at = section.key_at(there).unwrap_or(FaultList::OUTSIDE);
             let fix = format!("{missing} = \"/etc/peer/{missing}.pem\", or neither: the cluster's own CA makes one then");
-            self.faults.value(&place, &format!("no access.{missing}"), "both", &fix);
+            self.faults
+                .value_at(&section.full(there), at, &format!("no access.{missing}"), "both", &fix);
         }
         AccessConfig {
             group: group.filter(|group| !group.is_empty()),
@@ -410,18 +382,6 @@ impl Reader<'_> {
             is_loopback_trusted: loopback.is_none_or(|found| found.value != "tokens"),
             certificate: certificate.zip(key),
         }
-    }
-
-    fn memory(&mut self, section: &Section<'_, '_>) -> u64 {
-        let expected = format!(
-            "{SIZE_FORM}, from {} to {}",
-            show_size(MEMORY_BYTES.0),
-            show_size(MEMORY_BYTES.1)
-        );
-        let parse = |text: &str| parse_size(text).filter(|bytes| (MEMORY_BYTES.0..=MEMORY_BYTES.1).contains(bytes));
-        section
-            .unit("memory", parse, &expected, "64 MiB", &mut self.faults)
-            .map_or(64 << 20, |found| found.value)
     }
 }
 

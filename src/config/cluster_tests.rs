@@ -6,12 +6,16 @@ use crate::core::error_code::ErrorCode;
 
 const SHIPPED: &str = include_str!("../../cluster.toml");
 
-fn load(text: &str, overrides: &Overrides) -> Result<Config, Faults> {
+fn load(text: &str) -> Result<Config, Faults> {
+    load_with(text, &Overrides::default())
+}
+
+fn load_with(text: &str, overrides: &Overrides) -> Result<Config, Faults> {
     parse_cluster(text, Some(Path::new("/etc/peer")), overrides, "host-1")
 }
 
 fn faults(text: &str, overrides: &Overrides) -> Vec<String> {
-    match load(text, overrides) {
+    match load_with(text, overrides) {
         Ok(config) => panic!("was accepted: {config:?}"),
         Err(faults) => faults
             .0
@@ -39,7 +43,7 @@ fn the_shipped_file_shows_every_option() {
             )
         })
         .collect();
-    load(&shown, &Overrides::default()).unwrap_or_else(|faults| panic!("{faults}"));
+    load(&shown).unwrap_or_else(|faults| panic!("{faults}"));
     let table: toml::Table = shown.parse().expect("is TOML");
     let keys = |name: &str| table[name].as_table().map_or(0, toml::Table::len);
     assert_eq!(
@@ -58,7 +62,7 @@ fn the_shipped_file_shows_every_option() {
 
 #[test]
 fn an_empty_file_gives_the_defaults_of_the_contract() {
-    let config = load("", &Overrides::default()).expect("is valid");
+    let config = load("").expect("is valid");
     assert_eq!(
         (config.name.as_str(), config.datacenter.as_str(), config.cluster_name.as_str()),
         ("host-1", "dc1", "default")
@@ -85,7 +89,7 @@ fn flags_win_over_the_file_and_lists_add_up() {
         data_dir: Some(Override::flag("data-dir", "here")),
         ..Overrides::default()
     };
-    let config = load(text, &overrides).unwrap_or_else(|faults| panic!("{faults}"));
+    let config = load_with(text, &overrides).unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(config.name, "m");
     assert_eq!(
         config.meta,
@@ -102,7 +106,7 @@ fn flags_win_over_the_file_and_lists_add_up() {
 
 #[test]
 fn a_link_is_capped_at_a_rate_that_is_written() {
-    let of = |limits: &str| load(&format!("[limits]\n{limits}"), &Overrides::default());
+    let of = |limits: &str| load(&format!("[limits]\n{limits}"));
     let config = of("link_rate = \"20 MB/s\"\ncongestion = \"capped\"").unwrap_or_else(|faults| panic!("{faults}"));
     assert_eq!(config.links.to("anywhere").kept_rate(), 20_000_000);
     let faults = of("congestion = \"capped\"").expect_err("which rate?");
@@ -156,27 +160,18 @@ fn the_two_listeners_need_two_ports() {
         found.len() == 1 && found[0].starts_with("PEER1004 `listen.http` at line 3"),
         "{found:?}"
     );
-    load(
-        "[listen]\nadmin = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\n",
-        &Overrides::default(),
-    )
-    .expect("0 is any free port");
+    load("[listen]\nadmin = \"127.0.0.1:0\"\nhttp = \"127.0.0.1:0\"\n").expect("0 is any free port");
 }
 
 #[test]
 fn who_may_use_a_peer_is_read_and_half_a_certificate_refused() {
-    let config = load("", &Overrides::default()).expect("is valid");
+    let config = load("").expect("is valid");
     assert_eq!((config.access.group, config.access.group_role), (None, Role::Operator));
     assert_eq!((config.access.certificate, config.access.is_loopback_trusted), (None, true));
     let text = "[access]\nloopback = \"tokens\"\n";
-    assert!(
-        !load(text, &Overrides::default())
-            .expect("is valid")
-            .access
-            .is_loopback_trusted
-    );
+    assert!(!load(text).expect("is valid").access.is_loopback_trusted);
     let text = "[access]\ngroup = \"dba\"\ngroup_role = \"admin\"\ncertificate = \"c.pem\"\nkey = \"k.pem\"\n";
-    let access = load(text, &Overrides::default()).expect("is valid").access;
+    let access = load(text).expect("is valid").access;
     assert_eq!((access.group.as_deref(), access.group_role), (Some("dba"), Role::Admin));
     assert_eq!(access.certificate, Some(("/etc/peer/c.pem".into(), "/etc/peer/k.pem".into())));
     let found = faults(

@@ -4,10 +4,12 @@
 //! pass finds them all. Knows nothing of what the keys mean. Values of secret keys are never repeated in a fault.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use toml::de::{DeTable, DeValue};
 
 use crate::config::fault_list::{Codes, FaultList};
+use crate::core::size::{SIZE_FORM, TIME_FORM, parse_size, parse_time, show_size, show_time};
 
 /// The node of the tree that the toml crate parses.
 pub(crate) type Node<'a> = toml::Spanned<DeValue<'a>>;
@@ -31,6 +33,21 @@ pub(crate) struct Found<T> {
     pub key: String,
     /// Byte offset in the text.
     pub at: usize,
+}
+
+impl<T> Found<T> {
+    pub(crate) fn place(&self) -> Found<()> {
+        Found {
+            value: (),
+            key: self.key.clone(),
+            at: self.at,
+        }
+    }
+}
+
+/// Looks a word up in a table of words and their meanings.
+pub(crate) fn meaning<T: Copy>(word: &str, choices: &[(&str, T)]) -> Option<T> {
+    choices.iter().find(|(known, _)| *known == word).map(|(_, value)| *value)
 }
 
 pub(crate) struct Section<'t, 'a> {
@@ -224,6 +241,26 @@ impl<'t, 'a> Section<'t, 'a> {
         value.map(|value| self.found(key, node, value))
     }
 
+    /// A time within `bounds`.
+    pub(crate) fn time(
+        &self,
+        key: &str,
+        bounds: (Duration, Duration),
+        example: &str,
+        faults: &mut FaultList,
+    ) -> Option<Found<Duration>> {
+        let expected = format!("{TIME_FORM}, from {} to {}", show_time(bounds.0), show_time(bounds.1));
+        let parse = |text: &str| parse_time(text).filter(|time| (bounds.0..=bounds.1).contains(time));
+        self.unit(key, parse, &expected, example, faults)
+    }
+
+    /// A number of bytes within `bounds`.
+    pub(crate) fn size(&self, key: &str, bounds: (u64, u64), example: &str, faults: &mut FaultList) -> Option<u64> {
+        let expected = format!("{SIZE_FORM}, from {} to {}", show_size(bounds.0), show_size(bounds.1));
+        let parse = |text: &str| parse_size(text).filter(|bytes| (bounds.0..=bounds.1).contains(bytes));
+        self.unit(key, parse, &expected, example, faults).map(|found| found.value)
+    }
+
     /// Reads one word of a list.
     pub(crate) fn word(&self, key: &str, words: &[&str], faults: &mut FaultList) -> Option<Found<String>> {
         let found = self.text(key, words[0], faults)?;
@@ -231,22 +268,14 @@ impl<'t, 'a> Section<'t, 'a> {
             return Some(found);
         }
         let expected = format!("one of {}", words.join(", "));
-        faults.value(
-            &found,
-            &format!("`{}`", found.value),
-            &expected,
-            &format!("{key} = \"{}\"", words[0]),
-        );
+        faults.wrong_text(&found, &expected, &format!("{key} = \"{}\"", words[0]));
         None
     }
 
     /// Reads one word of a list, and returns what it stands for.
     pub(crate) fn choice<T: Copy>(&self, key: &str, choices: &[(&str, T)], faults: &mut FaultList) -> Option<T> {
         let found = self.word(key, &Vec::from_iter(choices.iter().map(|(word, _)| *word)), faults)?;
-        choices
-            .iter()
-            .find(|(word, _)| *word == found.value)
-            .map(|(_, meaning)| *meaning)
+        meaning(&found.value, choices)
     }
 
     pub(crate) fn flag(&self, key: &str, faults: &mut FaultList) -> Option<Found<bool>> {

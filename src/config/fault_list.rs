@@ -86,7 +86,7 @@ impl FaultList {
         let expected = format!("one of {}", known.join(", "));
         self.add(
             at,
-            Fault::new(self.codes.unknown, self.object(key, Some(at)), "unknown key", expected, fix),
+            Fault::new(self.codes.unknown, self.object(key, at), "unknown key", expected, fix),
         );
     }
 
@@ -94,28 +94,28 @@ impl FaultList {
     pub(crate) fn wrong_type(&mut self, key: &str, node: &Node<'_>, expected: &str, fix: &str) {
         let at = node.span().start;
         let found = format!("a value of type {}", node.get_ref().type_str());
-        self.add(
-            at,
-            Fault::new(self.codes.kind, self.object(key, Some(at)), found, expected, fix),
-        );
+        self.add(at, Fault::new(self.codes.kind, self.object(key, at), found, expected, fix));
     }
 
     /// The value cannot be meant.
     pub(crate) fn value<T>(&mut self, place: &Found<T>, found: &str, expected: &str, fix: &str) {
-        let fault = Fault::new(
-            self.codes.value,
-            self.object(&place.key, Some(place.at)),
-            found,
-            expected,
-            fix,
-        );
-        self.add(place.at, fault);
+        self.value_at(&place.key, place.at, found, expected, fix);
+    }
+
+    /// As [`Self::value`], where what was found is the text itself.
+    pub(crate) fn wrong_text(&mut self, text: &Found<String>, expected: &str, fix: &str) {
+        self.value(text, &format!("`{}`", text.value), expected, fix);
+    }
+
+    /// As [`Self::value`], for a place that has no single value.
+    pub(crate) fn value_at(&mut self, key: &str, at: usize, found: &str, expected: &str, fix: &str) {
+        self.add(at, Fault::new(self.codes.value, self.object(key, at), found, expected, fix));
     }
 
     /// A key that must be there is not; `at` is its table's place.
     pub(crate) fn missing(&mut self, key: &str, at: Option<usize>, expected: &str, fix: &str) {
         let object = match at {
-            Some(_) => format!("`{key}` in the table at {}", self.place(at)),
+            Some(at) => format!("`{key}` in the table at {}", self.place(at)),
             None => format!("`{key}`"),
         };
         // Behind damaged syntax anything may seem to be missing.
@@ -129,7 +129,7 @@ impl FaultList {
 
     /// A later version can do this.
     pub(crate) fn later(&mut self, key: &str, at: usize, found: &str, allowed: &str) {
-        let object = self.object(key, Some(at));
+        let object = self.object(key, at);
         let found = format!("{found}: not yet in this version");
         self.add(
             at,
@@ -139,7 +139,7 @@ impl FaultList {
 
     /// A fault made elsewhere, at this place.
     pub(crate) fn elsewhere(&mut self, at: usize, key: &str, mut fault: Fault) {
-        fault.object = format!("{}: {}", self.object(key, Some(at)), fault.object);
+        fault.object = format!("{}: {}", self.object(key, at), fault.object);
         self.add(at, fault);
     }
 
@@ -166,15 +166,15 @@ impl FaultList {
         }
     }
 
-    fn object(&self, key: &str, at: Option<usize>) -> String {
-        if at == Some(Self::OUTSIDE) {
+    fn object(&self, key: &str, at: usize) -> String {
+        if at == Self::OUTSIDE {
             return format!("`{key}`");
         }
         format!("`{key}` at {}", self.place(at))
     }
 
-    fn place(&self, at: Option<usize>) -> String {
-        let (line, column) = self.line_and_column(at.unwrap_or(self.text.len()));
+    fn place(&self, at: usize) -> String {
+        let (line, column) = self.line_and_column(at);
         format!("line {line}, column {column}")
     }
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::document::{Found, Section, parse};
+use crate::config::document::{Section, parse};
 use crate::config::fault_list::{FaultList, JOB};
 use crate::config::job_ddl;
 use crate::config::job_endpoint::{ENDPOINT_KEYS, address, addresses, database, start};
@@ -26,7 +26,7 @@ use crate::core::job::spec::{
 use crate::core::placement::reach;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::scope::selection::SYSTEM_SCHEMAS;
-use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, parse_rate, parse_size, parse_time};
+use crate::core::size::{RATE_FORM, TIME_FORM, parse_rate, parse_time_ms};
 
 /// Longest job.toml that is read, in bytes. No job that is written by hand is longer, and memory stays bounded; a guess.
 const TEXT_BYTES_MAX: usize = 256 << 10;
@@ -43,6 +43,8 @@ const SNAPSHOT_PARALLEL: (u64, u64) = (1, 16);
 const CHUNK_ROWS: (u64, u64) = (0, 1_000_000);
 /// Bounds of `source.relay`. At the upper one it has some 16,000 files.
 const RELAY_BYTES: (u64, u64) = (1 << 20, 1 << 40);
+
+pub(crate) const ROW_CHECKS: [(&str, RowCheck); 2] = [("key", RowCheck::Key), ("image", RowCheck::Image)];
 
 const ROOT_KEYS: [&str; 15] = [
     "name",
@@ -66,13 +68,8 @@ const ROOT_KEYS: [&str; 15] = [
 pub fn parse_job(text: &str) -> Result<JobSpec, Faults> {
     if text.len() > TEXT_BYTES_MAX {
         let mut faults = FaultList::new("", JOB);
-        let place = Found {
-            value: (),
-            key: "job.toml".into(),
-            at: 0,
-        };
         let expected = format!("at most {TEXT_BYTES_MAX} bytes");
-        faults.value(&place, &format!("{} bytes", text.len()), &expected, "split the job");
+        faults.value_at("job.toml", 0, &format!("{} bytes", text.len()), &expected, "split the job");
         return faults.finish(None);
     }
     let (table, mut faults) = parse(text, JOB);
@@ -168,14 +165,10 @@ fn fits_its_target(root: &Section<'_, '_>, spec: &JobSpec, skips_ddl: bool, faul
 fn reaches_its_own(root: &Section<'_, '_>, spec: &JobSpec, faults: &mut FaultList) {
     if let Some(foreign) = reach::foreign(spec) {
         let own = reach::own(spec);
-        let place = Found {
-            value: (),
-            key: "attr.reach".into(),
-            at: root.key_at("sink").unwrap_or_default(),
-        };
+        let at = root.key_at("sink").unwrap_or_default();
         let expected = format!("the address of a database of this job: {}", own.join(" or "));
         let fix = format!("attribute = \"${{attr.reach.{}}}\"", reach::address(spec.sink.endpoint()));
-        faults.value(&place, &format!("`${{attr.reach.{foreign}}}`"), &expected, &fix);
+        faults.value_at("attr.reach", at, &format!("`${{attr.reach.{foreign}}}`"), &expected, &fix);
     }
 }
 
@@ -183,7 +176,7 @@ fn name(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobName> {
     let name = root.required_text("name", "orders", faults)?;
     if !JobName(name.value.clone()).is_valid() {
         let expected = "a-z, 0-9, _ and -, beginning with a letter or digit, at most 64 characters";
-        faults.value(&name, &format!("`{}`", name.value), expected, "name = \"orders\"");
+        faults.wrong_text(&name, expected, "name = \"orders\"");
     }
     Some(JobName(name.value))
 }
@@ -198,7 +191,7 @@ fn source(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SourceSpec> 
     let snapshot = snapshot(&section, faults);
     let constraints = constraints(&section, faults);
     let preferences = preferences(&section, faults);
-    let relay_bytes = bounded_size(&section, "relay", RELAY_BYTES, "10 GiB", faults);
+    let relay_bytes = section.size("relay", RELAY_BYTES, "10 GiB", faults);
     Some(SourceSpec {
         relay_bytes,
         endpoint: endpoint?,
@@ -255,12 +248,7 @@ fn mysql_sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTask
         Some(found) => {
             check_identifier(&found, "meta_schema = \"peer_meta\"", faults);
             if SYSTEM_SCHEMAS.contains(&found.value.to_ascii_lowercase().as_str()) {
-                faults.value(
-                    &found,
-                    &format!("`{}`", found.value),
-                    "a schema of its own",
-                    "meta_schema = \"peer_meta\"",
-                );
+                faults.wrong_text(&found, "a schema of its own", "meta_schema = \"peer_meta\"");
             }
             found.value
         }
@@ -290,22 +278,22 @@ fn mysql_sink(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<SinkTask
 
 fn link(root: &Section<'_, '_>, faults: &mut FaultList) -> LinkSpec {
     let section = root.section("link", &["compression", "rate", "batch_bytes", "batch_delay"], faults);
-    let compression = match section.word("compression", &["lz4", "none"], faults) {
-        Some(found) if found.value == "none" => Compression::None,
-        _ => Compression::Lz4,
-    };
+    let compression = section.choice(
+        "compression",
+        &[("lz4", Compression::Lz4), ("none", Compression::None)],
+        faults,
+    );
     let rate = section.unit("rate", parse_rate, RATE_FORM, "20 MB/s", faults);
-    let batch = bounded_size(&section, "batch_bytes", BATCH_BYTES, "256 KiB", faults);
-    let to_delay = |text: &str| parse_time(text).and_then(|time| u64::try_from(time.as_millis()).ok());
+    let batch = section.size("batch_bytes", BATCH_BYTES, "256 KiB", faults);
     let delay = section.unit(
         "batch_delay",
-        |text| to_delay(text).filter(|ms| *ms <= BATCH_DELAY_MS_MAX),
+        |text| parse_time_ms(text).filter(|ms| *ms <= BATCH_DELAY_MS_MAX),
         &format!("{TIME_FORM}, at most 10 s"),
         "0 ms",
         faults,
     );
     LinkSpec {
-        compression,
+        compression: compression.unwrap_or(Compression::Lz4),
         rate_bytes: rate.map_or(0, |found| found.value),
         batch_bytes: batch.unwrap_or(256 << 10),
         batch_delay_ms: delay.map_or(0, |found| found.value),
@@ -317,24 +305,13 @@ fn apply(root: &Section<'_, '_>, usual_check: RowCheck, faults: &mut FaultList) 
     // A commit in Kafka takes as long as writing a thousand small transactions, and a large one locks nothing.
     let usual = if job_kafka::is_kafka(root) { 10_000 } else { 1000 };
     let transactions = section.number("group_transactions", GROUP_TRANSACTIONS, usual, faults);
-    let bytes = bounded_size(&section, "group_bytes", GROUP_BYTES, "8 MiB", faults);
-    let check = match section.word("check", &["key", "image"], faults) {
-        Some(found) if found.value == "image" => RowCheck::Image,
-        Some(_) => RowCheck::Key,
-        None => usual_check,
-    };
+    let bytes = section.size("group_bytes", GROUP_BYTES, "8 MiB", faults);
+    let check = section.choice("check", &ROW_CHECKS, faults).unwrap_or(usual_check);
     ApplySpec {
         group_transactions: transactions.map_or(usual, |found| found.value),
         group_bytes: bytes.unwrap_or(8 << 20),
         check,
     }
-}
-
-fn bounded_size(section: &Section<'_, '_>, key: &str, bounds: (u64, u64), example: &str, faults: &mut FaultList) -> Option<u64> {
-    let show = crate::core::size::show_size;
-    let expected = format!("{SIZE_FORM}, from {} to {}", show(bounds.0), show(bounds.1));
-    let parse = |text: &str| parse_size(text).filter(|bytes| (bounds.0..=bounds.1).contains(bytes));
-    section.unit(key, parse, &expected, example, faults).map(|found| found.value)
 }
 
 /// One server cannot be both ends, also under new names: progress and rows would come back in its own binlog.
@@ -345,12 +322,13 @@ fn not_into_itself(root: &Section<'_, '_>, source: &SourceSpec, sink: &MysqlSink
         .any(|server| server.host == sink.endpoint.host && server.port == sink.endpoint.port);
     if let Some(at) = root.key_at("sink").filter(|_| is_same) {
         let found = format!("`{}:{}`, the source itself", sink.endpoint.host, sink.endpoint.port);
-        let place = Found {
-            value: (),
-            key: "sink.host".into(),
+        faults.value_at(
+            "sink.host",
             at,
-        };
-        faults.value(&place, &found, "another server than the source", "host = \"10.0.0.9\"");
+            &found,
+            "another server than the source",
+            "host = \"10.0.0.9\"",
+        );
     }
 }
 

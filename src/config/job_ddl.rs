@@ -2,7 +2,7 @@
 //!
 //! Called by `config::job`. Refuses to skip what would leave nobody knowing which table a row belongs to. `[filter] skip` may say the same.
 
-use crate::config::document::{Found, Section};
+use crate::config::document::{Found, Section, meaning};
 use crate::config::fault_list::FaultList;
 use crate::core::ddl::policy::{DdlAction, DdlPolicy};
 use crate::core::stream::schema_change::DdlKind;
@@ -19,7 +19,7 @@ pub(crate) fn on_ddl(sink: &Section<'_, '_>, faults: &mut FaultList) -> DdlPolic
     let Some(node) = sink.node("on_ddl") else { return policy };
     if node.get_ref().as_table().is_none() {
         if let Some(found) = sink.word("on_ddl", &ACTIONS.map(|(word, _)| word), faults) {
-            policy.default = action(&found.value).unwrap_or_default();
+            policy.default = meaning(&found.value, &ACTIONS).unwrap_or_default();
             if policy.default == DdlAction::Skip {
                 refuse_skip(&found, faults);
             }
@@ -33,8 +33,8 @@ pub(crate) fn on_ddl(sink: &Section<'_, '_>, faults: &mut FaultList) -> DdlPolic
             faults.value(&found, &format!("a policy for `{word}`"), &format!("one of {words}"), EXAMPLE);
             continue;
         };
-        match action(&found.value) {
-            None => faults.value(&found, &format!("`{}`", found.value), "one of apply, pause, skip", &fix),
+        match meaning(&found.value, &ACTIONS) {
+            None => faults.wrong_text(&found, "one of apply, pause, skip", &fix),
             Some(DdlAction::Skip) if !kind.can_be_skipped() => refuse_skip(&found, faults),
             Some(action) => drop(policy.kinds.insert(kind, action)),
         }
@@ -50,15 +50,11 @@ pub(crate) fn skip(policy: &mut DdlPolicy, kinds: Vec<(DdlKind, Found<String>)>,
             refuse_skip(&found, faults);
         } else if said.is_some_and(|said| said != DdlAction::Skip) {
             let expected = format!("one policy for {}: `on_ddl` of the sink has another", kind.as_str());
-            faults.value(&found, &format!("`{}`", found.value), &expected, "skip = [\"dml.delete\"]");
+            faults.wrong_text(&found, &expected, "skip = [\"dml.delete\"]");
         } else {
             policy.kinds.insert(kind, DdlAction::Skip);
         }
     }
-}
-
-fn action(word: &str) -> Option<DdlAction> {
-    ACTIONS.iter().find(|(known, _)| *known == word).map(|(_, action)| *action)
 }
 
 fn refuse_skip(found: &Found<String>, faults: &mut FaultList) {

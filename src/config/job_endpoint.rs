@@ -4,7 +4,7 @@
 
 use toml::de::DeValue;
 
-use crate::config::document::{Found, Section};
+use crate::config::document::{Section, meaning};
 use crate::config::fault_list::FaultList;
 use crate::config::secrets;
 use crate::core::job::database_group::GROUP_PREFIX;
@@ -107,12 +107,7 @@ pub(crate) fn address(section: &Section<'_, '_>, faults: &mut FaultList) -> Opti
     if let Some(host) = &host
         && host.value.contains(|c: char| c.is_whitespace() || c == '/')
     {
-        faults.value(
-            host,
-            &format!("`{}`", host.value),
-            "a host name or address, without port or scheme",
-            "host = \"10.0.0.9\"",
-        );
+        faults.wrong_text(host, "a host name or address, without port or scheme", "host = \"10.0.0.9\"");
     }
     if let Some(host) = host
         .as_ref()
@@ -188,10 +183,8 @@ struct Tls {
 
 fn tls(section: &Section<'_, '_>, faults: &mut FaultList) -> Tls {
     let found = section.word("tls", &TLS_MODES.map(|(word, _)| word), faults);
-    let mode = found
-        .as_ref()
-        .and_then(|found| TLS_MODES.iter().find(|(word, _)| *word == found.value));
-    let mut mode = mode.map_or(TlsMode::default(), |(_, mode)| *mode);
+    let mode = found.as_ref().and_then(|found| meaning(&found.value, &TLS_MODES));
+    let mut mode = mode.unwrap_or_default();
     let ca = section.text("ca", CA_EXAMPLE, faults);
     let verifies = matches!(mode, TlsMode::VerifyCa | TlsMode::VerifyIdentity);
     match (&found, &ca) {
@@ -282,13 +275,8 @@ fn start_table(table: &Section<'_, '_>, at: usize, faults: &mut FaultList) -> Op
             offset: position.value,
         })),
         _ => {
-            let place = Found {
-                value: (),
-                key: table.place().0,
-                at,
-            };
             let expected = "{ gtid = … } or { file = …, position = … }";
-            faults.value(&place, "an incomplete or mixed start", expected, FIX);
+            faults.value_at(&table.place().0, at, "an incomplete or mixed start", expected, FIX);
             None
         }
     }

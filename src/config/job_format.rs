@@ -12,7 +12,6 @@ use crate::core::format::spec::{
     NameAdjustment, Oversized, Partitioning, RecordFormat, RecordSpec, TimeMode, UnsignedMode, ZeroDates,
 };
 use crate::core::format::topic::{TopicTemplate, is_topic_name};
-use crate::core::size::{TIME_FORM, parse_time, show_time};
 
 /// The keys of `[sink]` that `record_spec` reads.
 pub(crate) const KEYS: [&str; 10] = [
@@ -146,10 +145,7 @@ fn maxwell(sink: &Section<'_, '_>, faults: &mut FaultList) -> MaxwellSpec {
 }
 
 fn heartbeat_ms(section: &Section<'_, '_>, faults: &mut FaultList) -> Option<u64> {
-    let (least, most) = HEARTBEAT;
-    let expected = format!("{TIME_FORM}, from {} to {}", show_time(least), show_time(most));
-    let parse = |text: &str| parse_time(text).filter(|time| (least..=most).contains(time));
-    let found = section.unit("heartbeat", parse, &expected, "10 s", faults)?;
+    let found = section.time("heartbeat", HEARTBEAT, "10 s", faults)?;
     found.value.as_millis().try_into().ok()
 }
 

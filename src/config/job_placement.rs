@@ -5,7 +5,7 @@
 
 use toml::de::DeValue;
 
-use crate::config::document::{Found, Section};
+use crate::config::document::Section;
 use crate::config::fault_list::FaultList;
 use crate::core::job::spec::{Affinity, Constraint, Preferences, Spread, SpreadTarget};
 use crate::core::placement::constraint::{CONSTRAINTS_MAX, check, check_graded, check_name};
@@ -69,18 +69,10 @@ fn few<'t, 'a>(
     if blocks.len() <= CONSTRAINTS_MAX {
         return blocks;
     }
-    let place = Found {
-        value: (),
-        key: section.full(key),
-        at: section.key_at(key).unwrap_or_default(),
-    };
+    let at = section.key_at(key).unwrap_or_default();
     let (found, expected) = (blocks.len().to_string(), format!("at most {CONSTRAINTS_MAX} of them"));
-    faults.value(
-        &place,
-        &found,
-        &expected,
-        "say several values in one, with `regexp` or `set_contains_any`",
-    );
+    let fix = "say several values in one, with `regexp` or `set_contains_any`";
+    faults.value_at(&section.full(key), at, &found, &expected, fix);
     Vec::new()
 }
 
@@ -116,12 +108,14 @@ fn test(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<Constraint> {
 
 /// Two operators in one block.
 fn crowded(block: &Section<'_, '_>, key: &str, found: &str, faults: &mut FaultList) {
-    let place = Found {
-        value: (),
-        key: block.full(key),
-        at: block.key_at(key).unwrap_or_default(),
-    };
-    faults.value(&place, found, "one operator in each block", "write a second block");
+    let at = block.key_at(key).unwrap_or_default();
+    faults.value_at(
+        &block.full(key),
+        at,
+        found,
+        "one operator in each block",
+        "write a second block",
+    );
 }
 
 fn long_form(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<Constraint> {

@@ -9,7 +9,7 @@ use crate::config::document::{Found, Section};
 use crate::config::fault_list::FaultList;
 use crate::core::job::failure::MOVES_MAX;
 use crate::core::job::policy::{ReschedulePolicy, RestartPolicy};
-use crate::core::size::{TIME_FORM, parse_time, show_time};
+use crate::core::size::show_time;
 
 /// Most `restart.attempts`: each is remembered while it counts. A guess.
 const ATTEMPTS_MAX: u64 = 1000;
@@ -25,9 +25,9 @@ pub(crate) fn restart(root: &Section<'_, '_>, faults: &mut FaultList) -> Restart
     let section = root.section("restart", &["attempts", "interval", "delay", "max_delay"], faults);
     let default = RestartPolicy::default();
     let attempts = section.number("attempts", (0, ATTEMPTS_MAX), 5, faults);
-    let interval = time(&section, "interval", INTERVAL, "10 m", faults);
-    let delay = time(&section, "delay", DELAY, "1 s", faults);
-    let delay_max = time(&section, "max_delay", DELAY, "30 s", faults);
+    let interval = section.time("interval", INTERVAL, "10 m", faults);
+    let delay = section.time("delay", DELAY, "1 s", faults);
+    let delay_max = section.time("max_delay", DELAY, "30 s", faults);
     let policy = RestartPolicy {
         attempts: attempts
             .as_ref()
@@ -48,7 +48,8 @@ pub(crate) fn restart(root: &Section<'_, '_>, faults: &mut FaultList) -> Restart
         );
         return policy;
     }
-    let place = interval.map(at).or(attempts.map(at)).or(delay_max.map(at)).or(delay.map(at));
+    let place = interval.as_ref().map(Found::place).or(attempts.as_ref().map(Found::place));
+    let place = place.or(delay_max.or(delay).as_ref().map(Found::place));
     let needed = policy.attempts_take();
     if let Some(place) = place.filter(|_| needed >= policy.interval()) {
         let found = format!(
@@ -67,11 +68,11 @@ pub(crate) fn reschedule(root: &Section<'_, '_>, faults: &mut FaultList) -> Resc
     let section = root.section("reschedule", &["unlimited", "attempts", "interval"], faults);
     let unlimited = section.flag("unlimited", faults);
     let attempts = section.number("attempts", (0, MOVES_ALLOWED_MAX), 1, faults);
-    let interval = time(&section, "interval", INTERVAL, "30 m", faults);
+    let interval = section.time("interval", INTERVAL, "30 m", faults);
     let has_attempts = section.node("attempts").is_some();
     match &unlimited {
         Some(flag) if flag.value && has_attempts => {
-            let place = attempts.as_ref().map_or_else(|| at_ref(flag), at_ref);
+            let place = attempts.as_ref().map_or_else(|| flag.place(), Found::place);
             faults.value(
                 &place,
                 "`attempts` beside `unlimited = true`",
@@ -102,36 +103,12 @@ pub(crate) fn reschedule(root: &Section<'_, '_>, faults: &mut FaultList) -> Resc
     }
 }
 
-fn time(
-    section: &Section<'_, '_>,
-    key: &str,
-    (least, most): (Duration, Duration),
-    example: &str,
-    faults: &mut FaultList,
-) -> Option<Found<Duration>> {
-    let expected = format!("{TIME_FORM}, from {} to {}", show_time(least), show_time(most));
-    let parse = |text: &str| parse_time(text).filter(|time| (least..=most).contains(time));
-    section.unit(key, parse, &expected, example, faults)
-}
-
 fn ms_or(found: Option<&Found<Duration>>, default: u64) -> u64 {
     found.map_or(default, |found| u64::try_from(found.value.as_millis()).unwrap_or(u64::MAX))
 }
 
 fn show_ms(ms: u64) -> String {
     show_time(Duration::from_millis(ms))
-}
-
-fn at<T>(found: Found<T>) -> Found<()> {
-    at_ref(&found)
-}
-
-fn at_ref<T>(found: &Found<T>) -> Found<()> {
-    Found {
-        value: (),
-        key: found.key.clone(),
-        at: found.at,
-    }
 }
 
 #[cfg(test)]

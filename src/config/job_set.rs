@@ -2,13 +2,13 @@
 //!
 //! Fed by the command layer; the spec is changed by `core::job::operations::set`.
 
-use crate::config::document::Found;
+use crate::config::document::meaning;
 use crate::config::fault_list::{FaultList, JOB};
-use crate::config::job::{BATCH_BYTES, BATCH_DELAY_MS_MAX, GROUP_BYTES, GROUP_TRANSACTIONS};
-use crate::core::apply::conflict::{OnConflict, RowCheck};
+use crate::config::job::{BATCH_BYTES, BATCH_DELAY_MS_MAX, GROUP_BYTES, GROUP_TRANSACTIONS, ROW_CHECKS};
+use crate::core::apply::conflict::OnConflict;
 use crate::core::fault::Faults;
 use crate::core::job::setting::Setting;
-use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, parse_rate, parse_size, parse_time, show_size};
+use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, parse_rate, parse_size, parse_time_ms, show_size};
 
 /// The keys, as job.toml has them.
 const KEYS: [&str; 7] = [
@@ -51,8 +51,7 @@ fn setting(key: &str, value: &str, faults: &mut FaultList) -> Option<Setting> {
             (bytes.map(Setting::BatchBytes), sizes(BATCH_BYTES), "256 KiB")
         }
         "link.batch_delay" => {
-            let ms = parse_time(value).and_then(|time| u64::try_from(time.as_millis()).ok());
-            let ms = ms.filter(|ms| *ms <= BATCH_DELAY_MS_MAX);
+            let ms = parse_time_ms(value).filter(|ms| *ms <= BATCH_DELAY_MS_MAX);
             (ms.map(Setting::BatchDelayMs), format!("{TIME_FORM}, at most 10 s"), "0 ms")
         }
         "apply.group_transactions" => {
@@ -65,13 +64,14 @@ fn setting(key: &str, value: &str, faults: &mut FaultList) -> Option<Setting> {
             let bytes = parse_size(value).filter(within(GROUP_BYTES));
             (bytes.map(Setting::GroupBytes), sizes(GROUP_BYTES), "8 MiB")
         }
-        "apply.check" => {
-            let checks = [("key", RowCheck::Key), ("image", RowCheck::Image)];
-            (one_of(value, &checks).map(Setting::Check), "key or image".to_owned(), "image")
-        }
+        "apply.check" => (
+            meaning(value, &ROW_CHECKS).map(Setting::Check),
+            "key or image".to_owned(),
+            "image",
+        ),
         "sink.on_conflict" => {
             let expected = "pause, source-wins, target-wins or newest".to_owned();
-            (one_of(value, &OnConflict::WORDS).map(Setting::OnConflict), expected, "pause")
+            (meaning(value, &OnConflict::WORDS).map(Setting::OnConflict), expected, "pause")
         }
         _ => {
             let expected = format!("one of {}", KEYS.join(", "));
@@ -86,22 +86,14 @@ fn setting(key: &str, value: &str, faults: &mut FaultList) -> Option<Setting> {
     found
 }
 
-fn one_of<T: Copy>(value: &str, words: &[(&str, T)]) -> Option<T> {
-    words.iter().find(|(word, _)| *word == value).map(|(_, meaning)| *meaning)
-}
-
 fn refuse(faults: &mut FaultList, key: &str, found: &str, expected: &str, fix: &str) {
-    let place = Found {
-        value: (),
-        key: key.into(),
-        at: FaultList::OUTSIDE,
-    };
-    faults.value(&place, found, expected, fix);
+    faults.value_at(key, FaultList::OUTSIDE, found, expected, fix);
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::apply::conflict::RowCheck;
 
     fn words(words: &[&str]) -> Vec<String> {
         words.iter().map(|word| (*word).to_owned()).collect()

@@ -126,12 +126,7 @@ impl Which {
     }
 
     fn place(&self) -> Found<()> {
-        let Found { key, at, .. } = self.table.as_ref().unwrap_or(&self.schema);
-        Found {
-            value: (),
-            key: key.clone(),
-            at: *at,
-        }
+        self.table.as_ref().unwrap_or(&self.schema).place()
     }
 
     /// How many groups its patterns have at most.
@@ -198,12 +193,13 @@ fn filter(block: &Section<'_, '_>, faults: &mut FaultList) -> Option<String> {
 fn columns(block: &Section<'_, '_>, faults: &mut FaultList) -> Vec<String> {
     let columns = block.texts("columns", "id", faults);
     if let (Some([]), Some(at)) = (columns.as_deref(), block.key_at("columns")) {
-        let place = Found {
-            value: (),
-            key: block.full("columns"),
+        faults.value_at(
+            &block.full("columns"),
             at,
-        };
-        faults.value(&place, "an empty list", "at least one column", "columns = [\"id\"]");
+            "an empty list",
+            "at least one column",
+            "columns = [\"id\"]",
+        );
     }
     columns.unwrap_or_default().into_iter().map(|found| found.value).collect()
 }
@@ -282,7 +278,7 @@ pub(crate) fn skipped(root: &Section<'_, '_>, faults: &mut FaultList) -> (Vec<Ro
             (None, None) => {
                 let words = DdlKind::ALL.map(|(word, _)| format!("ddl.{word}")).join(", ");
                 let expected = format!("dml.insert, dml.update, dml.delete, {words}");
-                faults.value(&kind, &format!("`{}`", kind.value), &expected, "skip = [\"dml.delete\"]");
+                faults.wrong_text(&kind, &expected, "skip = [\"dml.delete\"]");
             }
         }
     }

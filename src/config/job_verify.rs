@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crate::config::document::Section;
 use crate::config::fault_list::FaultList;
-use crate::core::size::{TIME_FORM, parse_time, show_time};
 use crate::core::verify::continuous::ContinuousSpec;
 
 /// Bounds of `verify.rate`, rows per second. Above, it is no work beside others any more; `peer verify` has no such limit.
@@ -34,10 +33,7 @@ pub(crate) fn verify(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<C
         (ROWS_PER_S.0..=ROWS_PER_S.1).contains(&rows).then_some(rows)
     };
     let rate = section.unit("rate", parse, &expected, "5000 rows/s", faults);
-    let (least, most) = FULL_PASS;
-    let expected = format!("{TIME_FORM}, from {} to {}", show_time(least), show_time(most));
-    let parse = |text: &str| parse_time(text).filter(|time| (least..=most).contains(time));
-    let full_pass = section.unit("full_pass", parse, &expected, "7 d", faults);
+    let full_pass = section.time("full_pass", FULL_PASS, "7 d", faults);
     let spec = ContinuousSpec {
         rows_per_s: rate.as_ref().map_or(default.rows_per_s, |found| found.value),
         full_pass_ms: full_pass.as_ref().map_or(default.full_pass_ms, |found| {

@@ -73,12 +73,10 @@ fn read_one(section: &Section<'_, '_>, rate_key: &str, inherited: LinkLimit, fau
             .map_or(inherited.is_capped, |found| found.value == "capped"),
     };
     // When neither is written here, the fault is where they come from.
-    let place = congestion
-        .map(|found| (found.key, found.at))
-        .or(rate.map(|found| (found.key, found.at)));
-    if let Some((key, at)) = place.filter(|_| limit.is_capped && limit.rate_bytes == 0) {
+    let place = congestion.as_ref().map(Found::place).or(rate.as_ref().map(Found::place));
+    if let Some(place) = place.filter(|_| limit.is_capped && limit.rate_bytes == 0) {
         faults.value(
-            &Found { value: (), key, at },
+            &place,
             &format!("`capped` without a {rate_key}"),
             &format!("`cubic`, or a {rate_key}: it is the rate that is kept"),
             &format!("write {rate_key} = \"20 MB/s\", the rate of the line"),
