@@ -13,7 +13,7 @@ use crate::commands::http_request::Route;
 use crate::commands::text::{or_unknown, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
-use crate::core::member::{Member, MemberState};
+use crate::core::member::{Member, MemberState, TaskCounts};
 
 /// Who is here, where, and what they run
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ pub struct MemberView {
     /// Address of its TCP shell.
     pub admin: Option<String>,
     pub http: Option<String>,
-    pub tasks: TaskCountsView,
+    pub tasks: TaskCounts,
     #[serde(rename = "self")]
     pub is_self: bool,
 }
@@ -93,10 +93,7 @@ impl From<&Member> for MemberView {
             address: text(&member.peer_addr),
             admin: text(&member.admin_addr),
             http: text(&member.http_addr),
-            tasks: TaskCountsView {
-                source: u64::from(member.tasks.source),
-                sink: u64::from(member.tasks.sink),
-            },
+            tasks: member.tasks,
             is_self: member.is_self,
         }
     }
@@ -139,12 +136,6 @@ impl MemberStanding {
             Self::Draining => "draining",
         }
     }
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskCountsView {
-    pub source: u64,
-    pub sink: u64,
 }
 
 impl AnswerText for MembersView {

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use serde::{Deserialize, Serialize};
+
 use crate::core::ids::NodeId;
 use crate::core::job::spec::Task;
 use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking};
@@ -15,7 +17,7 @@ pub(crate) const EXPLANATIONS_MAX: usize = 5;
 /// Peers named in one of them; the rest is counted. A guess at what is read.
 const NAMED_MAX: usize = 6;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
     /// Wall time as text, for people.
     pub at: String,

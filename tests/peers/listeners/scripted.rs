@@ -14,7 +14,7 @@ use peer::commands::inspect::conflicts::ConflictsView;
 use peer::commands::inspect::explain::ExplainView;
 use peer::commands::inspect::history::{EventView, JobHistoryView};
 use peer::commands::inspect::jobs::{JobLine, JobsView, OwnerView};
-use peer::commands::inspect::members::{MemberStanding, MemberView, MembersView, TaskCountsView};
+use peer::commands::inspect::members::{MemberStanding, MemberView, MembersView};
 use peer::commands::inspect::status::StatusView;
 use peer::commands::inspect::verify::VerifyView;
 use peer::commands::inspect::version::VersionView;
@@ -23,7 +23,7 @@ use peer::commands::job::grants::{GrantsView, JobOrText};
 use peer::commands::job::plan::{DifferenceView, PlanResult, PlanView, TableDigestView};
 use peer::commands::job::submit::{Submit, SubmitResult, SubmitView};
 use peer::commands::job_change::ChangeView;
-use peer::commands::placement::{PlacementSummaryView, PlacementTotalsView, PlacementView};
+use peer::commands::placement::{PlacementSummaryView, PlacementView};
 use peer::commands::target::TargetView;
 use peer::commands::{Answering, Command, CommandAnswer, CommandRunner};
 use peer::config::job::parse_job;
@@ -43,6 +43,8 @@ use peer::core::health::judgement::JobHealth;
 use peer::core::health::summary::{Desired, JobPhase};
 use peer::core::ids::{Epoch, JobName};
 use peer::core::job::status::{ErrorReport, SinkStatus, TableProgress};
+use peer::core::member::TaskCounts;
+use peer::core::placement::summary::VerdictTotals;
 use peer::core::supervision::Readiness;
 
 /// Knows one job, `orders`, which copies until it was asked about `polls` times and then is in `end`.
@@ -239,10 +241,10 @@ fn planned(text: &str) -> PlanView {
             score: Some(0.5),
             running: Some("bj-1".to_owned()),
             why: "runs it, and is the best".to_owned(),
-            totals: PlacementTotalsView {
+            totals: VerdictTotals {
                 eligible: 1,
                 excluded: 1,
-                ..PlacementTotalsView::default()
+                ..VerdictTotals::default()
             },
         }],
         table: TableDigestView {
@@ -388,7 +390,7 @@ fn members() -> MembersView {
         address: Some("203.0.113.7:7420".to_owned()),
         admin: None,
         http: None,
-        tasks: TaskCountsView { source: 1, sink: 0 },
+        tasks: TaskCounts { source: 1, sink: 0 },
         is_self,
     };
     MembersView {
