@@ -60,12 +60,6 @@ impl ProgressDisplay {
     }
 }
 
-impl Default for ProgressDisplay {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 pub(crate) struct Bars {
     all: MultiProgress,
     total: ProgressBar,
@@ -128,15 +122,9 @@ fn table_bar(name: &str) -> ProgressBar {
         .expect("the template is valid")
         .progress_chars("=> ");
     // A length of 0 would flash as a full bar.
-    ProgressBar::no_length().with_style(style).with_prefix(shortened(name))
-}
-
-fn shortened(name: &str) -> String {
-    if name.chars().count() <= NAME_CHARS_MAX {
-        return name.to_owned();
-    }
-    let kept: String = name.chars().take(NAME_CHARS_MAX - 1).collect();
-    format!("{kept}…")
+    ProgressBar::no_length()
+        .with_style(style)
+        .with_prefix(text::cut(name, NAME_CHARS_MAX))
 }
 
 fn rows_of(table: &TableProgress) -> String {
@@ -237,7 +225,7 @@ mod tests {
         assert_eq!(rows_of(&table), "60 of about 200 rows");
         table.rows = 201;
         assert_eq!(rows_of(&table), "201 rows");
-        assert_eq!(shortened(&"n".repeat(40)).chars().count(), NAME_CHARS_MAX);
+        assert_eq!(text::cut(&"n".repeat(40), NAME_CHARS_MAX).chars().count(), NAME_CHARS_MAX);
     }
 
     #[test]

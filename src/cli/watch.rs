@@ -10,10 +10,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use crate::cli::client::Client;
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::runtime::command_runtime;
-use crate::commands::PeerCommand;
+use crate::cli::watch_job::ask_status;
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::http_request::HttpRequest;
-use crate::commands::inspect::status::{Status, StatusView};
+use crate::commands::inspect::status::StatusView;
 use crate::commands::job::submit::SubmitView;
 use crate::commands::placement::placement_text;
 use crate::commands::text::{WIDTH_DEFAULT, count, duration_ms};
@@ -122,14 +121,8 @@ impl Watch<'_> {
     }
 
     async fn ask(&self) -> Result<HeardStatus, CommandError> {
-        let client = self.client.clone();
-        let job = JobName(self.submitted.name.clone());
-        let asked = tokio::task::spawn_blocking(move || {
-            let json = client.ask(&HttpRequest::of(&Status { job }), Status::TIME_MAX)?;
-            let view = serde_json::from_str(&json).map_err(|error| client.not_a_peer(&error.to_string()))?;
-            Ok(HeardStatus { json, view })
-        });
-        asked.await.expect("asking does not panic")
+        let (json, view) = ask_status(self.client, &JobName(self.submitted.name.clone())).await?;
+        Ok(HeardStatus { json, view })
     }
 
     fn show(&mut self, view: &StatusView) {

@@ -54,7 +54,7 @@ async fn watch(client: &Client, job: &JobName, is_json: bool) -> Result<u8, Comm
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let (json, view) = match ask(client, job).await {
+        let (json, view) = match ask_status(client, job).await {
             Ok(answered) => answered,
             Err(error) if !error.kind.may_pass() || heard_at.elapsed() > SILENCE_MAX => return Err(error),
             Err(_) => continue,
@@ -73,7 +73,7 @@ async fn watch(client: &Client, job: &JobName, is_json: bool) -> Result<u8, Comm
     }
 }
 
-async fn ask(client: &Client, job: &JobName) -> Result<(String, StatusView), CommandError> {
+pub(crate) async fn ask_status(client: &Client, job: &JobName) -> Result<(String, StatusView), CommandError> {
     let (client, job) = (client.clone(), job.clone());
     let asked = tokio::task::spawn_blocking(move || {
         let json = client.ask(&HttpRequest::of(&Status { job }), Status::TIME_MAX)?;
@@ -121,17 +121,14 @@ fn drawn(view: &StatusView, samples: &Samples, width: u16) -> String {
     if !open.is_empty() {
         let rows = open.iter().take(TABLES_MAX).map(|table| row(table, samples.rate_of(table)));
         text.push('\n');
-        text.push_str(&table_text(rows, width));
+        let header = ["TABLE", "STATE", "ROWS", "OF ABOUT", "DONE", "RATE", "LEFT"];
+        text.push_str(&table(&header, rows, width));
         if open.len() > TABLES_MAX {
             let _ = writeln!(text, "and {} more tables", open.len() - TABLES_MAX);
         }
     }
     text.push_str("\nCtrl-C ends the watch; the job goes on.\n");
     text
-}
-
-fn table_text(rows: impl Iterator<Item = Vec<String>>, width: u16) -> String {
-    table(&["TABLE", "STATE", "ROWS", "OF ABOUT", "DONE", "RATE", "LEFT"], rows, width)
 }
 
 fn row(table: &TableProgress, rows_per_s: Option<f64>) -> Vec<String> {

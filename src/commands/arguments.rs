@@ -44,13 +44,8 @@ pub fn job_name(name: &str) -> Result<JobName, CommandError> {
     if job.is_valid() {
         return Ok(job);
     }
-    let shown: String = name.chars().take(SHOWN_CHARS_MAX).collect();
-    Err(CommandError::usage(
-        "job name",
-        &format!("`{shown}`"),
-        "[a-z0-9][a-z0-9_-]{0,63}",
-        "see `jobs` for the names",
-    ))
+    let (found, expected) = (format!("`{name:.SHOWN_CHARS_MAX$}`"), "[a-z0-9][a-z0-9_-]{0,63}");
+    Err(CommandError::usage("job name", &found, expected, "see `jobs` for the names"))
 }
 
 /// Reads the name or id of a peer.
@@ -58,16 +53,13 @@ pub fn job_name(name: &str) -> Result<JobName, CommandError> {
 /// # Errors
 /// No peer can be called so; the error has the rule.
 pub fn peer_name(name: &str) -> Result<String, CommandError> {
-    if is_label(name) {
-        return Ok(name.to_owned());
-    }
-    let shown: String = name.chars().take(SHOWN_CHARS_MAX).collect();
-    Err(CommandError::usage(
-        "peer name",
-        &format!("`{shown}`"),
-        LABEL_FORM,
-        "see `members` for the names",
-    ))
+    label_of("peer name", name, "see `members` for the names")
+}
+
+/// Reads a name that has the form of a label; `what` and `fix` go into the error.
+pub(crate) fn label_of(what: &str, name: &str, fix: &str) -> Result<String, CommandError> {
+    let unfit = || CommandError::usage(what, &format!("`{name:.SHOWN_CHARS_MAX$}`"), LABEL_FORM, fix);
+    is_label(name).then(|| name.to_owned()).ok_or_else(unfit)
 }
 
 /// Reads the name of a table of a source, as it is called there.

@@ -21,6 +21,20 @@ pub(crate) fn or_unknown(text: Option<&str>) -> String {
     }
 }
 
+/// `None` for an empty text.
+pub(crate) fn some_text(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+/// Shortens a text to `room` characters, of which the last is an ellipsis.
+pub(crate) fn cut(text: &str, room: usize) -> String {
+    if text.chars().count() <= room {
+        return text.to_owned();
+    }
+    let kept: String = text.chars().take(room.saturating_sub(1)).collect();
+    format!("{kept}…")
+}
+
 pub(crate) fn put(text: &mut String, label: &str, words: &str) {
     let _ = writeln!(text, "{label:<LABEL_WIDTH$}{words}");
 }

@@ -9,13 +9,12 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::access::tokens::TokenChangeError;
 use crate::actors::handle::PeerHandle;
-use crate::commands::arguments::parse_field;
+use crate::commands::arguments::{label_of, parse_field};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
 use crate::commands::text::table;
 use crate::commands::{AnswerText, PeerCommand};
-use crate::config::cluster_rules::{LABEL_FORM, is_label};
 use crate::core::access::job_pattern::JobPattern;
 use crate::core::access::role::Role;
 use crate::core::access::token::{NewToken, TokenError, TokenRecord};
@@ -100,16 +99,7 @@ fn seconds(text: &str) -> Result<u64, CommandError> {
 }
 
 fn token_name(name: &str) -> Result<String, CommandError> {
-    if is_label(name) {
-        return Ok(name.to_owned());
-    }
-    let shown: String = name.chars().take(80).collect();
-    Err(CommandError::usage(
-        "token name",
-        &format!("`{shown}`"),
-        LABEL_FORM,
-        "see `token list`",
-    ))
+    label_of("token name", name, "see `token list`")
 }
 
 fn read_token_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {

@@ -14,7 +14,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job_change::no_such_job;
-use crate::commands::text::{or_unknown, table};
+use crate::commands::text::{or_unknown, some_text, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::ids::JobName;
@@ -134,10 +134,6 @@ impl ConcurrentView {
         };
         concurrent(record).into_iter().map(view).collect()
     }
-}
-
-fn some_text(text: &str) -> Option<String> {
-    (!text.is_empty()).then(|| text.to_owned())
 }
 
 impl AnswerText for JobHistoryView {

@@ -10,7 +10,7 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::text::{or_unknown, table};
+use crate::commands::text::{or_unknown, some_text, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
 use crate::core::member::{Member, MemberState, TaskCounts};
@@ -79,7 +79,6 @@ pub struct MemberView {
 
 impl From<&Member> for MemberView {
     fn from(member: &Member) -> Self {
-        let text = |s: &String| (!s.is_empty()).then(|| s.clone());
         Self {
             name: member.name.clone(),
             id: member.id.0.clone(),
@@ -87,12 +86,12 @@ impl From<&Member> for MemberView {
             datacenter: member.datacenter.clone(),
             class: member.class.clone(),
             meta: member.meta.clone(),
-            version: text(&member.version),
+            version: some_text(&member.version),
             cluster_key: member.attributes.get("cluster_key").cloned(),
             peer_key: member.has_peer_key(),
-            address: text(&member.peer_addr),
-            admin: text(&member.admin_addr),
-            http: text(&member.http_addr),
+            address: some_text(&member.peer_addr),
+            admin: some_text(&member.admin_addr),
+            http: some_text(&member.http_addr),
             tasks: member.tasks,
             is_self: member.is_self,
         }

@@ -19,6 +19,7 @@ use crate::commands::inspect::headline::headline;
 use crate::commands::inspect::history::ConcurrentView;
 use crate::commands::job_change::living_job;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary};
+use crate::commands::text::some_text;
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
@@ -280,15 +281,13 @@ impl StatusView {
 
     /// Takes over how far the job was when its sink ended last.
     fn absorb_last(&mut self, last: &LastProgress) {
-        let text = |s: &String| (!s.is_empty()).then(|| s.clone());
-        self.position.applied = text(&last.applied);
-        self.position.binlog_file = text(&last.binlog_file);
-        self.position.binlog_pos = text(&last.binlog_file).map(|_| last.binlog_pos);
+        self.position.applied = some_text(&last.applied);
+        self.position.binlog_file = some_text(&last.binlog_file);
+        self.position.binlog_pos = some_text(&last.binlog_file).map(|_| last.binlog_pos);
     }
 
     /// Takes over what the sink flow measured: epoch, positions, copy, totals. Owners, state and lag stay as they are.
     pub fn absorb(&mut self, sink: &SinkStatus) {
-        let text = |s: &String| (!s.is_empty()).then(|| s.clone());
         self.sink.epoch = (sink.epoch.0 > 0).then_some(sink.epoch.0);
         self.sink.now.clone_from(&sink.work);
         self.sink.reason_code = sink.reason_code;
@@ -296,11 +295,11 @@ impl StatusView {
         // Before it has the target it knows less than the job table.
         if sink.epoch.0 > 0 {
             self.position = PositionView {
-                read: text(&sink.read),
-                received: text(&sink.received),
-                applied: text(&sink.applied),
-                binlog_file: text(&sink.binlog_file),
-                binlog_pos: text(&sink.binlog_file).map(|_| sink.binlog_pos),
+                read: some_text(&sink.read),
+                received: some_text(&sink.received),
+                applied: some_text(&sink.applied),
+                binlog_file: some_text(&sink.binlog_file),
+                binlog_pos: some_text(&sink.binlog_file).map(|_| sink.binlog_pos),
             };
         }
         self.rows_per_s = Some(sink.rows_per_s);
@@ -591,11 +590,10 @@ fn nowhere(seen: &JobSummary<'_>) -> Option<String> {
 }
 
 fn holds(seen: &JobSummary<'_>) -> Vec<HoldView> {
-    let text = |text: &String| (!text.is_empty()).then(|| text.clone());
     let view = |hold: &Hold| HoldView {
         kind: hold.kind.as_str().to_owned(),
-        by: text(&hold.author),
-        at: text(&hold.at),
+        by: some_text(&hold.author),
+        at: some_text(&hold.at),
         reason: Some(hold.reason.clone()).filter(|reason| !reason.is_empty()),
         is_manual: hold.kind.is_manual() && hold.cause.is_none(),
     };

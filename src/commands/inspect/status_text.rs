@@ -8,7 +8,7 @@ use crate::commands::inspect::status::{CopyView, PositionView, StatusView, Total
 use crate::commands::moment::span;
 use crate::commands::placement::placement_text;
 use crate::commands::text::{
-    LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, duration_ms, or_unknown, put, put_wrapped, table, wrapped,
+    LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, cut, duration_ms, or_unknown, put, put_wrapped, table, wrapped,
 };
 use crate::core::apply::commit_sizes::Sizes;
 use crate::core::health::summary::{Desired, JobPhase};
@@ -471,14 +471,6 @@ fn mean(sizes: Sizes) -> String {
     } else {
         count(sizes.mean.round() as u64)
     }
-}
-
-fn cut(text: &str, room: usize) -> String {
-    if text.chars().count() <= room {
-        return text.to_owned();
-    }
-    let kept: String = text.chars().take(room.saturating_sub(1)).collect();
-    format!("{kept}…")
 }
 
 #[cfg(test)]

@@ -98,13 +98,8 @@ pub struct CheckView {
     /// Every check, those of the source first.
     pub checks: Vec<CheckLine>,
     /// The text lists what is ok, too.
-    #[serde(default, skip_serializing_if = "is_false")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub all: bool,
-}
-
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_false(flag: &bool) -> bool {
-    !flag
 }
 
 impl CheckView {
@@ -117,9 +112,7 @@ impl CheckView {
             checks: checks.0,
         }
     }
-}
 
-impl CheckView {
     /// It fails for no other reason than a login that fails, which is told already.
     fn follows(&self, check: &CheckLine) -> bool {
         let fails = |check: &CheckLine| check.finding.severity == Severity::Fail;

@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
-use crate::commands::arguments::parse_field;
+use crate::commands::arguments::{label_of, parse_field};
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
@@ -19,7 +19,6 @@ use crate::commands::inspect::status::Status;
 use crate::commands::job_change::table_error;
 use crate::commands::text::table;
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
-use crate::config::cluster_rules::{LABEL_FORM, is_label};
 use crate::config::job_endpoint::host_and_port;
 use crate::config::secrets;
 use crate::core::access::role::Role;
@@ -99,8 +98,7 @@ pub struct SwitchGroup {
 }
 
 fn label(name: &str) -> Result<String, CommandError> {
-    let unfit = || CommandError::usage("name", &format!("`{name:.80}`"), LABEL_FORM, "see `group list`");
-    is_label(name).then(|| name.to_owned()).ok_or_else(unfit)
+    label_of("name", name, "see `group list`")
 }
 
 fn read_label<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {

@@ -78,14 +78,12 @@ impl PeerCommand for MoveTask {
                 ));
             }
         };
-        let (peer, view) = (
-            peer.clone(),
-            MoveView {
-                name: self.job,
-                task,
-                peer: to,
-            },
-        );
+        let view = MoveView {
+            name: self.job,
+            task,
+            peer: to,
+        };
+        let peer = peer.clone();
         let node = view.check(&peer).await?;
         // A caller who hangs up must not leave the other peers excluded.
         tokio::spawn(async move { view.hand_over(&peer, &node).await.map(|()| view) })

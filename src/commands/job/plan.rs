@@ -19,6 +19,7 @@ use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
 use crate::commands::job::resync::shared_copied_again;
+use crate::commands::job::submit::json_of;
 use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary, placement_text};
 use crate::commands::text::{count, put, put_wrapped};
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
@@ -105,7 +106,7 @@ impl PeerCommand for Plan {
             plan.faults.extend(shared_copied_again(peer, scope, &spec, &own).await);
         }
         let others = job_clashes(peer, &spec, &own).await;
-        let json = serde_json::to_value(&spec).expect("a spec has only text keys");
+        let json = json_of(&spec);
         let begins = old.is_none_or(|old| update_recheck(old, &json, &view) == Recheck::Everything);
         let mut plan = plan.with_tables(tables).with_other_jobs(others, begins);
         // The check reads rows, which a viewer may not.
@@ -208,7 +209,7 @@ pub struct TableDigestView {
 fn plan_view(spec: &JobSpec, old: Option<&JobRecord>, view: &ClusterView, root: &str, as_seen_by: &str) -> PlanView {
     let seen = old.map(|record| view.summary(record));
     let standing = seen.as_ref().map_or(UpdateBase::Fresh, standing);
-    let json = serde_json::to_value(spec).expect("a spec has only text keys");
+    let json = json_of(spec);
     let found = old.map_or_else(Vec::new, |old| update_of(old, &json, standing));
     let faults = refusals(&spec.name.0, &found);
     let claim = seen.as_ref().and_then(|seen| seen.claim);
@@ -293,7 +294,7 @@ fn digest(view: &ClusterView, root: &str) -> TableDigestView {
 /// Runs the checks of the databases again if an update affects them, and refuses it if one fails. Returns what an operator
 /// should know. An update that is refused for another reason needs no look.
 pub(super) async fn check_update(peer: &PeerHandle, old: &JobRecord, spec: &JobSpec) -> Result<Vec<CheckLine>, CommandError> {
-    let (json, view) = (serde_json::to_value(spec).expect("a spec has only text keys"), peer.view());
+    let (json, view) = (json_of(spec), peer.view());
     if !update_faults(old, &json, &view).is_empty() {
         return Ok(Vec::new());
     }
@@ -581,17 +582,18 @@ mod tests {
         plan_view(spec, old, &view(), "root", "bj-1")
     }
 
+    fn sink_of(plan: &PlanView) -> &PlacementSummaryView {
+        let mut tasks = plan.placement_summary.iter();
+        tasks.find(|task| task.task == "sink").expect("the sink")
+    }
+
     #[test]
     fn a_new_job_has_a_place_and_no_differences() {
         let plan = plan(&spec("a", "0"), None);
         assert_eq!((plan.result, plan.version, plan.running), (PlanResult::Create, None, false));
         assert!(plan.differences.is_empty() && plan.faults.is_empty());
         assert_eq!((plan.table.agree, plan.table.peers), (1, 2), "a dead peer does not count");
-        let sink = plan
-            .placement_summary
-            .iter()
-            .find(|task| task.task == "sink")
-            .expect("the sink");
+        let sink = sink_of(&plan);
         assert_eq!((sink.totals.eligible, sink.totals.dead), (2, 1));
         assert_eq!(sink.why, "the best of the 2 that may");
         assert!(sink.chosen.is_some() && sink.score.is_some() && sink.running.is_none());
@@ -609,11 +611,7 @@ mod tests {
             (plan.differences[0].path.as_str(), plan.differences[0].impact.as_str()),
             ("link.rate_bytes", "live")
         );
-        let sink = plan
-            .placement_summary
-            .iter()
-            .find(|task| task.task == "sink")
-            .expect("the sink");
+        let sink = sink_of(&plan);
         assert_eq!(sink.running.as_deref(), Some("bj-2"));
     }
 

@@ -103,9 +103,7 @@ impl PeerCommand for Resync {
         let asked: Vec<Own> = asked.map(|chosen| Own::of(&chosen, None)).collect();
         let writers = writers_of_cluster(peer.jobs(), &spec, &asked).await;
         faults.extend(shared_tables(&spec, &asked, &own, &writers));
-        if !faults.is_empty() {
-            return Err(CommandError::invalid(Faults(faults)));
-        }
+        Faults(faults).or(()).map_err(CommandError::invalid)?;
         next_version(peer, &self.job, JobTableChange::Resync(self.tables)).await
     }
 }

@@ -200,10 +200,7 @@ pub(super) async fn refuse_update(peer: &PeerHandle, old: &JobRecord, new: &Valu
         let tables = job_tables(peer.me(), &new).await;
         faults.extend(shared_copied_again(peer, &before.scope(), &new, &tables).await);
     }
-    if faults.is_empty() {
-        return Ok(());
-    }
-    Err(CommandError::exists(Faults(faults)))
+    Faults(faults).or(()).map_err(CommandError::exists)
 }
 
 /// Makes progress that is not the job's the progress of the job as this submit will leave it. Returns the epoch that ended.

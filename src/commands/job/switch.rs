@@ -163,22 +163,15 @@ impl Switch {
         let spec = readable_spec(record)?;
         spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
         let back = way_back(&spec, StartPoint::Now).name;
-        let Self {
-            wait_for_quiet,
-            objects,
-            no_verify,
-            no_way_back,
-            ..
-        } = self;
-        if !no_way_back {
+        if !self.no_way_back {
             check_job(peer.caller(), &back)?;
         }
         let options = CutoverOptions {
             timeout_ms: self.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT),
-            wait_for_quiet,
-            objects,
-            no_verify,
-            no_way_back,
+            wait_for_quiet: self.wait_for_quiet,
+            objects: self.objects,
+            no_verify: self.no_verify,
+            no_way_back: self.no_way_back,
         };
         let (mut cutover, faults) = readiness::check(peer, &spec, options).await;
         if faults.is_empty() {
