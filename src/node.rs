@@ -50,12 +50,6 @@ pub(crate) enum Mode {
     },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NodeOptions {
-    pub mode: Mode,
-    pub flags: NodeFlags,
-}
-
 /// How long others may take to have the tasks of a peer that ends. Sinks end by themselves, so this is for a source
 /// whose sink is elsewhere; who stops a peer waits for it.
 const END_HAND_OVER_MAX: Duration = Duration::from_secs(2);
@@ -69,18 +63,18 @@ const LISTENERS_TIME_MAX: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// Everything that keeps it from starting, and a component that failed for good while it ran.
-pub(crate) fn run(options: NodeOptions) -> Result<(), CommandError> {
+pub(crate) fn run(mode: &Mode, flags: &NodeFlags) -> Result<(), CommandError> {
     start_log(options.flags.log)?;
     std::panic::set_hook(Box::new(log_panic));
     if let Err(error) = disable_core_dumps() {
         warn!(%error, "core dumps were not fully turned off");
     }
-    let config = parts::read_config(&options)?;
+    let config = parts::read_config(mode, flags)?;
     credentials::keep_in(config.secrets.clone());
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| CommandError::local("runtime", &error.to_string(), "threads for the peer", "free some resources"))?;
-    let ended = runtime.block_on(run_config(config, &options));
+    let ended = runtime.block_on(run_config(config, mode));
     log::flush();
     ended
 }
@@ -90,10 +84,7 @@ pub(crate) fn run(options: NodeOptions) -> Result<(), CommandError> {
 /// # Errors
 /// Everything that is wrong with them.
 pub(crate) fn read_config(flags: &NodeFlags) -> Result<Config, CommandError> {
-    parts::read_config(&NodeOptions {
-        mode: Mode::Start,
-        flags: flags.clone(),
-    })
+    parts::read_config(&Mode::Start, flags)
 }
 
 /// A message that was put together at run time may quote a row, so only a constant one is logged.
@@ -133,8 +124,8 @@ fn ports() -> Ports {
     }
 }
 
-async fn run_config(config: Config, options: &NodeOptions) -> Result<(), CommandError> {
-    let (ports, mode) = (ports(), &options.mode);
+async fn run_config(config: Config, mode: &Mode) -> Result<(), CommandError> {
+    let (ports, mode) = (ports(), mode);
     let metrics =
         Metrics::install().map_err(|error| CommandError::local("metrics", &error.to_string(), "one recorder", "report this"))?;
     let listeners = Listeners::bind(&config).await?;

@@ -21,7 +21,7 @@ use crate::commands::inspect::version::VersionView;
 use crate::commands::text::WIDTH_DEFAULT;
 use crate::commands::{AnswerText, Command, CommandAnswer, GROUPS, help};
 use crate::core::redactable::Audience;
-use crate::node::{self, Mode, NodeOptions};
+use crate::node::{self, Mode};
 use crate::telemetry::terminal;
 
 /// The commands that need no peer, in the groups of `help`.
@@ -76,14 +76,8 @@ fn run(cli: &Cli) -> Result<u8, CommandError> {
         CliCommand::Shell(shell) => shell.run(&Client::new(&cli.peer)?)?,
         CliCommand::Secret { command } => secret::run(command, cli.json)?,
         CliCommand::Keygen(keygen) => keygen.run(cli.json)?,
-        CliCommand::Start(flags) => node::run(NodeOptions {
-            mode: Mode::Start,
-            flags: flags.clone(),
-        })?,
-        CliCommand::Join { seeds, flags } => node::run(NodeOptions {
-            mode: Mode::Join { seeds: seeds.clone() },
-            flags: flags.clone(),
-        })?,
+        CliCommand::Start(flags) => node::run(&Mode::Start, flags)?,
+        CliCommand::Join { seeds, flags } => node::run(&Mode::Join { seeds: seeds.clone() }, flags)?,
         CliCommand::Completions { shell } => {
             let mut text = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "peer", &mut text);

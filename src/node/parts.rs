@@ -44,7 +44,7 @@ use crate::gossip::keys::{Leaving, Profile};
 use crate::gossip::membership::{GOSSIP_COMPONENT, GOSSIP_INTERVAL, Membership, MembershipConfig};
 use crate::node::components::{self, LoopGroup, kept};
 use crate::node::flags::NodeFlags;
-use crate::node::{Mode, NodeOptions, certificate, known_peers, own_address, socket};
+use crate::node::{Mode, certificate, known_peers, own_address, socket};
 use crate::store::access_store::AccessStore;
 use crate::store::database::Store;
 use crate::store::relay_log::RelayFolder;
@@ -71,14 +71,13 @@ fn not_started(error: impl std::fmt::Display) -> CommandError {
 }
 
 /// Flags over environment over file over defaults.
-pub(super) fn read_config(options: &NodeOptions) -> Result<Config, CommandError> {
-    let flags = &options.flags;
+pub(super) fn read_config(mode: &Mode, flags: &NodeFlags) -> Result<Config, CommandError> {
     let environment = Overrides::from_env(|name| std::env::var(name).ok());
-    let overrides = overrides_of(flags, &options.mode).over(environment);
+    let overrides = overrides_of(flags, mode).over(environment);
     let env_config = std::env::var_os("PEER_CONFIG").map(std::path::PathBuf::from);
     let path = flags.config.clone().or(env_config);
     let config = load_cluster(path.as_deref(), &overrides).map_err(CommandError::failed)?;
-    if matches!(options.mode, Mode::Join { .. }) && config.seeds.is_empty() {
+    if matches!(mode, Mode::Join { .. }) && config.seeds.is_empty() {
         return Err(CommandError::usage(
             "`join`",
             "no member to join through",
@@ -498,10 +497,7 @@ mod tests {
                 config: Some(path),
                 ..NodeFlags::default()
             };
-            read_config(&NodeOptions {
-                mode: Mode::Join { seeds: Vec::new() },
-                flags,
-            })
+            read_config(&Mode::Join { seeds: Vec::new() }, &flags)
         };
         let config = join("[cluster]\nseeds = [\"10.0.0.1:7420\"]\n").expect("a seed is known");
         assert_eq!(config.seeds, ["10.0.0.1:7420"]);
