@@ -215,10 +215,9 @@ fn arrived(view: &StatusView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::inspect::headline::tests::error;
     use crate::commands::job::submit::SubmitResult;
-    use crate::core::disposition::Disposition;
     use crate::core::health::summary::Desired;
-    use crate::core::job::status::ErrorReport;
 
     fn submitted() -> SubmitView {
         SubmitView {
@@ -264,21 +263,8 @@ mod tests {
     #[test]
     fn a_failed_job_is_reported_with_its_newest_error() {
         let mut view = status(JobPhase::Failed);
-        let error = |code: ErrorCode| ErrorReport {
-            at: String::new(),
-            class: Disposition::Fatal,
-            code,
-            text: "no binlog".into(),
-            fix: "turn it on".into(),
-            faults: Vec::new(),
-            summary: None,
-            gtid: None,
-            repeated: None,
-        };
-        view.errors = vec![
-            error(ErrorCode::DatabaseConnectionLost),
-            error(ErrorCode::DatabaseUnreachable),
-        ];
+        let codes = [ErrorCode::DatabaseConnectionLost, ErrorCode::DatabaseUnreachable];
+        view.errors = codes.map(|code| error(code, "no binlog", "turn it on")).to_vec();
         let Verdict::Stuck(faults) = verdict(&view, &submitted()) else {
             panic!("not stuck")
         };

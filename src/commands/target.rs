@@ -91,29 +91,11 @@ pub(super) fn not_done(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::job::spec::{DatabaseSpec, MysqlSink, Secret, TlsMode};
+    use crate::core::placement::ranking::tests::spec;
 
     #[test]
     fn an_order_that_did_not_reach_the_target_says_what_is_left_and_whom_to_ask() {
-        let sink = SinkSpec::Mysql(MysqlSink {
-            newest_column: None,
-            reverse_job: None,
-            has_loop_guard: false,
-            endpoint: DatabaseSpec {
-                host: "db".into(),
-                port: 3306,
-                user: "u".into(),
-                password: Secret::Text("hidden".into()),
-                tls: TlsMode::Preferred,
-                tls_ca: None,
-                tls_certificate: None,
-            },
-            meta_schema: "m".into(),
-            on_ddl: Default::default(),
-            on_conflict: Default::default(),
-            drop_triggers: false,
-            existing_table: Default::default(),
-        });
+        let sink = spec("orders").sink.kind;
         let unreachable = crate::mysql::error::Error::Unreachable {
             address: "db:3306".into(),
             reason: "no route".into(),

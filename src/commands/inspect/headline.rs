@@ -268,7 +268,7 @@ fn sentence(fix: &str) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::commands::inspect::status::HoldView;
     use crate::core::disposition::Disposition;
@@ -287,7 +287,7 @@ mod tests {
         }
     }
 
-    fn error(code: ErrorCode, text: &str, fix: &str) -> ErrorReport {
+    pub(crate) fn error(code: ErrorCode, text: &str, fix: &str) -> ErrorReport {
         ErrorReport {
             at: "2026-12-23T14:02:00.000Z".into(),
             class: Disposition::Fatal,
@@ -298,6 +298,19 @@ mod tests {
             summary: None,
             gtid: None,
             repeated: None,
+        }
+    }
+
+    pub(crate) fn retry(error: ErrorReport, next_in_ms: u64) -> RetryReport {
+        RetryReport {
+            peer: "bj-1".into(),
+            error,
+            attempts: 1,
+            attempts_max: 5,
+            moves: 0,
+            moves_max: None,
+            next_at: None,
+            next_in_ms,
         }
     }
 
@@ -358,18 +371,8 @@ mod tests {
             times: 7,
             since: "2026-12-23T13:00:00Z".into(),
         });
-        let retry = RetryReport {
-            peer: "bj-1".into(),
-            error,
-            attempts: 1,
-            attempts_max: 5,
-            moves: 0,
-            moves_max: None,
-            next_at: None,
-            next_in_ms: 2_500,
-        };
         let mut view = StatusView {
-            retries: vec![retry],
+            retries: vec![retry(error, 2_500)],
             ..view(JobPhase::Starting)
         };
         view.sink.endpoint = Some("10.0.0.2:3306".into());

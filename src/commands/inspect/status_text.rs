@@ -476,6 +476,7 @@ fn mean(sizes: Sizes) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::inspect::headline::tests::{error, retry};
     use crate::core::apply::commit_sizes::RecentCommits;
     use crate::core::apply::row_by_row::{Reason, RowByRow};
     use crate::core::error_code::ErrorCode;
@@ -532,31 +533,16 @@ mod tests {
     #[test]
     fn the_same_error_is_said_once_and_a_solved_one_only_counted() {
         let error = ErrorReport {
-            summary: None,
-            gtid: None,
-            at: "2026-12-23T14:02:00Z".into(),
             class: crate::core::disposition::Disposition::Replace,
-            code: ErrorCode::LoginRefused,
-            text: "access denied".into(),
-            fix: "check the password".into(),
-            faults: Vec::new(),
             repeated: Some(crate::core::job::status::Repeated {
                 times: 6,
                 since: "2026-12-23T13:00:00Z".into(),
             }),
+            ..error(ErrorCode::LoginRefused, "access denied", "check the password")
         };
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);
         view.state = JobPhase::Starting;
-        view.retries = vec![RetryReport {
-            peer: "bj-1".into(),
-            error: error.clone(),
-            attempts: 1,
-            attempts_max: 5,
-            moves: 0,
-            moves_max: None,
-            next_at: None,
-            next_in_ms: 0,
-        }];
+        view.retries = vec![retry(error.clone(), 0)];
         view.errors = vec![error.clone()];
         let text = view.text(200);
         assert_eq!(
