@@ -64,7 +64,7 @@ const LISTENERS_TIME_MAX: Duration = Duration::from_secs(3);
 /// # Errors
 /// Everything that keeps it from starting, and a component that failed for good while it ran.
 pub(crate) fn run(mode: &Mode, flags: &NodeFlags) -> Result<(), CommandError> {
-    start_log(options.flags.log)?;
+    start_log(flags.log)?;
     std::panic::set_hook(Box::new(log_panic));
     if let Err(error) = disable_core_dumps() {
         warn!(%error, "core dumps were not fully turned off");
@@ -74,7 +74,7 @@ pub(crate) fn run(mode: &Mode, flags: &NodeFlags) -> Result<(), CommandError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime
         .map_err(|error| CommandError::local("runtime", &error.to_string(), "threads for the peer", "free some resources"))?;
-    let ended = runtime.block_on(run_config(config, mode));
+    let ended = runtime.block_on(run_config(config, mode, flags));
     log::flush();
     ended
 }
@@ -124,8 +124,8 @@ fn ports() -> Ports {
     }
 }
 
-async fn run_config(config: Config, mode: &Mode) -> Result<(), CommandError> {
-    let (ports, mode) = (ports(), mode);
+async fn run_config(config: Config, mode: &Mode, flags: &NodeFlags) -> Result<(), CommandError> {
+    let ports = ports();
     let metrics =
         Metrics::install().map_err(|error| CommandError::local("metrics", &error.to_string(), "one recorder", "report this"))?;
     let listeners = Listeners::bind(&config).await?;
@@ -138,7 +138,7 @@ async fn run_config(config: Config, mode: &Mode) -> Result<(), CommandError> {
     let served = listeners.serve(&parts, &config, metrics)?;
     parts.supervisor.enter(PeerStage::Serving).await;
     write_run_file(&config, &run_file)?;
-    match options.flags.log {
+    match flags.log {
         LogFormat::Json => info!(peer = %config.name, address = %run_file.peer, "ready"),
         LogFormat::Text => terminal::talk_line(&format!(
             "peer {} ready peer={} admin={} http={}",
