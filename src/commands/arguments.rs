@@ -104,10 +104,6 @@ impl JobText {
         }
     }
 
-    pub fn of(text: String) -> Self {
-        Self { text, ..Self::default() }
-    }
-
     /// Lets the job have the databases of this one, whose passwords the caller need not know.
     pub fn take_databases_of(&mut self, spec: &JobSpec) {
         self.databases = Some(Box::new((spec.source.endpoint.clone(), spec.sink.endpoint().clone())));

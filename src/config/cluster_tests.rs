@@ -2,6 +2,7 @@
 
 use super::*;
 
+use crate::config::fault_list::tests::lines;
 use crate::core::error_code::ErrorCode;
 
 const SHIPPED: &str = include_str!("../../cluster.toml");
@@ -15,14 +16,7 @@ fn load_with(text: &str, overrides: &Overrides) -> Result<Config, Faults> {
 }
 
 fn faults(text: &str, overrides: &Overrides) -> Vec<String> {
-    match load_with(text, overrides) {
-        Ok(config) => panic!("was accepted: {config:?}"),
-        Err(faults) => faults
-            .0
-            .iter()
-            .map(|f| format!("{} {} | {}", f.code, f.object, f.found))
-            .collect(),
-    }
+    lines(&load_with(text, overrides).expect_err("is refused"))
 }
 
 #[test]

@@ -187,8 +187,14 @@ impl FaultList {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
+
+    /// The code, the object and what was found of each fault.
+    pub(crate) fn lines(faults: &Faults) -> Vec<String> {
+        let line = |fault: &Fault| format!("{} {} | {}", fault.code, fault.object, fault.found);
+        faults.0.iter().map(line).collect()
+    }
 
     #[test]
     fn columns_count_characters() {

@@ -1,5 +1,6 @@
 //! Every form of a constraint, affinity and spread, and what is refused of them.
 
+use crate::config::fault_list::tests::lines;
 use crate::config::job::parse_job;
 use crate::core::job::spec::JobSpec;
 
@@ -21,9 +22,7 @@ fn job(tail: &str) -> JobSpec {
 }
 
 fn faults(tail: &str) -> Vec<String> {
-    let faults = parse_job(&format!("{JOB}{tail}")).expect_err("is refused");
-    let line = |fault: &crate::core::fault::Fault| format!("{} {} | {}", fault.code, fault.object, fault.found);
-    faults.0.iter().map(line).collect()
+    lines(&parse_job(&format!("{JOB}{tail}")).expect_err("is refused"))
 }
 
 #[test]

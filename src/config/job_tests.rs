@@ -1,6 +1,7 @@
 //! What a job file may say and what it may not.
 
 use super::*;
+use crate::config::fault_list::tests::lines;
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::ddl::policy::DdlAction;
 use crate::core::job::spec::{ExistingTable, Secret, StartPoint, TlsMode};
@@ -22,14 +23,7 @@ table = "orders"
 "#;
 
 fn faults(text: &str) -> Vec<String> {
-    match parse_job(text) {
-        Ok(spec) => panic!("was accepted: {spec:?}"),
-        Err(faults) => faults
-            .0
-            .iter()
-            .map(|f| format!("{} {} | {}", f.code, f.object, f.found))
-            .collect(),
-    }
+    lines(&parse_job(text).expect_err("is refused"))
 }
 
 #[test]

@@ -109,7 +109,7 @@ impl std::fmt::Debug for NewPassword {
 }
 
 /// What may be shown of a secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ListedSecret {
     pub name: String,
     /// The databases that may have it.
@@ -290,26 +290,19 @@ impl SecretStore {
     }
 
     fn listed(&self, name: String) -> ListedSecret {
-        let read = self.file_of(&name).and_then(|file| {
-            let secret = self.read(&file)?;
-            let shown = (
-                secret.endpoints.clone(),
-                secret.certificates.clone(),
-                secret.password_file.clone(),
-            );
-            Ok((shown, password_of(&file, secret).err()))
-        });
-        let ((endpoints, certificates, password_file), problem) = match read {
-            Ok((shown, problem)) => (shown, problem),
-            Err(error) => (Default::default(), Some(error)),
-        };
-        ListedSecret {
+        let mut listed = ListedSecret {
             name,
-            endpoints,
-            certificates,
-            password_file,
-            problem: problem.map(|error| error.to_string()),
-        }
+            ..ListedSecret::default()
+        };
+        let checked = self.file_of(&listed.name).and_then(|file| {
+            let secret = self.read(&file)?;
+            listed.endpoints.clone_from(&secret.endpoints);
+            listed.certificates.clone_from(&secret.certificates);
+            listed.password_file.clone_from(&secret.password_file);
+            password_of(&file, secret)
+        });
+        listed.problem = checked.err().map(|error| error.to_string());
+        listed
     }
 
     /// The name cannot lead out of the folder: it has neither dots nor slashes.
@@ -511,6 +504,10 @@ mod tests {
         None
     }
 
+    fn refusal(answer: Result<KnownPassword, SecretError>) -> ErrorCode {
+        answer.expect_err("is refused").code()
+    }
+
     #[test]
     fn a_secret_is_given_to_its_endpoint_and_to_no_other() {
         let folder = tempfile::tempdir().expect("a folder");
@@ -525,10 +522,7 @@ mod tests {
             let refused = store.password("orders-src", other, nothing).expect_err("another endpoint");
             assert_eq!(refused.code(), ErrorCode::SecretForOtherDatabase);
         }
-        assert_eq!(
-            store.password("other", ENDPOINT, nothing).expect_err("no secret").code(),
-            ErrorCode::SecretMissing
-        );
+        assert_eq!(refusal(store.password("other", ENDPOINT, nothing)), ErrorCode::SecretMissing);
     }
 
     #[test]
@@ -544,14 +538,8 @@ mod tests {
         let found = |name: &str, endpoint: &str| store(&folder).password(name, endpoint, variables);
         let known = found("orders-src", ENDPOINT).expect("is given");
         assert_eq!((known.text.as_str(), known.certificates), ("word", vec!["ab".repeat(32)]));
-        assert_eq!(
-            found("orders-src", "b:1").expect_err("another").code(),
-            ErrorCode::SecretForOtherDatabase
-        );
-        assert_eq!(
-            found("loose", ENDPOINT).expect_err("bound to nothing").code(),
-            ErrorCode::SecretForOtherDatabase
-        );
+        assert_eq!(refusal(found("orders-src", "b:1")), ErrorCode::SecretForOtherDatabase);
+        assert_eq!(refusal(found("loose", ENDPOINT)), ErrorCode::SecretForOtherDatabase);
         let without = SecretStore::new(folder.path().into(), String::new());
         assert!(without.password("PEER_SECRET_LOOSE", ENDPOINT, variables).is_err());
     }
@@ -590,10 +578,7 @@ mod tests {
             .expect("is written");
         assert_eq!(store.password("a", ENDPOINT, nothing).expect("is given").text, " se cret ");
         fs::set_permissions(&mounted, fs::Permissions::from_mode(0o444)).expect("is ours");
-        assert_eq!(
-            store.password("a", ENDPOINT, nothing).expect_err("is open").code(),
-            ErrorCode::SecretUnusable
-        );
+        assert_eq!(refusal(store.password("a", ENDPOINT, nothing)), ErrorCode::SecretUnusable);
     }
 
     #[test]

@@ -27,7 +27,7 @@ use crate::core::access::role::Role;
 use crate::core::check::finding::{Finding, Severity, faults};
 use crate::core::check::overlap::Own;
 use crate::core::check::report::{CheckLine, Checks};
-use crate::core::check::table_plan::{ColumnPlan, TablePlan, TablesPlan};
+use crate::core::check::table_plan::{ColumnPlan, TablePlan};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::{Fault, Faults};
 use crate::core::health::summary::JobSummary;
@@ -108,7 +108,8 @@ impl PeerCommand for Plan {
         let others = job_clashes(peer, &spec, &own).await;
         let json = json_of(&spec);
         let begins = old.is_none_or(|old| update_recheck(old, &json, &view) == Recheck::Everything);
-        let mut plan = plan.with_tables(tables).with_other_jobs(others, begins);
+        (plan.tables, plan.tables_faults) = (tables.tables, tables.faults);
+        let mut plan = plan.with_other_jobs(others, begins);
         // The check reads rows, which a viewer may not.
         if let Some(old) = old.filter(|_| plan.result == PlanResult::Update && peer.caller().may(Role::Operator))
             && let Err(refusal) = check_update(peer, old, &spec).await
@@ -148,16 +149,6 @@ pub struct PlanView {
 }
 
 impl PlanView {
-    /// The same with what the source has.
-    #[must_use]
-    pub fn with_tables(self, plan: TablesPlan) -> Self {
-        Self {
-            tables: plan.tables,
-            tables_faults: plan.faults,
-            ..self
-        }
-    }
-
     /// The same with findings about other jobs. One that fails is a refusal for a job that begins in its tables.
     #[must_use]
     pub fn with_other_jobs(mut self, findings: Vec<Finding>, begins: bool) -> Self {

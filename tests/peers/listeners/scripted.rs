@@ -44,7 +44,6 @@ use peer::core::health::summary::{Desired, JobPhase};
 use peer::core::ids::{Epoch, JobName};
 use peer::core::job::status::{ErrorReport, SinkStatus, TableProgress};
 use peer::core::member::TaskCounts;
-use peer::core::placement::summary::VerdictTotals;
 use peer::core::supervision::Readiness;
 
 /// Knows one job, `orders`, which copies until it was asked about `polls` times and then is in `end`.
@@ -241,11 +240,7 @@ fn planned(text: &str) -> PlanView {
             score: Some(0.5),
             running: Some("bj-1".to_owned()),
             why: "runs it, and is the best".to_owned(),
-            totals: VerdictTotals {
-                eligible: 1,
-                excluded: 1,
-                ..VerdictTotals::default()
-            },
+            totals: serde_json::from_str(r#"{"eligible":1,"excluded":1,"dead":0,"draining":0,"full":0}"#).expect("totals"),
         }],
         table: TableDigestView {
             digest: "0123456789abcdef".to_owned(),
