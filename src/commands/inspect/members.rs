@@ -10,10 +10,10 @@ use crate::actors::handle::PeerHandle;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::text::{or_unknown, table};
+use crate::commands::text::{or_unknown, some_text, table};
 use crate::commands::{AnswerText, PeerCommand};
 use crate::core::access::role::Role;
-use crate::core::member::{Member, MemberState};
+use crate::core::member::{Member, MemberState, TaskCounts};
 
 /// Who is here, where, and what they run
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
@@ -72,14 +72,13 @@ pub struct MemberView {
     /// Address of its TCP shell.
     pub admin: Option<String>,
     pub http: Option<String>,
-    pub tasks: TaskCountsView,
+    pub tasks: TaskCounts,
     #[serde(rename = "self")]
     pub is_self: bool,
 }
 
 impl From<&Member> for MemberView {
     fn from(member: &Member) -> Self {
-        let text = |s: &String| (!s.is_empty()).then(|| s.clone());
         Self {
             name: member.name.clone(),
             id: member.id.0.clone(),
@@ -87,16 +86,13 @@ impl From<&Member> for MemberView {
             datacenter: member.datacenter.clone(),
             class: member.class.clone(),
             meta: member.meta.clone(),
-            version: text(&member.version),
+            version: some_text(&member.version),
             cluster_key: member.attributes.get("cluster_key").cloned(),
             peer_key: member.has_peer_key(),
-            address: text(&member.peer_addr),
-            admin: text(&member.admin_addr),
-            http: text(&member.http_addr),
-            tasks: TaskCountsView {
-                source: u64::from(member.tasks.source),
-                sink: u64::from(member.tasks.sink),
-            },
+            address: some_text(&member.peer_addr),
+            admin: some_text(&member.admin_addr),
+            http: some_text(&member.http_addr),
+            tasks: member.tasks,
             is_self: member.is_self,
         }
     }
@@ -139,12 +135,6 @@ impl MemberStanding {
             Self::Draining => "draining",
         }
     }
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskCountsView {
-    pub source: u64,
-    pub sink: u64,
 }
 
 impl AnswerText for MembersView {

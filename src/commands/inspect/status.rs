@@ -21,7 +21,8 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::headline::headline;
 use crate::commands::inspect::history::ConcurrentView;
 use crate::commands::job_change::living_job;
-use crate::commands::placement::{ExplanationView, PlacementSummaryView, PlacementView, placement_rows, placement_summary};
+use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary};
+use crate::commands::text::some_text;
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
@@ -41,6 +42,7 @@ use crate::core::job::status::{
 };
 use crate::core::job::task_report::{RetryReport, TaskReport};
 use crate::core::member::{Member, name_of, with_names};
+use crate::core::placement::explanation::Explanation;
 use crate::core::placement::ranking::Ranking;
 use crate::core::placement::reach::address;
 use crate::core::redactable::{Redactable, redactable};
@@ -158,7 +160,7 @@ pub struct StatusView {
     pub placement_summary: Vec<PlacementSummaryView>,
     /// The last changes of the verdicts as the answering peer saw them, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub explanations: Vec<ExplanationView>,
+    pub explanations: Vec<Explanation>,
     /// What keeps it from running.
     pub holds: Vec<HoldView>,
     /// Newest first.
@@ -261,7 +263,7 @@ impl StatusView {
             view.placement = placement_rows(&placed);
             view.placement_summary = placement_summary(&placed, seen.roster, owner, source);
         }
-        view.explanations = explanations.into_iter().map(ExplanationView::from).collect();
+        view.explanations = explanations;
         view.holds = holds(seen);
         view.history = history(seen);
         view.concurrent = ConcurrentView::all_of(record);
@@ -282,15 +284,13 @@ impl StatusView {
 
     /// Takes over how far the job was when its sink ended last.
     fn absorb_last(&mut self, last: &LastProgress) {
-        let text = |s: &String| (!s.is_empty()).then(|| s.clone());
-        self.position.applied = text(&last.applied);
-        self.position.binlog_file = text(&last.binlog_file);
-        self.position.binlog_pos = text(&last.binlog_file).map(|_| last.binlog_pos);
+        self.position.applied = some_text(&last.applied);
+        self.position.binlog_file = some_text(&last.binlog_file);
+        self.position.binlog_pos = some_text(&last.binlog_file).map(|_| last.binlog_pos);
     }
 
     /// Takes over what the sink flow measured: epoch, positions, copy, totals. Owners, state and lag stay as they are.
     pub fn absorb(&mut self, sink: &SinkStatus) {
-        let text = |s: &String| (!s.is_empty()).then(|| s.clone());
         self.sink.epoch = (sink.epoch.0 > 0).then_some(sink.epoch.0);
         self.sink.now.clone_from(&sink.work);
         self.sink.reason_code = sink.reason_code;
@@ -298,11 +298,11 @@ impl StatusView {
         // Before it has the target it knows less than the job table.
         if sink.epoch.0 > 0 {
             self.position = PositionView {
-                read: text(&sink.read),
-                received: text(&sink.received),
-                applied: text(&sink.applied),
-                binlog_file: text(&sink.binlog_file),
-                binlog_pos: text(&sink.binlog_file).map(|_| sink.binlog_pos),
+                read: some_text(&sink.read),
+                received: some_text(&sink.received),
+                applied: some_text(&sink.applied),
+                binlog_file: some_text(&sink.binlog_file),
+                binlog_pos: some_text(&sink.binlog_file).map(|_| sink.binlog_pos),
             };
         }
         self.rows_per_s = Some(sink.rows_per_s);
@@ -590,11 +590,10 @@ fn nowhere(seen: &JobSummary<'_>) -> Option<String> {
 }
 
 fn holds(seen: &JobSummary<'_>) -> Vec<HoldView> {
-    let text = |text: &String| (!text.is_empty()).then(|| text.clone());
     let view = |hold: &Hold| HoldView {
         kind: hold.kind.as_str().to_owned(),
-        by: text(&hold.author),
-        at: text(&hold.at),
+        by: some_text(&hold.author),
+        at: some_text(&hold.at),
         reason: Some(hold.reason.clone()).filter(|reason| !reason.is_empty()),
         is_manual: hold.kind.is_manual() && hold.cause.is_none(),
     };
