@@ -12,6 +12,7 @@ use crate::commands::inspect::status::{CopyView, StatusView};
 use crate::commands::text;
 use crate::core::health::summary::JobPhase;
 use crate::core::job::status::TableProgress;
+use crate::core::printable::shortened;
 use crate::telemetry::terminal;
 
 /// Bars of tables at a time; more do not fit a screen.
@@ -128,15 +129,9 @@ fn table_bar(name: &str) -> ProgressBar {
         .expect("the template is valid")
         .progress_chars("=> ");
     // A length of 0 would flash as a full bar.
-    ProgressBar::no_length().with_style(style).with_prefix(shortened(name))
-}
-
-fn shortened(name: &str) -> String {
-    if name.chars().count() <= NAME_CHARS_MAX {
-        return name.to_owned();
-    }
-    let kept: String = name.chars().take(NAME_CHARS_MAX - 1).collect();
-    format!("{kept}…")
+    ProgressBar::no_length()
+        .with_style(style)
+        .with_prefix(shortened(name, NAME_CHARS_MAX))
 }
 
 fn rows_of(table: &TableProgress) -> String {
@@ -237,7 +232,7 @@ mod tests {
         assert_eq!(rows_of(&table), "60 of about 200 rows");
         table.rows = 201;
         assert_eq!(rows_of(&table), "201 rows");
-        assert_eq!(shortened(&"n".repeat(40)).chars().count(), NAME_CHARS_MAX);
+        assert_eq!(shortened(&"n".repeat(40), NAME_CHARS_MAX).chars().count(), NAME_CHARS_MAX);
     }
 
     #[test]

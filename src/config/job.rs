@@ -26,7 +26,7 @@ use crate::core::job::spec::{
 use crate::core::placement::reach;
 use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::scope::selection::SYSTEM_SCHEMAS;
-use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, parse_rate, parse_size, parse_time};
+use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, parse_rate, parse_size, parse_time_ms};
 
 /// Longest job.toml that is read, in bytes. No job that is written by hand is longer, and memory stays bounded; a guess.
 const TEXT_BYTES_MAX: usize = 256 << 10;
@@ -296,10 +296,9 @@ fn link(root: &Section<'_, '_>, faults: &mut FaultList) -> LinkSpec {
     };
     let rate = section.unit("rate", parse_rate, RATE_FORM, "20 MB/s", faults);
     let batch = bounded_size(&section, "batch_bytes", BATCH_BYTES, "256 KiB", faults);
-    let to_delay = |text: &str| parse_time(text).and_then(|time| u64::try_from(time.as_millis()).ok());
     let delay = section.unit(
         "batch_delay",
-        |text| to_delay(text).filter(|ms| *ms <= BATCH_DELAY_MS_MAX),
+        |text| parse_time_ms(text).filter(|ms| *ms <= BATCH_DELAY_MS_MAX),
         &format!("{TIME_FORM}, at most 10 s"),
         "0 ms",
         faults,

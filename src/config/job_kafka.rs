@@ -9,7 +9,7 @@ use crate::config::job_format::{self, record_spec};
 use crate::config::job_placement::{constraints, preferences};
 use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy, RecordCompression, SaslMechanism, TopicSettings};
 use crate::core::job::spec::{DatabaseSpec, SinkSpec, SinkTaskSpec, TlsMode};
-use crate::core::size::{TIME_FORM, parse_time};
+use crate::core::size::{TIME_FORM, parse_time_ms};
 
 const KEYS: [&str; 16] = [
     "kind",
@@ -75,11 +75,7 @@ pub(crate) fn sink(root: &Section<'_, '_>, job: &str, faults: &mut FaultList) ->
         );
     }
     let brokers = address_list(&section, "brokers", ["kafka1:9092", "kafka2:9092"], faults);
-    let to_ms = |text: &str| {
-        u64::try_from(parse_time(text)?.as_millis())
-            .ok()
-            .filter(|ms| TIMEOUT_MS.contains(ms))
-    };
+    let to_ms = |text: &str| parse_time_ms(text).filter(|ms| TIMEOUT_MS.contains(ms));
     let timeout = section.unit(
         "transaction_timeout",
         to_ms,

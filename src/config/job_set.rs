@@ -8,7 +8,7 @@ use crate::config::job::{BATCH_BYTES, BATCH_DELAY_MS_MAX, GROUP_BYTES, GROUP_TRA
 use crate::core::apply::conflict::{OnConflict, RowCheck};
 use crate::core::fault::Faults;
 use crate::core::job::setting::Setting;
-use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, parse_rate, parse_size, parse_time, show_size};
+use crate::core::size::{RATE_FORM, SIZE_FORM, TIME_FORM, parse_rate, parse_size, parse_time_ms, show_size};
 
 /// The keys, as job.toml has them.
 const KEYS: [&str; 7] = [
@@ -51,8 +51,7 @@ fn setting(key: &str, value: &str, faults: &mut FaultList) -> Option<Setting> {
             (bytes.map(Setting::BatchBytes), sizes(BATCH_BYTES), "256 KiB")
         }
         "link.batch_delay" => {
-            let ms = parse_time(value).and_then(|time| u64::try_from(time.as_millis()).ok());
-            let ms = ms.filter(|ms| *ms <= BATCH_DELAY_MS_MAX);
+            let ms = parse_time_ms(value).filter(|ms| *ms <= BATCH_DELAY_MS_MAX);
             (ms.map(Setting::BatchDelayMs), format!("{TIME_FORM}, at most 10 s"), "0 ms")
         }
         "apply.group_transactions" => {

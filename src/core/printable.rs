@@ -27,6 +27,15 @@ pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(written_out).collect())
 }
 
+/// Returns at most `chars_max` characters of the text; the last is `…` if some are left out.
+pub(crate) fn shortened(text: &str, chars_max: usize) -> String {
+    if text.chars().count() <= chars_max {
+        return text.to_owned();
+    }
+    let kept: String = text.chars().take(chars_max.saturating_sub(1)).collect();
+    format!("{kept}…")
+}
+
 /// Returns the first names of a list with commas between them, and how many more there are.
 pub(crate) fn some_of(names: &[String]) -> String {
     const SHOWN_MAX: usize = 12;

@@ -8,16 +8,7 @@ use crate::core::table::schema::TableName;
 
 /// A name in backticks: `` a`b `` becomes `` `a``b` ``.
 pub(crate) fn identifier(name: &str) -> String {
-    let mut quoted = String::with_capacity(name.len() + 2);
-    quoted.push('`');
-    for character in name.chars() {
-        if character == '`' {
-            quoted.push('`');
-        }
-        quoted.push(character);
-    }
-    quoted.push('`');
-    quoted
+    format!("`{}`", name.replace('`', "``"))
 }
 
 /// `` `schema`.`table` ``.

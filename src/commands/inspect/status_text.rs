@@ -14,6 +14,7 @@ use crate::core::apply::commit_sizes::Sizes;
 use crate::core::health::summary::{Desired, JobPhase};
 use crate::core::job::status::{ErrorReport, PreparedStatus, TableProgress};
 use crate::core::job::task_report::RetryReport;
+use crate::core::printable::shortened;
 use crate::core::stream::retention::BinlogReport;
 use crate::core::verify::continuous::ContinuousReport;
 
@@ -288,7 +289,7 @@ fn position(line: &mut String, view: &PositionView, width: u16) {
         if let Some(set) = set
             && (at == 0 || Some(set) != view.applied.as_ref())
         {
-            put(line, label, &cut(set, usize::from(width).saturating_sub(LABEL_WIDTH)));
+            put(line, label, &shortened(set, usize::from(width).saturating_sub(LABEL_WIDTH)));
         }
     }
 }
@@ -471,14 +472,6 @@ fn mean(sizes: Sizes) -> String {
     } else {
         count(sizes.mean.round() as u64)
     }
-}
-
-fn cut(text: &str, room: usize) -> String {
-    if text.chars().count() <= room {
-        return text.to_owned();
-    }
-    let kept: String = text.chars().take(room.saturating_sub(1)).collect();
-    format!("{kept}…")
 }
 
 #[cfg(test)]

@@ -94,31 +94,7 @@ pub(crate) fn moment(value: &DateTimeValue) -> DateTimeParts {
 
 /// A TIMESTAMP in UTC; seconds 0 is the zero date.
 pub(crate) fn timestamp(seconds: u32, micros: u32) -> DateTimeParts {
-    if seconds == 0 {
-        return (0, 0, 0, 0, 0, 0, 0);
-    }
-    // Civil date of a day number, by Howard Hinnant's algorithm for years from 0 on.
-    let days = seconds / 86_400 + 719_468;
-    let era = days / 146_097;
-    let of_era = days % 146_097;
-    let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = year_of_era + era * 400 + u32::from(month <= 2);
-    let rest = seconds % 86_400;
-    let small = |part: u32| u8::try_from(part).expect("a part of a date is below 60");
-    let year = u16::try_from(year).expect("32 bits of seconds end in 2106");
-    (
-        year,
-        small(month),
-        small(day),
-        small(rest / 3600),
-        small(rest / 60 % 60),
-        small(rest % 60),
-        micros,
-    )
+    moment(&DateTimeValue::from_timestamp(seconds, micros))
 }
 
 #[cfg(test)]

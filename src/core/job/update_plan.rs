@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::core::format::spec::RecordSpec;
 use crate::core::job::spec::SourceSpec;
 use crate::core::job::spec_diff::{FieldDifference, field_differences};
+use crate::core::printable::shortened;
 
 /// What the progress in the target was made with, each with everything below it.
 const NEW_COPY: [&str; 5] = [
@@ -149,7 +150,7 @@ pub(crate) fn differences(old: &Value, new: &Value, standing: UpdateBase) -> Vec
             field.text
         };
         Difference {
-            text: cut(&text),
+            text: shortened(&text, TEXT_CHARS_MAX),
             path: field.path,
             impact,
             note,
@@ -335,14 +336,6 @@ fn table_rules(spec: &Value) -> &[Value] {
 
 fn table_name(rule: &Value) -> String {
     ["schema", "table"].map(|part| rule[part].as_str().unwrap_or("*")).join(".")
-}
-
-fn cut(text: &str) -> String {
-    if text.chars().count() <= TEXT_CHARS_MAX {
-        return text.to_owned();
-    }
-    let kept: String = text.chars().take(TEXT_CHARS_MAX - 1).collect();
-    format!("{kept}…")
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub struct TimeValue {
 }
 
 /// A date with a time; each part may be zero, as MySQL allows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DateTimeValue {
     /// 0–9999.
     pub year: u16,
@@ -50,6 +50,39 @@ pub struct DateTimeValue {
     pub seconds: u8,
     /// 0–999,999.
     pub micros: u32,
+}
+
+impl DateTimeValue {
+    /// Date and time in UTC of seconds since the epoch; 0 is the zero date. Days to date after Hinnant, "chrono-compatible
+    /// low-level date algorithms", civil_from_days.
+    pub(crate) fn from_timestamp(seconds: u32, micros: u32) -> Self {
+        if seconds == 0 {
+            return Self::default();
+        }
+        let (days, rest) = (seconds / 86_400, seconds % 86_400);
+        let shifted = days + 719_468;
+        let era_day = shifted % 146_097;
+        let era_year = (era_day - era_day / 1_460 + era_day / 36_524 - era_day / 146_096) / 365;
+        let year_day = era_day - (365 * era_year + era_year / 4 - era_year / 100);
+        let month_from_march = (5 * year_day + 2) / 153;
+        let day = year_day - (153 * month_from_march + 2) / 5 + 1;
+        let month = if month_from_march < 10 {
+            month_from_march + 3
+        } else {
+            month_from_march - 9
+        };
+        let year = era_year + shifted / 146_097 * 400 + u32::from(month <= 2);
+        let small = |number: u32| u8::try_from(number).expect("a part of a date is below 100");
+        Self {
+            year: u16::try_from(year).expect("32 bits of seconds end in 2106"),
+            month: small(month),
+            day: small(day),
+            hours: small(rest / 3_600),
+            minutes: small(rest / 60 % 60),
+            seconds: small(rest % 60),
+            micros,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -36,7 +36,11 @@ pub(crate) fn push(sql: &mut String, column: &Column, raw: Option<&[u8]>) -> Res
         Value::Time(value) => write!(sql, "'{}'", time(value, fsp(&column.kind))),
         Value::DateTime(value) => write!(sql, "'{}'", date_time(value, fsp(&column.kind))),
         Value::Timestamp { seconds, micros } => {
-            write!(sql, "'{}'", date_time(civil(seconds, micros), fsp(&column.kind)))
+            write!(
+                sql,
+                "'{}'",
+                date_time(DateTimeValue::from_timestamp(seconds, micros), fsp(&column.kind))
+            )
         }
         Value::Text(bytes) => {
             push_text(sql, column.charset.as_deref(), bytes);
@@ -63,11 +67,11 @@ pub(crate) fn push_exact_match(
         return Ok(());
     };
     match &column.kind {
-        ColumnKind::Char { .. } | ColumnKind::VarChar { .. } | ColumnKind::Text { .. } => {
-            let _ = write!(sql, "CAST({quoted_name} AS BINARY) <=> ");
-            push_hex(sql, bytes);
-        }
-        ColumnKind::Vector | ColumnKind::Geometry => {
+        ColumnKind::Char { .. }
+        | ColumnKind::VarChar { .. }
+        | ColumnKind::Text { .. }
+        | ColumnKind::Vector
+        | ColumnKind::Geometry => {
             let _ = write!(sql, "CAST({quoted_name} AS BINARY) <=> ");
             push_hex(sql, bytes);
         }
@@ -165,45 +169,6 @@ fn time(value: TimeValue, fsp: u8) -> String {
     format!("{sign}{hours:02}:{minutes:02}:{seconds:02}{}", fraction(micros, fsp))
 }
 
-/// Date and time in UTC of seconds since the epoch; 0 is the zero date. Days to date after Hinnant, "chrono-compatible
-/// low-level date algorithms", civil_from_days.
-fn civil(seconds: u32, micros: u32) -> DateTimeValue {
-    if seconds == 0 {
-        return DateTimeValue {
-            year: 0,
-            month: 0,
-            day: 0,
-            hours: 0,
-            minutes: 0,
-            seconds: 0,
-            micros: 0,
-        };
-    }
-    let (days, rest) = (seconds / 86_400, seconds % 86_400);
-    let shifted = days + 719_468;
-    let era_day = shifted % 146_097;
-    let era_year = (era_day - era_day / 1_460 + era_day / 36_524 - era_day / 146_096) / 365;
-    let year_day = era_day - (365 * era_year + era_year / 4 - era_year / 100);
-    let month_from_march = (5 * year_day + 2) / 153;
-    let day = year_day - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 {
-        month_from_march + 3
-    } else {
-        month_from_march - 9
-    };
-    let year = era_year + shifted / 146_097 * 400 + u32::from(month <= 2);
-    let small = |number: u32| u8::try_from(number).expect("a part of a date is below 100");
-    DateTimeValue {
-        year: u16::try_from(year).expect("32 bits of seconds end in 2106"),
-        month: small(month),
-        day: small(day),
-        hours: small(rest / 3_600),
-        minutes: small(rest / 60 % 60),
-        seconds: small(rest % 60),
-        micros,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -273,7 +238,7 @@ mod tests {
 
     #[test]
     fn seconds_become_the_right_date() {
-        let text = |seconds| date_time(civil(seconds, 0), 0);
+        let text = |seconds| date_time(DateTimeValue::from_timestamp(seconds, 0), 0);
         assert_eq!(text(0), "0000-00-00 00:00:00");
         assert_eq!(text(1), "1970-01-01 00:00:01");
         assert_eq!(text(951_827_696), "2000-02-29 12:34:56");
