@@ -157,14 +157,7 @@ pub fn encode_batch(items: &[Item], compression: Compression, encoder: &mut Batc
         each_row(item, |row| encoder.plain.extend_from_slice(&row.0));
     }
     // One byte less: `compress` puts its codec byte before the body.
-    let (found, max) = (encoder.plain.len(), BATCH_BYTES_MAX - 1);
-    if found > max {
-        return Err(WireError::TooLong {
-            what: "a batch",
-            found,
-            max,
-        });
-    }
+    WireError::check_length("a batch", encoder.plain.len(), BATCH_BYTES_MAX - 1)?;
     Ok(encoder.compressor.pack(&encoder.plain, compression))
 }
 
@@ -346,10 +339,7 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
             origin: origin_of(&origin)?,
             acknowledged: Some(
                 GtidSet::parse(&acknowledged)
-                    .map_err(|error| WireError::Malformed {
-                        what: "the acknowledged transactions",
-                        reason: error.to_string(),
-                    })?
+                    .map_err(|error| malformed("the acknowledged transactions", &error))?
                     .into(),
             ),
             ..txn_of(head, prepared, body)?

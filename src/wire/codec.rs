@@ -57,13 +57,7 @@ pub(crate) fn decode<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<T, Wir
 /// # Errors
 /// As [`decode`], except for bytes that are left over.
 pub(crate) fn decode_front<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<(T, usize), WireError> {
-    if bytes.len() > limit {
-        return Err(WireError::TooLong {
-            what: "a message",
-            found: bytes.len(),
-            max: limit,
-        });
-    }
+    WireError::check_length("a message", bytes.len(), limit)?;
     let [codec, schema, rest @ ..] = bytes else {
         return Err(WireError::Truncated {
             what: "a message",
@@ -71,21 +65,13 @@ pub(crate) fn decode_front<T: Decode<()>>(bytes: &[u8], limit: usize) -> Result<
             expected: PREFIX_BYTES,
         });
     };
-    expect_version("codec", *codec, CODEC_ID)?;
-    expect_version("schema", *schema, SCHEMA_VERSION)?;
+    WireError::check_version("codec", *codec, CODEC_ID)?;
+    WireError::check_version("schema", *schema, SCHEMA_VERSION)?;
     let (value, consumed) = bincode::decode_from_slice(rest, CONFIG).map_err(|error| WireError::Malformed {
         what: "a message",
         reason: error.to_string(),
     })?;
     Ok((value, consumed + PREFIX_BYTES))
-}
-
-fn expect_version(what: &'static str, found: u8, expected: u8) -> Result<(), WireError> {
-    if found == expected {
-        Ok(())
-    } else {
-        Err(WireError::Version { what, found, expected })
-    }
 }
 
 /// The newtypes of `core::ids` travel as what they hold; `core` itself does not know bincode.

@@ -105,13 +105,7 @@ fn unpack_lz4(packed: &[u8]) -> Result<Vec<u8>, WireError> {
         });
     };
     let original = u32::from_le_bytes([*l0, *l1, *l2, *l3]) as usize;
-    if original > DATA_BYTES_MAX {
-        return Err(WireError::TooLong {
-            what: "an unpacked body",
-            found: original,
-            max: DATA_BYTES_MAX,
-        });
-    }
+    WireError::check_length("an unpacked body", original, DATA_BYTES_MAX)?;
     if original > block.len().saturating_mul(RATIO_MAX) {
         let reason = format!("{} bytes cannot hold {original}", block.len());
         return Err(WireError::Compressed { reason });

@@ -53,6 +53,20 @@ pub enum WireError {
 }
 
 impl WireError {
+    pub(super) fn check_length(what: &'static str, found: usize, max: usize) -> Result<(), Self> {
+        if found > max {
+            return Err(Self::TooLong { what, found, max });
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_version(what: &'static str, found: u8, expected: u8) -> Result<(), Self> {
+        if found != expected {
+            return Err(Self::Version { what, found, expected });
+        }
+        Ok(())
+    }
+
     /// Another version never heals by itself; anything else is gone with the stream it came from.
     pub fn disposition(&self) -> Disposition {
         match self {

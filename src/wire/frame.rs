@@ -103,13 +103,7 @@ impl Header {
     /// [`WireError::Version`] or [`WireError::TooLong`].
     pub fn parse(bytes: &[u8; HEADER_BYTES]) -> Result<Self, WireError> {
         let [l0, l1, l2, l3, kind, version, c0, c1, c2, c3] = *bytes;
-        if version != FRAME_VERSION {
-            return Err(WireError::Version {
-                what: "frame",
-                found: version,
-                expected: FRAME_VERSION,
-            });
-        }
+        WireError::check_version("frame", version, FRAME_VERSION)?;
         let body_bytes = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
         check_length(kind, body_bytes)?;
         let checked = [l0, l1, l2, l3, kind, version];
@@ -162,16 +156,7 @@ fn checksum(header: &[u8], body: &[u8]) -> u32 {
 }
 
 fn check_length(kind: u8, found: usize) -> Result<(), WireError> {
-    let max = body_bytes_max(kind);
-    if found > max {
-        Err(WireError::TooLong {
-            what: "a frame body",
-            found,
-            max,
-        })
-    } else {
-        Ok(())
-    }
+    WireError::check_length("a frame body", found, body_bytes_max(kind))
 }
 
 #[cfg(test)]

@@ -2,15 +2,12 @@
 
 use std::fmt::Debug;
 
+use data_encoding::HEXLOWER;
 use proptest::prelude::*;
 
 use super::*;
 use crate::core::check::report::Part;
 use crate::core::error_code::ErrorCode;
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
 
 /// Each message with the bytes it has for ever.
 macro_rules! golden {
@@ -24,7 +21,7 @@ macro_rules! golden {
 
 /// The bytes of a message: those before a JSON text, the text, and those after it.
 fn with_json(before: &str, json: &str, behind: &str) -> String {
-    let text = hex(&codec::encode(&json.to_owned())[codec::PREFIX_BYTES..]);
+    let text = HEXLOWER.encode(&codec::encode(&json.to_owned())[codec::PREFIX_BYTES..]);
     format!("{before}{text}{behind}")
 }
 
@@ -48,7 +45,7 @@ fn report() -> ErrorReport {
 
 fn check<T: Message + PartialEq + Debug>(message: &T, golden: &str) {
     let frame = message.to_frame();
-    assert_eq!(hex(&frame.body), golden, "{message:?}");
+    assert_eq!(HEXLOWER.encode(&frame.body), golden, "{message:?}");
     assert_eq!(T::from_frame(&frame).as_ref(), Ok(message));
     for at in 0..frame.body.len() {
         let cut = Frame {

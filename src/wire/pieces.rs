@@ -47,14 +47,7 @@ impl Pieces {
         if self.held.is_empty() && is_last {
             return Ok(Some(frame.body));
         }
-        let (found, max) = (self.held.len() + frame.body.len(), self.bytes_max);
-        if found > max {
-            return Err(WireError::TooLong {
-                what: "a batch",
-                found,
-                max,
-            });
-        }
+        WireError::check_length("a batch", self.held.len() + frame.body.len(), self.bytes_max)?;
         self.held.extend_from_slice(&frame.body);
         Ok(is_last.then(|| std::mem::take(&mut self.held).into()))
     }
