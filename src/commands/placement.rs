@@ -8,7 +8,6 @@ use crate::commands::text::{UNKNOWN, or_unknown, put_wrapped, table};
 use crate::core::ids::NodeId;
 use crate::core::job::spec::Task;
 use crate::core::member::{Member, name_of};
-use crate::core::placement::explanation::Explanation;
 use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking};
 use crate::core::placement::summary::{Placed, VerdictTotals, why};
 
@@ -44,51 +43,7 @@ pub struct PlacementSummaryView {
     pub running: Option<String>,
     /// Why it is this one, or why the running one stays.
     pub why: String,
-    pub totals: PlacementTotalsView,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlacementTotalsView {
-    pub eligible: u64,
-    /// Kept out by a rule.
-    pub excluded: u64,
-    pub dead: u64,
-    pub draining: u64,
-    pub full: u64,
-}
-
-impl From<VerdictTotals> for PlacementTotalsView {
-    fn from(totals: VerdictTotals) -> Self {
-        let VerdictTotals {
-            eligible,
-            excluded,
-            dead,
-            draining,
-            full,
-        } = totals;
-        Self {
-            eligible,
-            excluded,
-            dead,
-            draining,
-            full,
-        }
-    }
-}
-
-/// One change of the table *peer × first failing rule*.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExplanationView {
-    /// RFC 3339 UTC, by the clock of the peer that answers.
-    pub at: String,
-    pub text: String,
-}
-
-impl From<Explanation> for ExplanationView {
-    fn from(explanation: Explanation) -> Self {
-        let Explanation { at, text } = explanation;
-        Self { at, text }
-    }
+    pub totals: VerdictTotals,
 }
 
 /// Every peer's verdict, the source's before the sink's.
@@ -109,7 +64,7 @@ pub fn placement_rows(placed: &Placed) -> Vec<PlacementView> {
     [of(Task::Source, &placed.source), of(Task::Sink, &placed.sink)].concat()
 }
 
-/// VerdictTotals and choice of both tasks; `owner` and `source` run them now.
+/// Totals and choice of both tasks; `owner` and `source` run them now.
 pub fn placement_summary(
     placed: &Placed,
     roster: &[Member],
@@ -124,7 +79,7 @@ pub fn placement_summary(
             score: best.map(|(_, score)| in_one(*score)),
             running: running.map(|id| name_of(roster, id)),
             why: why(ranking, task, roster, running),
-            totals: VerdictTotals::of(ranking).into(),
+            totals: VerdictTotals::of(ranking),
         }
     };
     vec![of(Task::Source, &placed.source, source), of(Task::Sink, &placed.sink, owner)]

@@ -18,7 +18,7 @@ use crate::commands::http_request::Route;
 use crate::commands::inspect::headline::headline;
 use crate::commands::inspect::history::ConcurrentView;
 use crate::commands::job_change::living_job;
-use crate::commands::placement::{ExplanationView, PlacementSummaryView, PlacementView, placement_rows, placement_summary};
+use crate::commands::placement::{PlacementSummaryView, PlacementView, placement_rows, placement_summary};
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
@@ -38,6 +38,7 @@ use crate::core::job::status::{
 };
 use crate::core::job::task_report::{RetryReport, TaskReport};
 use crate::core::member::{Member, name_of, with_names};
+use crate::core::placement::explanation::Explanation;
 use crate::core::placement::ranking::Ranking;
 use crate::core::placement::reach::address;
 use crate::core::redactable::{Redactable, redactable};
@@ -155,7 +156,7 @@ pub struct StatusView {
     pub placement_summary: Vec<PlacementSummaryView>,
     /// The last changes of the verdicts as the answering peer saw them, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub explanations: Vec<ExplanationView>,
+    pub explanations: Vec<Explanation>,
     /// What keeps it from running.
     pub holds: Vec<HoldView>,
     /// Newest first.
@@ -258,7 +259,7 @@ impl StatusView {
             view.placement = placement_rows(&placed);
             view.placement_summary = placement_summary(&placed, seen.roster, owner, source);
         }
-        view.explanations = explanations.into_iter().map(ExplanationView::from).collect();
+        view.explanations = explanations;
         view.holds = holds(seen);
         view.history = history(seen);
         view.concurrent = ConcurrentView::all_of(record);

@@ -504,12 +504,12 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::commands::placement::PlacementTotalsView;
     use crate::config::job::parse_job;
     use crate::core::ids::{Epoch, JobInstanceId, JobName, NodeId};
     use crate::core::job::operations::{self as operations, Actor, Written};
     use crate::core::job::record::Claim;
     use crate::core::member::{Member, MemberState};
+    use crate::core::placement::summary::VerdictTotals;
     use crate::gossip::view::PeerFacts;
 
     fn spec(source: &str, rate: &str) -> JobSpec {
@@ -704,10 +704,10 @@ mod tests {
                 score: Some(0.5),
                 running: None,
                 why: "the best of the 2 that may".into(),
-                totals: PlacementTotalsView {
+                totals: VerdictTotals {
                     eligible: 2,
                     dead: 1,
-                    ..PlacementTotalsView::default()
+                    ..VerdictTotals::default()
                 },
             }],
             table: TableDigestView {

@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use serde::{Deserialize, Serialize};
+
 use crate::core::ids::NodeId;
 use crate::core::job::spec::Task;
 use crate::core::placement::ranking::{Outcome, PeerVerdict, Ranking};
@@ -15,9 +17,10 @@ pub(crate) const EXPLANATIONS_MAX: usize = 5;
 /// Peers named in one of them; the rest is counted. A guess at what is read.
 const NAMED_MAX: usize = 6;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// One change of the table *peer × first failing rule*.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
-    /// Wall time as text, for people.
+    /// RFC 3339 UTC, by the clock of the peer that answers.
     pub at: String,
     pub text: String,
 }

@@ -6,5 +6,5 @@ pub(crate) mod explanation;
 pub(crate) mod preference;
 pub(crate) mod ranking;
 pub(crate) mod reach;
-pub(crate) mod summary;
+pub mod summary;
 pub(crate) mod version_constraint;

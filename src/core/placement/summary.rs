@@ -2,12 +2,14 @@
 //!
 //! Pure; made from `core::placement::ranking`'s ranking for `peer plan` and `peer status`. Decides nothing: placement has decided.
 
+use serde::{Deserialize, Serialize};
+
 use crate::core::ids::NodeId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::{Member, find, name_of};
 use crate::core::placement::ranking::{Circumstances, Outcome, Ranking, rank_with};
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerdictTotals {
     /// May run the task, those avoided for now included.
     pub eligible: u64,

@@ -23,7 +23,7 @@ use peer::commands::job::grants::{GrantsView, JobOrText};
 use peer::commands::job::plan::{DifferenceView, PlanResult, PlanView, TableDigestView};
 use peer::commands::job::submit::{Submit, SubmitResult, SubmitView};
 use peer::commands::job_change::ChangeView;
-use peer::commands::placement::{PlacementSummaryView, PlacementTotalsView, PlacementView};
+use peer::commands::placement::{PlacementSummaryView, PlacementView};
 use peer::commands::target::TargetView;
 use peer::commands::{Answering, Command, CommandAnswer, CommandRunner};
 use peer::config::job::parse_job;
@@ -43,6 +43,7 @@ use peer::core::health::judgement::JobHealth;
 use peer::core::health::summary::{Desired, JobPhase};
 use peer::core::ids::{Epoch, JobName};
 use peer::core::job::status::{ErrorReport, SinkStatus, TableProgress};
+use peer::core::placement::summary::VerdictTotals;
 use peer::core::supervision::Readiness;
 
 /// Knows one job, `orders`, which copies until it was asked about `polls` times and then is in `end`.
@@ -239,10 +240,10 @@ fn planned(text: &str) -> PlanView {
             score: Some(0.5),
             running: Some("bj-1".to_owned()),
             why: "runs it, and is the best".to_owned(),
-            totals: PlacementTotalsView {
+            totals: VerdictTotals {
                 eligible: 1,
                 excluded: 1,
-                ..PlacementTotalsView::default()
+                ..VerdictTotals::default()
             },
         }],
         table: TableDigestView {
