@@ -658,18 +658,12 @@ mod tests {
     }
 
     fn small_txn() -> Item {
+        let gtid = "07070707-0707-0707-0707-070707070707:9".parse().expect("a gtid");
+        let insert = Change::Insert {
+            table: SchemaId(3),
+            after: Row(Bytes::from_static(b"row")),
+        };
         Item::Txn(TxnPart {
-            details: None,
-            acknowledged: None,
-            gtid: Gtid {
-                source: SourceId {
-                    uuid: [7; 16],
-                    tag: String::new(),
-                },
-                number: 9,
-            },
-            is_first: true,
-            is_last: true,
             last_committed: 1,
             sequence_number: 2,
             commit_us: 5,
@@ -677,12 +671,7 @@ mod tests {
                 file: "b.1".into(),
                 offset: 4,
             },
-            prepared: None,
-            origin: Origin::default(),
-            changes: vec![Change::Insert {
-                table: SchemaId(3),
-                after: Row(Bytes::from_static(b"row")),
-            }],
+            ..TxnPart::whole(gtid, vec![insert])
         })
     }
 

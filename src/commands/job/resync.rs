@@ -192,20 +192,18 @@ mod tests {
     use super::*;
     use crate::core::placement::ranking::tests::spec;
     use crate::core::scope::merge::Rows;
-    use crate::core::scope::selection::{Renaming, Selection, TablePattern, TableRule};
+    use crate::core::scope::selection::{Selection, TablePattern, TableRule};
 
     #[test]
     fn an_update_does_not_copy_a_table_again_that_others_write_too() {
         let scope = |filter: &str| {
             let rule = TableRule {
-                which: TablePattern {
+                filter: Some(filter.to_owned()),
+                merge: true,
+                ..TableRule::plain(TablePattern {
                     schema: "s".to_owned().into(),
                     table: Some("t".to_owned().into()),
-                },
-                filter: Some(filter.to_owned()),
-                columns: Vec::new(),
-                to: Renaming::default(),
-                merge: true,
+                })
             };
             let selection = Selection {
                 rules: vec![rule],

@@ -40,26 +40,18 @@ mod tests {
     use super::*;
     use crate::core::stream::gtid_set::Gtid;
     use crate::core::stream::item::TxnPart;
-    use crate::core::stream::origin::Origin;
     use crate::core::stream::position::BinlogPosition;
 
     fn group(file: &str, numbers: &[(i64, i64)]) -> Group {
-        let part = |(last_committed, sequence_number): &(i64, i64)| TxnPart {
-            details: None,
-            acknowledged: None,
-            gtid: Gtid::parse("00000000-0000-0000-0000-000000000001:1").unwrap(),
-            is_first: true,
-            is_last: true,
-            last_committed: *last_committed,
-            sequence_number: *sequence_number,
-            commit_us: 0,
+        let gtid = Gtid::parse("00000000-0000-0000-0000-000000000001:1").unwrap();
+        let part = |&(last_committed, sequence_number): &(i64, i64)| TxnPart {
+            last_committed,
+            sequence_number,
             position: BinlogPosition {
                 file: file.into(),
                 offset: 4,
             },
-            prepared: None,
-            origin: Origin::default(),
-            changes: Vec::new(),
+            ..TxnPart::whole(gtid.clone(), Vec::new())
         };
         Group {
             parts: numbers.iter().map(part).collect(),

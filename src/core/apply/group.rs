@@ -317,29 +317,17 @@ fn change_bytes(change: &Change) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::net_effect::tests::{row, table_with_key};
+    use crate::core::apply::net_effect::tests::{insert, row, table_with_key};
     use crate::core::stream::gtid_set::Gtid;
 
     fn part(number: u64, is_first: bool, is_last: bool, ids: &[i32]) -> TxnPart {
+        let gtid = Gtid::parse(&format!("00000000-0000-0000-0000-000000000001:{number}")).unwrap();
+        let changes = ids.iter().map(|id| insert(*id, 1)).collect();
         TxnPart {
-            details: None,
-            acknowledged: None,
-            gtid: Gtid::parse(&format!("00000000-0000-0000-0000-000000000001:{number}")).unwrap(),
             is_first,
             is_last,
-            last_committed: 0,
-            sequence_number: 0,
             commit_us: number,
-            position: BinlogPosition::default(),
-            prepared: None,
-            origin: Origin::default(),
-            changes: ids
-                .iter()
-                .map(|id| Change::Insert {
-                    table: SchemaId(0),
-                    after: row(*id, 1),
-                })
-                .collect(),
+            ..TxnPart::whole(gtid, changes)
         }
     }
 

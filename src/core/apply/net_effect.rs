@@ -397,21 +397,25 @@ pub(crate) mod tests {
     }
 
     fn fold(changes: &[Change]) -> TableEffect {
-        fold_of(table_with_key(), changes)
+        fold_of(&tables_of(table_with_key()), changes)
     }
 
-    fn fold_of(table: TableSchema, changes: &[Change]) -> TableEffect {
+    fn tables_of(table: TableSchema) -> GroupTables {
         let mut tables = GroupTables::default();
         tables.set(SchemaId(0), table);
+        tables
+    }
+
+    fn fold_of(tables: &GroupTables, changes: &[Change]) -> TableEffect {
         let mut effect = NetEffect::default();
         for change in changes {
-            effect.push(&tables, change.clone()).unwrap();
+            effect.push(tables, change.clone()).unwrap();
         }
         let folded = effect.finish().pop();
         folded.unwrap_or_else(|| TableEffect::new(SchemaId(0)))
     }
 
-    fn insert(id: i32, value: i32) -> Change {
+    pub(crate) fn insert(id: i32, value: i32) -> Change {
         Change::Insert {
             table: SchemaId(0),
             after: row(id, value),
@@ -445,7 +449,7 @@ pub(crate) mod tests {
                 create_sql: "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `v` int NOT NULL\n) ENGINE=InnoDB".into(),
                 ..table_with_key()
             };
-            fold_of(table, changes).passing
+            fold_of(&tables_of(table), changes).passing
         };
         let came_and_went = [
             insert(7, 1),
@@ -480,8 +484,7 @@ pub(crate) mod tests {
 
     #[test]
     fn two_inserts_of_one_key_are_refused() {
-        let mut tables = GroupTables::default();
-        tables.set(SchemaId(0), table_with_key());
+        let tables = tables_of(table_with_key());
         let mut effect = NetEffect::default();
         effect.push(&tables, insert(1, 1)).unwrap();
         assert!(matches!(
@@ -492,26 +495,17 @@ pub(crate) mod tests {
 
     #[test]
     fn a_table_without_key_keeps_the_order_of_the_source() {
-        let mut tables = GroupTables::default();
-        tables.set(
-            SchemaId(0),
-            TableSchema {
-                key: None,
-                ..table_with_key()
-            },
-        );
-        let mut effect = NetEffect::default();
+        let tables = tables_of(TableSchema {
+            key: None,
+            ..table_with_key()
+        });
         let changes = [insert(1, 1), insert(1, 1), delete(1, 1)];
-        for change in &changes {
-            effect.push(&tables, change.clone()).unwrap();
-        }
-        assert_eq!(effect.finish()[0].in_order, changes);
+        assert_eq!(fold_of(&tables, &changes).in_order, changes);
     }
 
     #[test]
     fn a_change_that_cascades_stands_between_what_was_before_it_and_what_comes_after() {
-        let mut tables = GroupTables::default();
-        tables.set(SchemaId(0), table_with_key());
+        let mut tables = tables_of(table_with_key());
         let child = TableName::new("s", "child");
         let of_child = TableSchema {
             name: child,
@@ -545,14 +539,7 @@ pub(crate) mod tests {
 
     #[test]
     fn from_the_first_image_that_lacks_columns_on_the_order_of_the_source_is_kept() {
-        let partial = Change::Partial {
-            table: SchemaId(0),
-            before: crate::core::row::image::PartialRow {
-                row: row(1, 0),
-                present: vec![1].into(),
-            },
-            after: None,
-        };
+        let partial = partial(None);
         let effect = fold(&[insert(1, 1), update((1, 1), (1, 2)), partial.clone(), insert(1, 3)]);
         assert_eq!(effect.inserts, [row(1, 2)]);
         assert_eq!(effect.in_order, [partial, insert(1, 3)]);
@@ -575,15 +562,9 @@ pub(crate) mod tests {
     }
 
     fn fold_images(table: TableSchema, changes: &[Change]) -> TableEffect {
-        let mut tables = GroupTables::default();
-        tables.set(SchemaId(0), table);
+        let mut tables = tables_of(table);
         tables.set_folded(&[SchemaId(0)]);
-        let mut effect = NetEffect::default();
-        for change in changes {
-            effect.push(&tables, change.clone()).unwrap();
-        }
-        let folded = effect.finish().pop();
-        folded.unwrap_or_else(|| TableEffect::new(SchemaId(0)))
+        fold_of(&tables, changes)
     }
 
     #[test]

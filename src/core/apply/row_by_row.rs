@@ -117,7 +117,6 @@ mod tests {
     use crate::core::row::image::PartialRow;
     use crate::core::stream::gtid_set::Gtid;
     use crate::core::stream::item::TxnPart;
-    use crate::core::stream::origin::Origin;
     use crate::core::table::schema::{SchemaId, TableSchema};
 
     /// GroupTable 0 `s.t` has a key, table 1 `s.log` has none.
@@ -145,21 +144,8 @@ mod tests {
 
     fn reported(changes: Vec<Change>) -> Vec<(String, Reason, u64)> {
         let mut grouper = grouper();
-        let part = TxnPart {
-            details: None,
-            acknowledged: None,
-            gtid: Gtid::parse("00000000-0000-0000-0000-000000000001:1").unwrap(),
-            is_first: true,
-            is_last: true,
-            last_committed: 0,
-            sequence_number: 0,
-            commit_us: 1,
-            position: Default::default(),
-            prepared: None,
-            origin: Origin::default(),
-            changes,
-        };
-        grouper.push(part).unwrap();
+        let gtid = Gtid::parse("00000000-0000-0000-0000-000000000001:1").unwrap();
+        grouper.push(TxnPart::whole(gtid, changes)).unwrap();
         let group = grouper.take();
         let mut log = RowByRowLog::default();
         log.note(&group, grouper.tables(), Duration::from_secs(1));

@@ -331,17 +331,14 @@ mod tests {
     #[test]
     fn patterns_and_new_names_give_the_narrowest_scope_that_takes_them_all() {
         let rule = |schema: &str, to: Option<&str>| TableRule {
-            which: TablePattern {
-                schema: NamePattern::from(schema.to_owned()),
-                table: None,
-            },
-            filter: None,
-            columns: Vec::new(),
             to: Renaming {
                 schema: to.map(str::to_owned),
                 ..Renaming::default()
             },
-            merge: false,
+            ..TableRule::plain(TablePattern {
+                schema: NamePattern::from(schema.to_owned()),
+                table: None,
+            })
         };
         for (schema, to, read, written) in [
             ("shop", None, "`shop`.*", "`shop`.*"),

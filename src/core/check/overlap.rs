@@ -251,15 +251,13 @@ pub(crate) mod tests {
         let (to_schema, to_table) = to.split_once('.').unwrap_or_default();
         let said = |text: &str| (!text.is_empty()).then(|| text.to_owned());
         TableRule {
-            which: pattern(schema, table),
             filter: said(filter),
-            columns: Vec::new(),
             to: Renaming {
                 schema: said(to_schema),
                 table: said(to_table),
                 ..Renaming::default()
             },
-            merge: false,
+            ..TableRule::plain(pattern(schema, table))
         }
     }
 

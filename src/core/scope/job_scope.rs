@@ -112,16 +112,10 @@ mod tests {
     use crate::core::table::mapping::RowKind;
 
     fn rule(table: &str) -> TableRule {
-        TableRule {
-            which: TablePattern {
-                schema: NamePattern::from("s".to_owned()),
-                table: Some(NamePattern::from(table.to_owned())),
-            },
-            filter: None,
-            columns: Vec::new(),
-            to: crate::core::scope::selection::Renaming::default(),
-            merge: false,
-        }
+        TableRule::plain(TablePattern {
+            schema: NamePattern::from("s".to_owned()),
+            table: Some(NamePattern::from(table.to_owned())),
+        })
     }
 
     fn scope(rules: Vec<TableRule>) -> JobScope {

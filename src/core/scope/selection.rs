@@ -83,6 +83,19 @@ pub struct TableRule {
     pub merge: bool,
 }
 
+impl TableRule {
+    /// All rows and columns of these tables, under their own names.
+    pub(crate) fn plain(which: TablePattern) -> Self {
+        Self {
+            which,
+            filter: None,
+            columns: Vec::new(),
+            to: Renaming::default(),
+            merge: false,
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TablePattern {
     pub schema: NamePattern,
@@ -285,13 +298,7 @@ pub fn target_schemas(exact: &[TableName], selection: &Selection) -> BTreeSet<St
 
 /// The rules as if every table were written as one; every table of the server when there are none.
 pub(crate) fn rules_of<'a>(exact: &[TableName], selection: &'a Selection) -> Cow<'a, [TableRule]> {
-    let plain = |schema, table| TableRule {
-        which: TablePattern { schema, table },
-        filter: None,
-        columns: Vec::new(),
-        to: Renaming::default(),
-        merge: false,
-    };
+    let plain = |schema, table| TableRule::plain(TablePattern { schema, table });
     if !selection.rules.is_empty() {
         return Cow::Borrowed(&selection.rules);
     }
@@ -327,16 +334,12 @@ mod tests {
 
     fn rule(which: &str, schema: Option<&str>, table: Option<&str>) -> TableRule {
         TableRule {
-            which: pattern(which),
-            filter: None,
-            columns: Vec::new(),
             to: Renaming {
                 schema: schema.map(str::to_owned),
                 table: table.map(str::to_owned),
-                columns: BTreeMap::new(),
-                plain_columns: Vec::new(),
+                ..Renaming::default()
             },
-            merge: false,
+            ..TableRule::plain(pattern(which))
         }
     }
 

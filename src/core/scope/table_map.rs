@@ -201,12 +201,6 @@ mod tests {
     fn map(columns: &[&str], renamed: &[(&str, &str)]) -> Result<Option<TableMap>, String> {
         let table = table();
         let rule = TableRule {
-            which: TablePattern {
-                schema: NamePattern::Exact("shop".into()),
-                table: None,
-            },
-            merge: false,
-            filter: None,
             columns: columns.iter().map(|name| (*name).to_owned()).collect(),
             to: Renaming {
                 columns: renamed
@@ -215,6 +209,10 @@ mod tests {
                     .collect(),
                 ..Renaming::default()
             },
+            ..TableRule::plain(TablePattern {
+                schema: NamePattern::Exact("shop".into()),
+                table: None,
+            })
         };
         let chosen = Chosen {
             name: table.name.clone(),
@@ -276,16 +274,10 @@ mod tests {
         let chosen = Chosen {
             name: table.name.clone(),
             to: table.name.clone(),
-            rule: Some(TableRule {
-                which: TablePattern {
-                    schema: NamePattern::Exact("shop".into()),
-                    table: None,
-                },
-                filter: None,
-                columns: Vec::new(),
-                to: Renaming::default(),
-                merge: false,
-            }),
+            rule: Some(TableRule::plain(TablePattern {
+                schema: NamePattern::Exact("shop".into()),
+                table: None,
+            })),
             apart: Vec::new(),
         };
         let map = map_without(&table, &chosen, &[], &["TOTAL".to_owned()]).expect("maps");

@@ -41,6 +41,26 @@ pub struct TxnPart {
     pub details: Option<Box<LogDetails>>,
 }
 
+impl TxnPart {
+    /// A local transaction in one part, without a time or a place in the binlog.
+    pub(crate) fn whole(gtid: Gtid, changes: Vec<Change>) -> Self {
+        Self {
+            details: None,
+            acknowledged: None,
+            gtid,
+            is_first: true,
+            is_last: true,
+            last_committed: 0,
+            sequence_number: 0,
+            commit_us: 0,
+            position: BinlogPosition::default(),
+            prepared: None,
+            origin: Origin::default(),
+            changes,
+        }
+    }
+}
+
 /// A key range of a table, read at one point of the sequence, with everything the stream changed in it folded in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {

@@ -133,14 +133,8 @@ mod tests {
         let mut tables = GroupTables::default();
         tables.set(SchemaId(0), table_with_key());
         let effect = TableEffect {
-            table: SchemaId(0),
-            deletes: vec![],
             updates: (first..first + rows).map(|id| (row(id, 1), row(id, 2))).collect(),
-            passing: None,
-            inserts: vec![],
-            partials: vec![],
-            is_uncountable: false,
-            in_order: vec![],
+            ..TableEffect::new(SchemaId(0))
         };
         let group = Group {
             tables: vec![effect],

@@ -41,37 +41,18 @@ pub(crate) fn split(mut part: TxnPart, bytes_max: usize) -> Vec<TxnPart> {
 mod tests {
     use super::*;
     use crate::core::row::change::Row;
-    use crate::core::stream::gtid_set::{Gtid, SourceId};
-    use crate::core::stream::origin::Origin;
-    use crate::core::stream::position::BinlogPosition;
+    use crate::core::stream::gtid_set::Gtid;
     use crate::core::table::schema::SchemaId;
 
     fn txn(rows: usize, bytes: usize) -> TxnPart {
-        let row = || Row(vec![0; bytes].into());
+        let insert = Change::Insert {
+            table: SchemaId(0),
+            after: Row(vec![0; bytes].into()),
+        };
+        let gtid = Gtid::parse("01010101-0101-0101-0101-010101010101:1").unwrap();
         TxnPart {
-            details: None,
-            acknowledged: None,
-            gtid: Gtid {
-                source: SourceId {
-                    uuid: [1; 16],
-                    tag: String::new(),
-                },
-                number: 1,
-            },
-            is_first: true,
-            is_last: true,
-            last_committed: 0,
             sequence_number: 1,
-            commit_us: 0,
-            position: BinlogPosition::default(),
-            prepared: None,
-            origin: Origin::default(),
-            changes: (0..rows)
-                .map(|_| Change::Insert {
-                    table: SchemaId(0),
-                    after: row(),
-                })
-                .collect(),
+            ..TxnPart::whole(gtid, vec![insert; rows])
         }
     }
 

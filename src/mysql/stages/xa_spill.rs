@@ -13,8 +13,6 @@ use crate::core::job::spec::Compression;
 use crate::core::row::change::Change;
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::stream::item::{Item, TxnPart};
-use crate::core::stream::origin::Origin;
-use crate::core::stream::position::BinlogPosition;
 use crate::flow::error::FlowError;
 use crate::store::spill::SpillFolder;
 use crate::wire::batch::{BatchEncoder, decode_batch, encode_batch};
@@ -120,7 +118,11 @@ impl XaSpill {
         if changes.is_empty() {
             return Ok(());
         }
-        let block = encode_batch(&[Item::Txn(part(gtid, changes))], Compression::Lz4, &mut self.encoder)?;
+        let block = encode_batch(
+            &[Item::Txn(TxnPart::whole(gtid.clone(), changes))],
+            Compression::Lz4,
+            &mut self.encoder,
+        )?;
         let bytes = 4 + block.len() as u64;
         if self.disk_bytes + bytes > self.disk_bytes_max {
             return Err(FlowError::XaTooLarge {
@@ -189,23 +191,6 @@ async fn read_block(file: &mut File, left: u64) -> std::io::Result<(Bytes, u64)>
 /// The memory of a change, with its slot in the vector that holds it. For very small rows the slots are most of what is held.
 fn weight(change: &Change) -> u64 {
     change.memory_bytes() + size_of::<Change>() as u64
-}
-
-fn part(gtid: &Gtid, changes: Vec<Change>) -> TxnPart {
-    TxnPart {
-        details: None,
-        acknowledged: None,
-        gtid: gtid.clone(),
-        is_first: true,
-        is_last: true,
-        last_committed: 0,
-        sequence_number: 0,
-        commit_us: 0,
-        position: BinlogPosition::default(),
-        prepared: None,
-        origin: Origin::default(),
-        changes,
-    }
 }
 
 #[cfg(test)]

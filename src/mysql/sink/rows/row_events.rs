@@ -330,26 +330,16 @@ mod tests {
         RowEvents::of(&sql).expect("integers go this way")
     }
 
-    fn effect() -> TableEffect {
-        TableEffect {
-            table: SchemaId(0),
-            deletes: vec![],
-            updates: vec![],
-            passing: None,
-            inserts: vec![],
-            partials: vec![],
-            is_uncountable: false,
-            in_order: vec![],
-        }
-    }
-
     /// The statements of three rows where `rows` of them fit one statement.
     fn events(rows: usize) -> Option<Vec<CheckedStatement>> {
         let events = row_events();
         let inserts = vec![row(1, 1), row(2, 2), row(3, 3)];
         let head = Packing::new(&events, LIMITS).head_bytes();
         let bytes = (head + rows * inserts[0].0.len()).div_ceil(3) * 4;
-        let effect = TableEffect { inserts, ..effect() };
+        let effect = TableEffect {
+            inserts,
+            ..TableEffect::new(SchemaId(0))
+        };
         let found = events.statements(&effect, StatementLimits { rows: 9, bytes }).unwrap();
         let is_long = |statement: &CheckedStatement| statement.sql.len() > bytes + HEAD.len() + 1;
         assert!(!found.iter().flatten().any(is_long), "{found:?}");
@@ -390,7 +380,7 @@ mod tests {
                 partial(3, Some(3)),
                 partial(4, Some(2)),
             ],
-            ..effect()
+            ..TableEffect::new(SchemaId(0))
         };
         let map = HEADER_BYTES + row_events().map.len();
         let rows = |bitmaps: usize, bytes: usize| HEADER_BYTES + 6 + 2 + 2 + 1 + bitmaps + bytes;
