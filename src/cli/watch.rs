@@ -223,7 +223,6 @@ fn arrived(view: &StatusView) -> String {
 mod tests {
     use super::*;
     use crate::commands::job::submit::SubmitResult;
-    use crate::core::disposition::Disposition;
     use crate::core::health::summary::Desired;
     use crate::core::job::status::ErrorReport;
 
@@ -273,14 +272,7 @@ mod tests {
         let mut view = status(JobPhase::Failed);
         let error = |code: ErrorCode| ErrorReport {
             at: String::new(),
-            class: Disposition::Fatal,
-            code,
-            text: "no binlog".into(),
-            fix: "turn it on".into(),
-            faults: Vec::new(),
-            summary: None,
-            gtid: None,
-            repeated: None,
+            ..ErrorReport::fatal(code, "no binlog", "turn it on")
         };
         view.errors = vec![
             error(ErrorCode::DatabaseConnectionLost),

@@ -23,7 +23,7 @@ pub(crate) mod link;
 pub mod member;
 pub(crate) mod nearest_name;
 pub mod ownership;
-pub(crate) mod placement;
+pub mod placement;
 pub(crate) mod printable;
 pub mod redactable;
 pub mod row;

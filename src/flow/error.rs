@@ -308,14 +308,7 @@ mod tests {
     fn what_the_source_reported_keeps_its_class_code_and_fix() {
         let report = ErrorReport {
             at: "2026-01-01T00:00:00Z".into(),
-            class: Disposition::Fatal,
-            code: ErrorCode::UnexpectedServerReply,
-            text: "binlog purged".into(),
-            fix: "copy again".into(),
-            summary: None,
-            gtid: None,
-            faults: Vec::new(),
-            repeated: None,
+            ..ErrorReport::fatal(ErrorCode::UnexpectedServerReply, "binlog purged", "copy again")
         };
         let error = FlowError::Reported {
             peer: NodeId("a".into()),

@@ -580,10 +580,7 @@ mod tests {
     }
 
     fn table() -> TableSchema {
-        let kind = ColumnKind::Int {
-            bytes: 8,
-            unsigned: true,
-        };
+        let kind = ColumnKind::BIGINT_UNSIGNED;
         TableSchema {
             has_secondary_unique: true,
             create_sql: "CREATE TABLE …".into(),

@@ -90,7 +90,6 @@ impl BackgroundWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::disposition::Disposition;
     use crate::core::error_code::ErrorCode;
     use crate::core::ids::{Epoch, NodeId};
     use crate::core::job::failure::{MOVES_MAX, RunId};
@@ -113,17 +112,7 @@ mod tests {
     }
 
     fn failed(reason: &str) -> BackgroundWrite {
-        let error = ErrorReport {
-            at: "t".into(),
-            class: Disposition::Fatal,
-            code: ErrorCode::Unsuitable,
-            text: reason.into(),
-            fix: "".into(),
-            faults: Vec::new(),
-            summary: None,
-            gtid: None,
-            repeated: None,
-        };
+        let error = ErrorReport::fatal(ErrorCode::Unsuitable, reason, "");
         BackgroundWrite::Failed {
             reason: reason.into(),
             cause: Box::new(Cause::new(RunId::default(), 1, 0, &error)),

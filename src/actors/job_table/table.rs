@@ -223,7 +223,6 @@ impl SharedJobTable for JobTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::disposition::Disposition;
     use crate::core::error_code::ErrorCode;
     use crate::core::ids::{Epoch, Incarnation};
     use crate::core::job::failure::{Cause, RunId};
@@ -235,17 +234,7 @@ mod tests {
     }
 
     fn failed(record: &JobRecord) -> BackgroundWrite {
-        let error = ErrorReport {
-            at: "t".into(),
-            class: Disposition::Fatal,
-            code: ErrorCode::Unsuitable,
-            text: "no such table".into(),
-            fix: "".into(),
-            faults: Vec::new(),
-            summary: None,
-            gtid: None,
-            repeated: None,
-        };
+        let error = ErrorReport::fatal(ErrorCode::Unsuitable, "no such table", "");
         let run = RunId::of(record).expect("a spec in force");
         BackgroundWrite::Failed {
             reason: "no such table".into(),

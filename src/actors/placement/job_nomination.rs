@@ -566,13 +566,7 @@ mod tests {
         let error = ErrorReport {
             at: String::new(),
             class: crate::core::disposition::Disposition::Retry,
-            code: ErrorCode::StatementRefused,
-            text: "too many".into(),
-            fix: "".into(),
-            faults: Vec::new(),
-            summary: None,
-            gtid: None,
-            repeated: None,
+            ..ErrorReport::fatal(ErrorCode::StatementRefused, "too many", "")
         };
         let standing = RetryStatus {
             attempts: 2,

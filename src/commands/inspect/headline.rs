@@ -271,7 +271,6 @@ fn sentence(fix: &str) -> String {
 mod tests {
     use super::*;
     use crate::commands::inspect::status::HoldView;
-    use crate::core::disposition::Disposition;
     use crate::core::error_code::ErrorCode;
     use crate::core::health::summary::Desired;
     use crate::core::job::status::{ErrorReport, LockHolder, Repeated};
@@ -290,14 +289,7 @@ mod tests {
     fn error(code: ErrorCode, text: &str, fix: &str) -> ErrorReport {
         ErrorReport {
             at: "2026-12-23T14:02:00.000Z".into(),
-            class: Disposition::Fatal,
-            code,
-            text: text.into(),
-            fix: fix.into(),
-            faults: Vec::new(),
-            summary: None,
-            gtid: None,
-            repeated: None,
+            ..ErrorReport::fatal(code, text, fix)
         }
     }
 

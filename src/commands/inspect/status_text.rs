@@ -533,18 +533,13 @@ mod tests {
     #[test]
     fn the_same_error_is_said_once_and_a_solved_one_only_counted() {
         let error = ErrorReport {
-            summary: None,
-            gtid: None,
             at: "2026-12-23T14:02:00Z".into(),
             class: crate::core::disposition::Disposition::Replace,
-            code: ErrorCode::LoginRefused,
-            text: "access denied".into(),
-            fix: "check the password".into(),
-            faults: Vec::new(),
             repeated: Some(crate::core::job::status::Repeated {
                 times: 6,
                 since: "2026-12-23T13:00:00Z".into(),
             }),
+            ..ErrorReport::fatal(ErrorCode::LoginRefused, "access denied", "check the password")
         };
         let mut view = StatusView::unmeasured("orders", 1, 1, Desired::Run);
         view.state = JobPhase::Starting;

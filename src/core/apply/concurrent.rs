@@ -162,13 +162,7 @@ mod tests {
     use crate::core::table::schema::{ColumnKind, TableName, TableSchema};
 
     fn winner(source: &RowVersion, target: &RowVersion) -> OnConflict {
-        let column = Column::new(
-            "stamp",
-            ColumnKind::Int {
-                bytes: 1,
-                unsigned: true,
-            },
-        );
+        let column = Column::new("stamp", ColumnKind::TINYINT_UNSIGNED);
         let table = GroupTable::new(TableSchema::new(TableName::new("s", "t"), vec![column], 0));
         resolve(OnConflict::Newest, Some("Stamp"), &table, source, target).outcome
     }

@@ -317,7 +317,7 @@ fn change_bytes(change: &Change) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::net_effect::tests::{insert, row, table_with_key};
+    use crate::core::apply::net_effect::tests::{insert, table_with_key};
     use crate::core::stream::gtid_set::Gtid;
 
     fn part(number: u64, is_first: bool, is_last: bool, ids: &[i32]) -> TxnPart {

@@ -378,13 +378,9 @@ pub(crate) mod tests {
 
     /// `t(id INT, v INT)` with key `id`.
     pub(crate) fn table_with_key() -> TableSchema {
-        let kind = ColumnKind::Int {
-            bytes: 4,
-            unsigned: false,
-        };
         let column = |name| Column {
             is_nullable: false,
-            ..Column::new(name, kind.clone())
+            ..Column::new(name, ColumnKind::INT)
         };
         TableSchema::new(TableName::new("s", "t"), vec![column("id"), column("v")], 1)
     }

@@ -17,16 +17,7 @@ const ID: SchemaId = SchemaId(0);
 
 /// Returns `s.t` with the key `c0` and the text `c1`. It has no `create_sql`.
 fn table() -> TableSchema {
-    table_of(
-        vec![
-            ColumnKind::Int {
-                bytes: 1,
-                unsigned: true,
-            },
-            ColumnKind::Text { length_bytes: 3 },
-        ],
-        1,
-    )
+    table_of(vec![ColumnKind::TINYINT_UNSIGNED, ColumnKind::Text { length_bytes: 3 }], 1)
 }
 
 fn named(name: &str) -> TableSchema {
@@ -309,10 +300,7 @@ fn columns_that_cannot_be_written_are_refused_before_any_row() {
 fn what_may_surprise_consumers_is_warned_of() {
     let (mut spec, mut table) = (RecordSpec::new("p"), table());
     assert_eq!(encoder(&spec).warnings(), []);
-    table.columns[0].kind = ColumnKind::Int {
-        bytes: 8,
-        unsigned: true,
-    };
+    table.columns[0].kind = ColumnKind::BIGINT_UNSIGNED;
     table.columns[1].charset = Some("big5".into());
     spec.topic = TopicTemplate::parse("all").unwrap();
     spec.partition_columns

@@ -268,17 +268,7 @@ mod tests {
     }
 
     fn fatal(code: ErrorCode, text: &str) -> ErrorReport {
-        ErrorReport {
-            at: "t".into(),
-            class: crate::core::disposition::Disposition::Fatal,
-            code,
-            text: text.into(),
-            fix: "".into(),
-            faults: Vec::new(),
-            summary: None,
-            gtid: None,
-            repeated: None,
-        }
+        ErrorReport::fatal(code, text, "")
     }
 
     fn actor(next: u64) -> operations::Actor {

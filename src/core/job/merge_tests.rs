@@ -4,7 +4,6 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Epoch, Incarnation, JobInstanceId, NodeId};
 use crate::core::job::failure::{Cause, Move, RunId};
@@ -122,17 +121,7 @@ fn a_failed_job_is_lifted_by_restart_and_not_by_resume() {
 
 /// The failure of the run that the record asks for.
 fn cause(record: &JobRecord) -> Cause {
-    let error = ErrorReport {
-        at: "t".into(),
-        class: Disposition::Fatal,
-        code: ErrorCode::LoginRefused,
-        text: "access denied".into(),
-        fix: "check the password".into(),
-        faults: Vec::new(),
-        summary: None,
-        gtid: None,
-        repeated: None,
-    };
+    let error = ErrorReport::fatal(ErrorCode::LoginRefused, "access denied", "check the password");
     Cause::new(RunId::of(record).expect("runs"), record.version(), 0, &error)
 }
 

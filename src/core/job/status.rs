@@ -321,6 +321,21 @@ pub struct Repeated {
 }
 
 impl ErrorReport {
+    #[cfg(test)]
+    pub(crate) fn fatal(code: ErrorCode, text: &str, fix: &str) -> Self {
+        Self {
+            at: "t".into(),
+            class: Disposition::Fatal,
+            code,
+            text: text.into(),
+            summary: None,
+            gtid: None,
+            fix: fix.into(),
+            faults: Vec::new(),
+            repeated: None,
+        }
+    }
+
     /// Returns the shortest text of the error.
     pub fn brief(&self) -> &Redactable {
         self.summary.as_ref().unwrap_or(&self.text)

@@ -196,13 +196,7 @@ mod tests {
         ErrorReport {
             at: at.into(),
             class: Disposition::Retry,
-            code: ErrorCode::Unknown(1300),
-            text: text.into(),
-            fix: "".into(),
-            faults: Vec::new(),
-            summary: None,
-            gtid: None,
-            repeated: None,
+            ..ErrorReport::fatal(ErrorCode::Unknown(1300), text, "")
         }
     }
 

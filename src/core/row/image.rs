@@ -106,10 +106,7 @@ mod tests {
     use crate::core::table::schema::ColumnKind;
 
     fn layout() -> RowLayout {
-        let int = || ColumnKind::Int {
-            bytes: 1,
-            unsigned: true,
-        };
+        let int = || ColumnKind::TINYINT_UNSIGNED;
         RowLayout::new(&table_of(vec![int(), int(), ColumnKind::Json], 1))
     }
 

@@ -211,11 +211,7 @@ mod tests {
 
     #[test]
     fn the_first_different_column_decides() {
-        let int = ColumnKind::Int {
-            bytes: 4,
-            unsigned: false,
-        };
-        let table = table_of(vec![int.clone(), int], 2);
+        let table = table_of(vec![ColumnKind::INT; 2], 2);
         let key = |a: i32, b: i32| Key(vec![a.to_le_bytes().to_vec(), b.to_le_bytes().to_vec()]);
         assert_eq!(compare(&table, &key(-1, 9), &key(0, 1)), Ordering::Less);
         assert_eq!(compare(&table, &key(3, -256), &key(3, -1)), Ordering::Less);

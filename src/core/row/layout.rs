@@ -350,16 +350,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_value_that_does_not_fit_its_column_is_refused() {
-        let layout = RowLayout::new(&table_of(
-            vec![
-                ColumnKind::Int {
-                    bytes: 4,
-                    unsigned: false,
-                },
-                ColumnKind::VarChar { bytes_max: 10 },
-            ],
-            1,
-        ));
+        let layout = RowLayout::new(&table_of(vec![ColumnKind::INT, ColumnKind::VarChar { bytes_max: 10 }], 1));
         assert_eq!(
             layout.build(&[Some(&[1, 2, 3]), None]),
             Err(RowError::Length {

@@ -91,10 +91,7 @@ mod tests {
 
     /// `c0 TINYINT KEY, c1 VARCHAR, c2 TINYINT`.
     fn table() -> TableSchema {
-        let int = || ColumnKind::Int {
-            bytes: 1,
-            unsigned: true,
-        };
+        let int = || ColumnKind::TINYINT_UNSIGNED;
         table_of(vec![int(), ColumnKind::VarBinary { bytes_max: 9 }, int()], 1)
     }
 

@@ -184,11 +184,7 @@ mod tests {
     use crate::core::table::schema::{Column, ColumnKind, TableName};
 
     fn table() -> TableSchema {
-        let kind = ColumnKind::Int {
-            bytes: 4,
-            unsigned: false,
-        };
-        let column = |name| Column::new(name, kind.clone());
+        let column = |name| Column::new(name, ColumnKind::INT);
         let columns = ["id", "total", "note"].map(column).into();
         TableSchema {
             create_sql: "CREATE TABLE `orders` (\n  `id` int NOT NULL,\n  `total` int,\n  `note` int,\n  PRIMARY KEY (`id`),\n  \

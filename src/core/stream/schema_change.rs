@@ -362,10 +362,7 @@ mod tests {
     }
 
     fn table(of: &str, columns: usize) -> TableSchema {
-        let int = ColumnKind::Int {
-            bytes: 4,
-            unsigned: false,
-        };
+        let int = ColumnKind::INT;
         TableSchema {
             name: name(of),
             ..table_of(vec![int; columns], 1)

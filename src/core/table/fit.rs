@@ -167,10 +167,7 @@ mod tests {
         );
         assert_eq!(mismatches(|found| found[1].is_nullable = false), ["column `b` NOT NULL"]);
         assert_eq!(
-            mismatches(|found| found[1].kind = ColumnKind::Int {
-                bytes: 8,
-                unsigned: true
-            }),
+            mismatches(|found| found[1].kind = ColumnKind::BIGINT_UNSIGNED),
             ["column `b` bigint unsigned, which is float on the source"]
         );
         assert_eq!(mismatches(|found| found.reverse()), ["its columns in another order"]);

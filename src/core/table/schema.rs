@@ -265,6 +265,22 @@ impl fmt::Display for ColumnKind {
     }
 }
 
+#[cfg(test)]
+impl ColumnKind {
+    pub(crate) const INT: Self = Self::Int {
+        bytes: 4,
+        unsigned: false,
+    };
+    pub(crate) const TINYINT_UNSIGNED: Self = Self::Int {
+        bytes: 1,
+        unsigned: true,
+    };
+    pub(crate) const BIGINT_UNSIGNED: Self = Self::Int {
+        bytes: 8,
+        unsigned: true,
+    };
+}
+
 impl ColumnKind {
     pub fn storage(&self) -> Storage {
         match self {

@@ -118,11 +118,8 @@ impl XaSpill {
         if changes.is_empty() {
             return Ok(());
         }
-        let block = encode_batch(
-            &[Item::Txn(TxnPart::whole(gtid.clone(), changes))],
-            Compression::Lz4,
-            &mut self.encoder,
-        )?;
+        let item = Item::Txn(TxnPart::whole(gtid.clone(), changes));
+        let block = encode_batch(&[item], Compression::Lz4, &mut self.encoder)?;
         let bytes = 4 + block.len() as u64;
         if self.disk_bytes + bytes > self.disk_bytes_max {
             return Err(FlowError::XaTooLarge {

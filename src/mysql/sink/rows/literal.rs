@@ -36,11 +36,8 @@ pub(crate) fn push(sql: &mut String, column: &Column, raw: Option<&[u8]>) -> Res
         Value::Time(value) => write!(sql, "'{}'", time(value, fsp(&column.kind))),
         Value::DateTime(value) => write!(sql, "'{}'", date_time(value, fsp(&column.kind))),
         Value::Timestamp { seconds, micros } => {
-            write!(
-                sql,
-                "'{}'",
-                date_time(DateTimeValue::from_timestamp(seconds, micros), fsp(&column.kind))
-            )
+            let value = DateTimeValue::from_timestamp(seconds, micros);
+            write!(sql, "'{}'", date_time(value, fsp(&column.kind)))
         }
         Value::Text(bytes) => {
             push_text(sql, column.charset.as_deref(), bytes);

@@ -192,10 +192,7 @@ mod tests {
 
     /// `c0 TINYINT KEY, c1 TINYINT, c2 JSON, c3 JSON`, all but the first with a default.
     fn table(key: usize) -> ScopeTable {
-        let int = || ColumnKind::Int {
-            bytes: 1,
-            unsigned: true,
-        };
+        let int = || ColumnKind::TINYINT_UNSIGNED;
         let mut table = table_of(vec![int(), int(), ColumnKind::Json, ColumnKind::Json], key);
         table.columns[0].is_nullable = false;
         table.defaults = Some(BTreeMap::from([(1, "07".into())]));

@@ -155,16 +155,7 @@ mod tests {
     use crate::core::table::schema::{ColumnKind, SchemaId};
 
     fn table() -> ScopeTable {
-        let table = table_of(
-            vec![
-                ColumnKind::Int {
-                    bytes: 1,
-                    unsigned: true,
-                },
-                ColumnKind::VarChar { bytes_max: 9 },
-            ],
-            1,
-        );
+        let table = table_of(vec![ColumnKind::TINYINT_UNSIGNED, ColumnKind::VarChar { bytes_max: 9 }], 1);
         ScopeTable::new(SchemaId(5), table, Default::default())
     }
 

@@ -222,10 +222,7 @@ mod tests {
 
     /// `c0 TINYINT KEY, c1 JSON, c2 DATETIME`.
     fn table() -> TableSchema {
-        let int = ColumnKind::Int {
-            bytes: 1,
-            unsigned: true,
-        };
+        let int = ColumnKind::TINYINT_UNSIGNED;
         table_of(vec![int, ColumnKind::Json, ColumnKind::DateTime { fsp: 0 }], 1)
     }
 
