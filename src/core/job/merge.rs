@@ -102,7 +102,6 @@ pub struct Held {
     pub reason: Redactable,
     /// The newest spec, for display; `None` only in a damaged record.
     pub spec: Option<Value>,
-    pub is_conflict: bool,
 }
 
 /// What a record asks for.
@@ -122,7 +121,7 @@ pub fn effective(record: &JobRecord) -> Effective {
     let is_conflict = !matches!(&choice, Choice::Agreed(_));
     let strongest = record.holds.iter().min_by_key(|(dot, hold)| (&hold.kind, *dot));
     if let Some((_, hold)) = strongest {
-        return Effective::Held(held(record, hold.kind.clone(), hold.reason.clone(), is_conflict));
+        return Effective::Held(held(record, hold.kind.clone(), hold.reason.clone()));
     }
     match choice {
         Choice::Agreed(dot) | Choice::Preferred(dot) => {
@@ -139,7 +138,7 @@ pub fn effective(record: &JobRecord) -> Effective {
                 "{} concurrent versions differ in what they replicate; edit the job once more",
                 record.spec.len()
             );
-            Effective::Held(held(record, HoldKind::Arbitration, reason.into(), true))
+            Effective::Held(held(record, HoldKind::Arbitration, reason.into()))
         }
     }
 }
@@ -159,12 +158,11 @@ pub fn with_orders(mut spec: Value, record: &JobRecord) -> Value {
     spec
 }
 
-fn held(record: &JobRecord, kind: HoldKind, reason: Redactable, is_conflict: bool) -> Held {
+fn held(record: &JobRecord, kind: HoldKind, reason: Redactable) -> Held {
     Held {
         kind,
         reason,
         spec: record.newest_spec().map(|(_, entry)| entry.spec.clone()),
-        is_conflict,
     }
 }
 

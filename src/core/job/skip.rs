@@ -82,22 +82,12 @@ mod tests {
 
     use super::*;
     use crate::core::apply::net_effect::tests::table_with_key;
-    use crate::core::stream::position::BinlogPosition;
+    use crate::core::stream::schema_change;
 
     fn ddl(kind: DdlKind, steps: Vec<DdlStep>) -> Ddl {
         Ddl {
-            author: None,
-            resolution: None,
-            gtid: Gtid::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:7").expect("is one"),
-            commit_us: 0,
-            position: BinlogPosition::default(),
-            statement: Vec::new(),
-            session: Default::default(),
             kind,
-            steps,
-            schemas: BTreeMap::new(),
-            indexes: None,
-            origin: crate::core::stream::origin::Origin::default(),
+            ..schema_change::tests::ddl(steps)
         }
     }
 

@@ -352,7 +352,7 @@ pub fn has_other_key(before: &TableSchema, after: &TableSchema) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::core::row::layout::tests::table_of;
     use crate::core::table::schema::{Column, ColumnKind};
@@ -362,10 +362,9 @@ mod tests {
     }
 
     fn table(of: &str, columns: usize) -> TableSchema {
-        let int = ColumnKind::INT;
         TableSchema {
             name: name(of),
-            ..table_of(vec![int; columns], 1)
+            ..table_of(vec![ColumnKind::INT; columns], 1)
         }
     }
 
@@ -377,7 +376,7 @@ mod tests {
         }
     }
 
-    fn ddl(steps: Vec<DdlStep>) -> Ddl {
+    pub(crate) fn ddl(steps: Vec<DdlStep>) -> Ddl {
         Ddl {
             author: None,
             resolution: None,

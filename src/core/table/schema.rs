@@ -265,22 +265,6 @@ impl fmt::Display for ColumnKind {
     }
 }
 
-#[cfg(test)]
-impl ColumnKind {
-    pub(crate) const INT: Self = Self::Int {
-        bytes: 4,
-        unsigned: false,
-    };
-    pub(crate) const TINYINT_UNSIGNED: Self = Self::Int {
-        bytes: 1,
-        unsigned: true,
-    };
-    pub(crate) const BIGINT_UNSIGNED: Self = Self::Int {
-        bytes: 8,
-        unsigned: true,
-    };
-}
-
 impl ColumnKind {
     pub fn storage(&self) -> Storage {
         match self {
@@ -322,4 +306,20 @@ fn set_bytes(members: usize) -> u8 {
 fn decimal_bytes(precision: u8, scale: u8) -> u8 {
     let side = |digits: u8| digits / 9 * 4 + (digits % 9).div_ceil(2);
     side(precision.saturating_sub(scale)) + side(scale)
+}
+
+#[cfg(test)]
+impl ColumnKind {
+    pub(crate) const INT: Self = Self::Int {
+        bytes: 4,
+        unsigned: false,
+    };
+    pub(crate) const TINYINT_UNSIGNED: Self = Self::Int {
+        bytes: 1,
+        unsigned: true,
+    };
+    pub(crate) const BIGINT_UNSIGNED: Self = Self::Int {
+        bytes: 8,
+        unsigned: true,
+    };
 }
