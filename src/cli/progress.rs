@@ -12,6 +12,7 @@ use crate::commands::inspect::status::{CopyView, StatusView};
 use crate::commands::text;
 use crate::core::health::summary::JobPhase;
 use crate::core::job::status::TableProgress;
+use crate::core::printable::shortened;
 use crate::telemetry::terminal;
 
 /// Bars of tables at a time; more do not fit a screen.
@@ -124,7 +125,7 @@ fn table_bar(name: &str) -> ProgressBar {
     // A length of 0 would flash as a full bar.
     ProgressBar::no_length()
         .with_style(style)
-        .with_prefix(text::cut(name, NAME_CHARS_MAX))
+        .with_prefix(shortened(name, NAME_CHARS_MAX))
 }
 
 fn rows_of(table: &TableProgress) -> String {
@@ -225,7 +226,7 @@ mod tests {
         assert_eq!(rows_of(&table), "60 of about 200 rows");
         table.rows = 201;
         assert_eq!(rows_of(&table), "201 rows");
-        assert_eq!(text::cut(&"n".repeat(40), NAME_CHARS_MAX).chars().count(), NAME_CHARS_MAX);
+        assert_eq!(shortened(&"n".repeat(40), NAME_CHARS_MAX).chars().count(), NAME_CHARS_MAX);
     }
 
     #[test]

@@ -157,14 +157,7 @@ pub fn encode_batch(items: &[Item], compression: Compression, encoder: &mut Batc
         each_row(item, |row| encoder.plain.extend_from_slice(&row.0));
     }
     // One byte less: `compress` puts its codec byte before the body.
-    let (found, max) = (encoder.plain.len(), BATCH_BYTES_MAX - 1);
-    if found > max {
-        return Err(WireError::TooLong {
-            what: "a batch",
-            found,
-            max,
-        });
-    }
+    WireError::check_length("a batch", encoder.plain.len(), BATCH_BYTES_MAX - 1)?;
     Ok(encoder.compressor.pack(&encoder.plain, compression))
 }
 
@@ -346,10 +339,7 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
             origin: origin_of(&origin)?,
             acknowledged: Some(
                 GtidSet::parse(&acknowledged)
-                    .map_err(|error| WireError::Malformed {
-                        what: "the acknowledged transactions",
-                        reason: error.to_string(),
-                    })?
+                    .map_err(|error| malformed("the acknowledged transactions", &error))?
                     .into(),
             ),
             ..txn_of(head, prepared, body)?
@@ -590,10 +580,7 @@ mod tests {
     }
 
     fn table() -> TableSchema {
-        let kind = ColumnKind::Int {
-            bytes: 8,
-            unsigned: true,
-        };
+        let kind = ColumnKind::BIGINT_UNSIGNED;
         TableSchema {
             has_secondary_unique: true,
             create_sql: "CREATE TABLE …".into(),
@@ -668,18 +655,12 @@ mod tests {
     }
 
     fn small_txn() -> Item {
+        let gtid = "07070707-0707-0707-0707-070707070707:9".parse().expect("a gtid");
+        let insert = Change::Insert {
+            table: SchemaId(3),
+            after: Row(Bytes::from_static(b"row")),
+        };
         Item::Txn(TxnPart {
-            details: None,
-            acknowledged: None,
-            gtid: Gtid {
-                source: SourceId {
-                    uuid: [7; 16],
-                    tag: String::new(),
-                },
-                number: 9,
-            },
-            is_first: true,
-            is_last: true,
             last_committed: 1,
             sequence_number: 2,
             commit_us: 5,
@@ -687,12 +668,7 @@ mod tests {
                 file: "b.1".into(),
                 offset: 4,
             },
-            prepared: None,
-            origin: Origin::default(),
-            changes: vec![Change::Insert {
-                table: SchemaId(3),
-                after: Row(Bytes::from_static(b"row")),
-            }],
+            ..TxnPart::whole(gtid, vec![insert])
         })
     }
 

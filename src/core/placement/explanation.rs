@@ -17,9 +17,10 @@ pub(crate) const EXPLANATIONS_MAX: usize = 5;
 /// Peers named in one of them; the rest is counted. A guess at what is read.
 const NAMED_MAX: usize = 6;
 
+/// One change of the table *peer × first failing rule*.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
-    /// Wall time as text, for people.
+    /// RFC 3339 UTC, by the clock of the peer that answers.
     pub at: String,
     pub text: String,
 }
