@@ -15,6 +15,7 @@ use crate::actors::peer_context::PeerContext;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::NodeId;
+use crate::flow::join::joined;
 use crate::gossip::keys::{Fact, Leaving};
 use crate::store::database::Store;
 use crate::store::error::StoreError;
@@ -72,10 +73,7 @@ impl Drain {
         let _change = self.change.lock().await;
         let store = Arc::clone(&self.store);
         let stored = spawn_blocking(move || store.set_draining(is_draining)).await;
-        let is_changed = match stored {
-            Ok(stored) => stored.map_err(|error| error.fault())?,
-            Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
-        };
+        let is_changed = joined(stored).map_err(|error| error.fault())?;
         // A peer that leaves for good keeps draining, even after an undrain.
         let is_leaving = *self.leaving.borrow() == Some(Leaving::ForGood);
         self.me.publish(&Fact::Draining(is_draining || is_leaving));

@@ -20,6 +20,7 @@ use crate::core::ids::JobName;
 use crate::core::job::merge::{Effective, effective};
 use crate::core::job::record::JobRecord;
 use crate::core::placement::reach::{self, ReachTable, ServerLogin, TRY_MAX};
+use crate::flow::join::joined;
 use crate::gossip::keys::Fact;
 
 /// How often the job table and the due tries are checked. A shorter period starts new jobs sooner, but reads the records more
@@ -92,9 +93,9 @@ impl Reaching {
                 _ = polls.tick() => if self.table.has_changed().unwrap_or(false) {
                     self.read_job_table();
                 },
-                Some(ended) = tries.join_next() => match ended {
-                    Ok((address, is_open)) => self.reach.tried(&address, is_open, self.me.clock().now()),
-                    Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
+                Some(ended) = tries.join_next() => {
+                    let (address, is_open) = joined(ended);
+                    self.reach.tried(&address, is_open, self.me.clock().now());
                 },
             }
             while let Some((address, database)) = self.reach.next(self.me.clock().now()) {

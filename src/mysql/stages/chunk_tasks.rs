@@ -16,6 +16,7 @@ use crate::core::job::spec::{DatabaseSpec, SnapshotSpec};
 use crate::core::row::change::Key;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::SchemaId;
+use crate::flow::join::joined;
 use crate::mysql::error::Error;
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, ReadOutcome, Waited, binlog_end, check_server};
 use crate::mysql::source::session;
@@ -163,11 +164,11 @@ impl ChunkTasks {
     /// # Errors
     /// A connection failed, or shows another server.
     pub async fn next(&mut self) -> Result<Option<(SchemaId, ReadOutcome)>, Error> {
-        let Some(joined) = self.running.join_next().await else {
+        let Some(ended) = self.running.join_next().await else {
             return std::future::pending().await;
         };
         // A task is only cancelled when this is dropped; a panic in one is a panic here.
-        let done = match joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())) {
+        let done = match joined(ended) {
             Ok(done) => done,
             Err(FailedRead {
                 error,
