@@ -13,6 +13,7 @@ use crate::actors::access::exchange::SharedAccess;
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::drain::Drain;
 use crate::actors::job_table::table::JobTable;
+use crate::actors::peer::PeerArgs;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::ports::Ports;
 use crate::actors::requests::elections::Elections;
@@ -35,18 +36,6 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
 /// How often a leaving peer checks whether its tasks are gone.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) struct PeerHandleArgs {
-    pub(super) me: PeerContext,
-    pub(super) jobs: JobTable,
-    pub(super) reports: JobReports,
-    pub(super) drain: Drain,
-    pub(super) elections: Elections,
-    pub(super) access: SharedAccess,
-    pub(super) ports: Ports,
-    pub(super) tasks: ActorRef<TasksMsg>,
-    pub(super) supervisor: Supervisor,
-}
-
 #[derive(Clone)]
 pub struct PeerHandle {
     me: PeerContext,
@@ -67,20 +56,20 @@ pub struct PeerHandle {
 
 impl PeerHandle {
     /// Returns a handle that acts for the peer itself.
-    pub(super) fn new(args: PeerHandleArgs) -> Self {
+    pub(super) fn new(args: PeerArgs, drain: Drain, tasks: ActorRef<TasksMsg>, reports: JobReports) -> Self {
         Self {
+            elections: Elections::new(args.me.clone(), args.ports.clone(), args.store),
             me: args.me,
             caller: Caller::this_peer(),
             jobs: args.jobs,
-            reports: args.reports,
+            reports,
             timelines: Timelines::default(),
             verifications: Verifications::default(),
-            drain: args.drain,
-            elections: args.elections,
+            drain,
             health: Default::default(),
             access: args.access,
             ports: args.ports,
-            tasks: args.tasks,
+            tasks,
             supervisor: args.supervisor,
         }
     }

@@ -10,13 +10,12 @@ use tracing::warn;
 
 use crate::actors::access::exchange::SharedAccess;
 use crate::actors::drain::Drain;
-use crate::actors::handle::{PeerHandle, PeerHandleArgs};
+use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::table::JobTable;
 use crate::actors::peer_context::PeerContext;
 use crate::actors::placement::placement_actor::{Placement, PlacementArgs, watch_changes};
 use crate::actors::placement_message::PlacementMsg;
 use crate::actors::ports::Ports;
-use crate::actors::requests::elections::Elections;
 use crate::actors::requests::job_report::JobReports;
 use crate::actors::supervisor::Supervisor;
 use crate::actors::tasks::message::TasksMsg;
@@ -47,17 +46,8 @@ impl JobActors {
         // Before placement reads the roster for the first time.
         drain.restore().await?;
         let actors = Self::spawn(&args).await?;
-        let handle = PeerHandle::new(PeerHandleArgs {
-            reports: JobReports::new(args.me.clone(), actors.tasks.clone(), actors.placement.clone()),
-            elections: Elections::new(args.me.clone(), args.ports.clone(), args.store),
-            tasks: actors.tasks.clone(),
-            me: args.me,
-            jobs: args.jobs,
-            drain,
-            access: args.access,
-            ports: args.ports,
-            supervisor: args.supervisor,
-        });
+        let reports = JobReports::new(args.me.clone(), actors.tasks.clone(), actors.placement.clone());
+        let handle = PeerHandle::new(args, drain, actors.tasks.clone(), reports);
         Ok((actors, handle))
     }
 
