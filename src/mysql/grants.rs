@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use crate::core::check::grants::schema_pattern;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
+use crate::mysql::quote;
 use crate::mysql::session::Session;
 
 /// One line of SHOW GRANTS about an object.
@@ -73,7 +74,7 @@ impl Grants {
 
     /// The privilege is granted on all of this schema.
     pub(crate) fn has(&self, privilege: &str, schema: &str) -> bool {
-        let revoked = format!("{}.*", quoted_name(schema));
+        let revoked = format!("{}.*", quote::identifier(schema));
         let is_revoked = self
             .lines
             .iter()
@@ -87,7 +88,7 @@ impl Grants {
 
     /// All of a schema as GRANT must name it, so that the new right joins those that the account has there.
     pub(crate) fn scope(&self, schema: &str) -> String {
-        let exact = || format!("{}.*", quoted_name(&schema_pattern(schema)));
+        let exact = || format!("{}.*", quote::identifier(&schema_pattern(schema)));
         self.schema_entry(schema).map_or_else(exact, str::to_owned)
     }
 
@@ -102,13 +103,13 @@ impl Grants {
     }
 
     pub(crate) fn has_on_table(&self, privilege: &str, table: &TableName) -> bool {
-        let name = format!("{}.{}", quoted_name(&table.schema), quoted_name(&table.table));
+        let name = quote::table(table);
         self.has(privilege, &table.schema) || self.grants(privilege, |object| object == name)
     }
 
     /// Something is granted on single tables of this schema.
     pub(crate) fn has_any_on_tables(&self, schema: &str) -> bool {
-        let of_schema = format!("{}.`", quoted_name(schema));
+        let of_schema = format!("{}.`", quote::identifier(schema));
         self.lines
             .iter()
             .any(|line| !line.is_revoked && line.object.starts_with(&of_schema))
@@ -148,10 +149,6 @@ impl Line {
             .iter()
             .any(|known| known == privilege || known == "ALL PRIVILEGES")
     }
-}
-
-fn quoted_name(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }
 
 /// How exact the server takes a pattern to be: the place of its first wildcard, or the most if it has none (`get_sort` in `sql_auth_cache.cc`).

@@ -1,23 +1,15 @@
-//! Identifiers, text literals and table names as SQL.
+//! Identifiers, text literals, dates, times and table names as SQL.
 //!
 //! Used wherever SQL text is built. Not for column values of rows: `target::literal` writes those.
 
 use data_encoding::HEXLOWER;
 
+use crate::core::row::value::{DateTimeValue, TimeValue};
 use crate::core::table::schema::TableName;
 
 /// A name in backticks: `` a`b `` becomes `` `a``b` ``.
 pub(crate) fn identifier(name: &str) -> String {
-    let mut quoted = String::with_capacity(name.len() + 2);
-    quoted.push('`');
-    for character in name.chars() {
-        if character == '`' {
-            quoted.push('`');
-        }
-        quoted.push(character);
-    }
-    quoted.push('`');
-    quoted
+    format!("`{}`", name.replace('`', "``"))
 }
 
 /// `` `schema`.`table` ``.
@@ -60,6 +52,35 @@ pub(crate) fn push_hex(sql: &mut String, bytes: &[u8]) {
     sql.push_str("x'");
     HEXLOWER.encode_append(bytes, sql);
     sql.push('\'');
+}
+
+/// `.123` for three digits, nothing for none.
+fn fraction(micros: u32, fsp: u8) -> String {
+    if fsp == 0 {
+        return String::new();
+    }
+    format!(".{:06}", micros)[..=usize::from(fsp.min(6))].to_owned()
+}
+
+/// `2026-01-31`, without quotes.
+pub(crate) fn date(value: DateTimeValue) -> String {
+    format!("{:04}-{:02}-{:02}", value.year, value.month, value.day)
+}
+
+/// `2026-01-31 23:59:59` and `fsp` fractional digits, without quotes.
+pub(crate) fn date_time(value: DateTimeValue, fsp: u8) -> String {
+    let (date, fraction) = (date(value), fraction(value.micros, fsp));
+    format!(
+        "{date} {:02}:{:02}:{:02}{fraction}",
+        value.hours, value.minutes, value.seconds
+    )
+}
+
+/// `-838:59:59` and `fsp` fractional digits, without quotes.
+pub(crate) fn time(value: TimeValue, fsp: u8) -> String {
+    let sign = if value.is_negative { "-" } else { "" };
+    let fraction = fraction(value.micros, fsp);
+    format!("{sign}{:02}:{:02}:{:02}{fraction}", value.hours, value.minutes, value.seconds)
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@
 
 use std::fmt::Write as _;
 
-use crate::core::row::value::{DateTimeValue, TimeValue, Value, ValueError};
+use crate::core::row::value::{DateTimeValue, Value, ValueError};
 use crate::core::table::schema::{Column, ColumnKind};
-use crate::mysql::quote::push_hex;
+use crate::mysql::quote::{date, date_time, push_hex, time};
 use crate::mysql::sink::rows::json_literal;
 
 /// Character sets in which printable ASCII bytes are ASCII.
@@ -124,45 +124,6 @@ fn fsp(kind: &ColumnKind) -> u8 {
         ColumnKind::Time { fsp } | ColumnKind::DateTime { fsp } | ColumnKind::Timestamp { fsp } => *fsp,
         _ => 0,
     }
-}
-
-/// `.123` for three digits, nothing for none.
-fn fraction(micros: u32, fsp: u8) -> String {
-    if fsp == 0 {
-        return String::new();
-    }
-    format!(".{:06}", micros)[..=usize::from(fsp.min(6))].to_owned()
-}
-
-fn date(value: DateTimeValue) -> String {
-    format!("{:04}-{:02}-{:02}", value.year, value.month, value.day)
-}
-
-fn date_time(value: DateTimeValue, fsp: u8) -> String {
-    let DateTimeValue {
-        hours,
-        minutes,
-        seconds,
-        micros,
-        ..
-    } = value;
-    format!(
-        "{} {hours:02}:{minutes:02}:{seconds:02}{}",
-        date(value),
-        fraction(micros, fsp)
-    )
-}
-
-fn time(value: TimeValue, fsp: u8) -> String {
-    let sign = if value.is_negative { "-" } else { "" };
-    let TimeValue {
-        hours,
-        minutes,
-        seconds,
-        micros,
-        ..
-    } = value;
-    format!("{sign}{hours:02}:{minutes:02}:{seconds:02}{}", fraction(micros, fsp))
 }
 
 /// Date and time in UTC of seconds since the epoch; 0 is the zero date. Days to date after Hinnant, "chrono-compatible

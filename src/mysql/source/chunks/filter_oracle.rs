@@ -9,12 +9,13 @@ use std::fmt::Write as _;
 use crate::core::filter::input::set_text;
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::row::value::{DateTimeValue, Value};
+use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, ColumnKind, SchemaId};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::chunks::canonical::SESSION_SETTINGS;
+use crate::mysql::source::chunks::key_literal;
 use crate::mysql::source::session;
 
 /// Rows in one question.
@@ -129,19 +130,12 @@ fn constant(column: &Column, raw: Option<&[u8]>) -> Result<String, Error> {
         (Value::Double(value), _) => format!("CAST({value:e} AS DOUBLE)"),
         // A filter has no number of one or two digits against it, which would mean another year.
         (Value::Year(year), _) => format!("CAST({year} AS UNSIGNED)"),
-        (Value::Date(date), _) => format!("CAST('{}' AS DATE)", date_text(&date)),
-        (Value::DateTime(at), _) => {
-            let time = format!("{:02}:{:02}:{:02}.{:06}", at.hours, at.minutes, at.seconds, at.micros);
-            format!("CAST('{} {time}' AS DATETIME(6))", date_text(&at))
-        }
+        (Value::Date(date), _) => format!("CAST('{}' AS DATE)", quote::date(date)),
+        (Value::DateTime(at), _) => format!("CAST('{}' AS DATETIME(6))", quote::date_time(at, 6)),
         (Value::Timestamp { seconds: 0, .. }, _) => "CAST('0000-00-00 00:00:00' AS DATETIME(6))".into(),
         (Value::Timestamp { seconds, micros }, _) => format!("CAST(FROM_UNIXTIME({seconds}.{micros:06}) AS DATETIME(6))"),
-        (Value::Time(time), _) => {
-            let sign = if time.is_negative { "-" } else { "" };
-            let clock = format!("{:02}:{:02}:{:02}.{:06}", time.hours, time.minutes, time.seconds, time.micros);
-            format!("CAST('{sign}{clock}' AS TIME(6))")
-        }
-        (Value::Text(bytes), _) => text(column, bytes),
+        (Value::Time(time), _) => format!("CAST('{}' AS TIME(6))", quote::time(time, 6)),
+        (Value::Text(bytes), _) => key_literal::text(column, bytes),
         (Value::Enum(index), ColumnKind::Enum { members }) => {
             let label = usize::from(index).checked_sub(1).and_then(|at| members.get(at));
             label_text(column, label.map_or("", String::as_str))
@@ -162,16 +156,4 @@ fn label_text(column: &Column, label: &str) -> String {
         (Some(charset), Some(collation)) => format!("CONVERT(_utf8mb4 {label} USING {charset}) COLLATE {collation}"),
         _ => format!("_utf8mb4 {label}"),
     }
-}
-
-/// The bytes themselves under the column's own character set and collation.
-fn text(column: &Column, bytes: &[u8]) -> String {
-    match (&column.charset, &column.collation) {
-        (Some(charset), Some(collation)) => format!("_{charset} {} COLLATE {collation}", quote::hex(bytes)),
-        _ => quote::hex(bytes),
-    }
-}
-
-fn date_text(date: &DateTimeValue) -> String {
-    format!("{:04}-{:02}-{:02}", date.year, date.month, date.day)
 }

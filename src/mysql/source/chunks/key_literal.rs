@@ -3,7 +3,7 @@
 //! Used by `key_range` (against columns, through the index) and by `key_oracle` (constants against each other). Expects a session with
 //! `canonical::SESSION_SETTINGS`: UTC, and a sql_mode that allows zero dates. Not for writing rows: `target::literal`.
 
-use crate::core::row::value::{DateTimeValue, Value};
+use crate::core::row::value::Value;
 use crate::core::table::schema::{Column, TableName};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -28,37 +28,20 @@ pub(crate) fn literal(table: &TableName, column: &Column, bytes: &[u8]) -> Resul
         Value::Double(value) => format!("{value:e}"),
         // As four digits: a number below 100 would be read as a year of the last or this century.
         Value::Year(year) => format!("'{year:04}'"),
-        Value::Date(date) => format!("'{}'", date_text(&date)),
-        Value::DateTime(at) => format!(
-            "'{} {:02}:{:02}:{:02}.{:06}'",
-            date_text(&at),
-            at.hours,
-            at.minutes,
-            at.seconds,
-            at.micros
-        ),
+        Value::Date(date) => format!("'{}'", quote::date(date)),
+        Value::DateTime(at) => format!("'{}'", quote::date_time(at, 6)),
         // Zero is the zero date, not 1970.
         Value::Timestamp { seconds: 0, .. } => "'0000-00-00 00:00:00'".into(),
         Value::Timestamp { seconds, micros } => format!("FROM_UNIXTIME({seconds}.{micros:06})"),
-        Value::Time(time) => {
-            let sign = if time.is_negative { "-" } else { "" };
-            format!(
-                "TIME'{sign}{:02}:{:02}:{:02}.{:06}'",
-                time.hours, time.minutes, time.seconds, time.micros
-            )
-        }
+        Value::Time(time) => format!("TIME'{}'", quote::time(time, 6)),
         Value::Text(bytes) => text(column, bytes),
         Value::Bytes(bytes) => quote::hex(&bytes),
         Value::Json(_) => return Err(bad("JSON cannot be part of a key".into())),
     })
 }
 
-fn date_text(date: &DateTimeValue) -> String {
-    format!("{:04}-{:02}-{:02}", date.year, date.month, date.day)
-}
-
 /// The bytes themselves under the column's own character set and collation, whatever those of the connection are.
-fn text(column: &Column, bytes: &[u8]) -> String {
+pub(super) fn text(column: &Column, bytes: &[u8]) -> String {
     match (&column.charset, &column.collation) {
         (Some(charset), Some(collation)) => format!("_{charset} {} COLLATE {collation}", quote::hex(bytes)),
         _ => quote::hex(bytes),
