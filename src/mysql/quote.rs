@@ -98,4 +98,18 @@ mod tests {
         assert_eq!(text("it's"), "'it''s'");
         assert_eq!(text("a\\"), "_utf8mb4 x'615c'");
     }
+
+    #[test]
+    fn temporals_have_the_digits_of_their_column() {
+        assert_eq!(fraction(120_000, 2), ".12");
+        assert_eq!(fraction(0, 0), "");
+        let value = TimeValue {
+            is_negative: true,
+            hours: 838,
+            minutes: 59,
+            seconds: 59,
+            micros: 0,
+        };
+        assert_eq!(time(value, 3), "-838:59:59.000");
+    }
 }

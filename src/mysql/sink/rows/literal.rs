@@ -219,20 +219,6 @@ mod tests {
     }
 
     #[test]
-    fn temporals_have_the_digits_of_their_column() {
-        assert_eq!(fraction(120_000, 2), ".12");
-        assert_eq!(fraction(0, 0), "");
-        let value = TimeValue {
-            is_negative: true,
-            hours: 838,
-            minutes: 59,
-            seconds: 59,
-            micros: 0,
-        };
-        assert_eq!(time(value, 3), "-838:59:59.000");
-    }
-
-    #[test]
     fn seconds_become_the_right_date() {
         let text = |seconds| date_time(civil(seconds, 0), 0);
         assert_eq!(text(0), "0000-00-00 00:00:00");
