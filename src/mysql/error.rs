@@ -4,6 +4,7 @@
 //! read `fault()`. No variant holds a password of a job. Keys, statements and the server's messages are `Redactable`:
 //! `Display` hides them, and `message()` carries them to whoever may see them.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -349,6 +350,13 @@ impl Error {
             _ => return None,
         };
         Some(redactable!("transaction {gtid} on the source, `{}`{}", statement, outcome))
+    }
+
+    pub(crate) fn bad_row(table: impl Display, reason: impl Display) -> Self {
+        Self::BadRow {
+            table: table.to_string(),
+            reason: reason.to_string(),
+        }
     }
 
     /// What a rule of the job or of peer refuses, as an error of the server it is about.

@@ -148,10 +148,7 @@ impl CommittedProgress {
     pub(crate) fn copy_at(&self, id: SchemaId) -> Result<usize, Error> {
         let name = &self.table(id)?.name;
         let at = self.progress.copy.iter().position(|row| row.table == *name);
-        at.ok_or_else(|| Error::BadRow {
-            table: name.to_string(),
-            reason: "expected a copy row, found none".into(),
-        })
+        at.ok_or_else(|| Error::bad_row(name, "expected a copy row, found none"))
     }
 
     pub(crate) fn table(&self, id: SchemaId) -> Result<&TableSchema, Error> {
@@ -161,10 +158,7 @@ impl CommittedProgress {
     /// Returns the table of this name on the source, as the target has it.
     pub(crate) fn on_target(&self, name: &TableName) -> Result<TableSchema, Error> {
         let found = self.progress.tables.iter().find(|table| table.name == *name);
-        let found = found.ok_or_else(|| Error::BadRow {
-            table: name.to_string(),
-            reason: "expected a definition of each copied table, found none".into(),
-        })?;
+        let found = found.ok_or_else(|| Error::bad_row(name, "expected a definition of each copied table, found none"))?;
         Ok(found.on_target().into_owned())
     }
 

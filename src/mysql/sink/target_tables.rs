@@ -212,10 +212,9 @@ impl TargetTables {
             grouper.set_table(id, table.schema.clone());
         }
         for part in parts {
-            grouper.push(part.clone()).map_err(|error| Error::BadRow {
-                table: format!("transaction {}", part.gtid),
-                reason: error.to_string(),
-            })?;
+            grouper
+                .push(part.clone())
+                .map_err(|error| Error::bad_row(format!("transaction {}", part.gtid), error))?;
         }
         Ok(grouper.take())
     }
@@ -312,8 +311,5 @@ impl TargetTables {
 }
 
 pub(crate) fn unknown_table(id: SchemaId) -> Error {
-    Error::BadRow {
-        table: format!("table {}", id.0),
-        reason: "expected a table named before, found none".into(),
-    }
+    Error::bad_row(format!("table {}", id.0), "expected a table named before, found none")
 }

@@ -446,15 +446,9 @@ fn unmarked_large_transaction(gtid: &Gtid) -> Error {
 }
 
 fn out_of_order(found: &str) -> FlowError {
-    FlowError::OutOfOrder {
-        found: found.into(),
-        expected: "begin, changes, commit",
-    }
+    FlowError::out_of_order(found, "begin, changes, commit")
 }
 
 fn bad_row(error: RowError) -> Error {
-    Error::BadRow {
-        table: "a table of the copy".into(),
-        reason: error.to_string(),
-    }
+    Error::bad_row("a table of the copy", error)
 }

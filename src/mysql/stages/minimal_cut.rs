@@ -44,10 +44,9 @@ impl MinimalCut {
         let wanted = self.wanted.borrow();
         if !wanted.is_empty() {
             let cut = |change: Change| match self.tables.get(&change.table()) {
-                Some((images, name)) if wanted.contains(&change.table()) => images.cut(change).map_err(|error| Error::BadRow {
-                    table: name.clone(),
-                    reason: error.to_string(),
-                }),
+                Some((images, name)) if wanted.contains(&change.table()) => {
+                    images.cut(change).map_err(|error| Error::bad_row(name, error))
+                }
                 _ => Ok(change),
             };
             part.changes = part.changes.into_iter().map(cut).collect::<Result<_, _>>()?;

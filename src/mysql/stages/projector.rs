@@ -40,10 +40,7 @@ impl Projector {
         let mut mapped = HashMap::new();
         for (at, table) in tables.iter().enumerate() {
             let name = table.name.to_string();
-            let projection = Projection::of(table).map_err(|reason| Error::BadRow {
-                table: name.clone(),
-                reason,
-            })?;
+            let projection = Projection::of(table).map_err(|reason| Error::bad_row(&name, reason))?;
             if let Some(projection) = projection {
                 mapped.insert(schema_id(at), Mapped { name, projection });
             }
@@ -108,7 +105,7 @@ impl Projector {
                 Ok(false) => Ok(()),
                 Err(error) => Err(error),
             };
-            projected.map_err(|error| bad_row(table, &error))?;
+            projected.map_err(|error| Error::bad_row(&table.name, error))?;
         }
         chunk.rows = rows;
         Ok(chunk)
@@ -144,7 +141,7 @@ fn questions<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<V
         questions.push(FilterQuestion {
             table: id,
             filter,
-            constants: asked.map_err(|error| bad_row(table, &error))?,
+            constants: asked.map_err(|error| Error::bad_row(&table.name, error))?,
         });
         Ok(())
     };
@@ -166,7 +163,7 @@ fn questions<'a>(tables: &'a HashMap<SchemaId, Mapped>, item: &Item) -> Result<V
 
 fn not_projected(table: &Mapped, error: ProjectionError, gtid: &Gtid) -> Error {
     match error {
-        ProjectionError::Row(error) => bad_row(table, &error),
+        ProjectionError::Row(error) => Error::bad_row(&table.name, error),
         error @ (ProjectionError::Lacks { .. } | ProjectionError::Enters) => Error::NotReplicable {
             gtid: gtid.to_string(),
             found: format!("{}: {error}", table.name).into(),
@@ -182,12 +179,5 @@ fn not_projected(table: &Mapped, error: ProjectionError, gtid: &Gtid) -> Error {
             fix: "take `where`, `columns`, `to`, `merge` and `filter.skip` off the tables with this foreign key and copy them with a new job"
                 .into(),
         },
-    }
-}
-
-fn bad_row(table: &Mapped, error: &RowError) -> Error {
-    Error::BadRow {
-        table: table.name.clone(),
-        reason: error.to_string(),
     }
 }

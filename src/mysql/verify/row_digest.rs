@@ -17,7 +17,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::source::binlog::heartbeat;
 use crate::mysql::source::chunks::canonical::{encode_key, select_expression, select_list};
-use crate::mysql::source::chunks::chunk_reader::{ChunkReader, Selected, bad_row, filter_sql, indexed};
+use crate::mysql::source::chunks::chunk_reader::{ChunkReader, Selected, filter_sql, indexed};
 use crate::mysql::source::chunks::key_range;
 
 /// How long users of a table may keep it from being read before the question fails.
@@ -180,7 +180,7 @@ impl RowDigester {
         let rows = self.read(sql).await?;
         let digest = |row: mysql_async::Row| {
             let values = row.unwrap();
-            let key = encode_key(&self.table, &key, &values[1..]).map_err(|error| bad_row(&self.table, &error))?;
+            let key = encode_key(&self.table, &key, &values[1..]).map_err(|error| Error::bad_row(&self.table.name, error))?;
             Ok(RowDigest {
                 key: Some(key),
                 digest: mysql_async::from_value::<Option<String>>(values[0].clone()).unwrap_or_default(),
@@ -218,10 +218,7 @@ impl RowDigester {
                 fix: "write it on the target by hand".into(),
             });
         };
-        let unfit = |reason: String| Error::BadRow {
-            table: table.name.to_string(),
-            reason,
-        };
+        let unfit = |reason: String| Error::bad_row(&table.name, reason);
         let projection = Projection::of(&table).map_err(unfit)?;
         let on_target = |row: Row| match &projection {
             Some(projection) => projection.row(row).map_err(|error| unfit(error.to_string())),

@@ -251,10 +251,7 @@ pub(crate) fn lock_statements(
 /// Returns what a change does under each key.
 pub(crate) fn key_changes(tables: &GroupTables, change: &Change) -> Result<Vec<KeyChange>, Error> {
     let table = table_of(tables, change.table())?;
-    KeyChange::all_of(table, change).map_err(|error| Error::BadRow {
-        table: table.schema.name.to_string(),
-        reason: error.to_string(),
-    })
+    KeyChange::all_of(table, change).map_err(|error| Error::bad_row(&table.schema.name, error))
 }
 
 fn table_of(tables: &GroupTables, id: SchemaId) -> Result<&GroupTable, Error> {

@@ -85,10 +85,9 @@ impl RowWriter<'_> {
     /// won, so that what follows meets the rows of the source.
     pub(crate) async fn apply_one(&mut self, change: &Change) -> Result<Option<RowConflict>, Error> {
         let mut effect = NetEffect::default();
-        effect.push(self.tables, change.clone()).map_err(|error| Error::BadRow {
-            table: self.sql.name().to_string(),
-            reason: error.to_string(),
-        })?;
+        effect
+            .push(self.tables, change.clone())
+            .map_err(|error| Error::bad_row(self.sql.name(), error))?;
         let mut statements = vec![self.savepoint("SAVEPOINT one")];
         for effect in &effect.finish() {
             let limits = self.apply.limits().row_by_row();

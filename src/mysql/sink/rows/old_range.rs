@@ -29,10 +29,10 @@ impl OldRange {
     pub(crate) fn of(sql: &TableSql, chunk: &Chunk) -> Result<Self, Error> {
         let table = Arc::clone(sql.table());
         let Some(key) = &table.schema.key else {
-            return Err(Error::BadRow {
-                table: table.schema.name.to_string(),
-                reason: "expected a key by which rows take the place of others, found none".into(),
-            });
+            return Err(Error::bad_row(
+                &table.schema.name,
+                "expected a key by which rows take the place of others, found none",
+            ));
         };
         Ok(Self {
             condition: key_range::condition(&table.schema, key, chunk.low.as_ref(), chunk.high.as_ref())?,

@@ -408,10 +408,7 @@ impl TableSql {
     }
 
     pub(crate) fn bad_row(&self, reason: String) -> Error {
-        Error::BadRow {
-            table: self.table.schema.name.to_string(),
-            reason,
-        }
+        Error::bad_row(&self.table.schema.name, reason)
     }
 }
 

@@ -178,7 +178,7 @@ impl ChunkReader {
         values
             .map(|values| encode_key(table, key, &values))
             .transpose()
-            .map_err(|error| bad_row(table, &error))
+            .map_err(|error| Error::bad_row(&table.name, error))
     }
 
     /// The session, for questions that read no table.
@@ -337,7 +337,7 @@ impl ChunkReader {
                 self.reconnect().await?;
                 Ok(Selected::TooLarge)
             }
-            Ok(Some(Err(error))) => Err(bad_row(table, &error)),
+            Ok(Some(Err(error))) => Err(Error::bad_row(&table.name, error)),
             Ok(None) => Ok(Selected::Ended),
             Err(error) if error.server_code() == Some(DEFINITION_CHANGED) || error.is_lock_conflict() => {
                 self.session.execute(format!("ROLLBACK; {RELEASED}")).await?;
@@ -540,16 +540,6 @@ pub(crate) fn filter_sql(table: &TableSchema) -> Result<String, Error> {
     let Some(filter) = table.map.as_ref().and_then(|map| map.filter.as_ref()) else {
         return Ok("TRUE".into());
     };
-    let filter = RowFilter::of(filter, table).map_err(|reason| Error::BadRow {
-        table: table.name.to_string(),
-        reason,
-    })?;
+    let filter = RowFilter::of(filter, table).map_err(|reason| Error::bad_row(&table.name, reason))?;
     Ok(filter.sql())
-}
-
-pub(crate) fn bad_row(table: &TableSchema, error: &CanonicalError) -> Error {
-    Error::BadRow {
-        table: table.name.to_string(),
-        reason: error.to_string(),
-    }
 }

@@ -115,10 +115,7 @@ fn statement(filter: &RowFilter, batch: &[FilterQuestion<'_>]) -> Result<String,
 /// A value as a constant of the column's type.
 fn constant(column: &Column, raw: Option<&[u8]>) -> Result<String, Error> {
     let Some(raw) = raw else { return Ok("NULL".into()) };
-    let value = Value::decode(&column.kind, raw).map_err(|error| Error::BadRow {
-        table: format!("column `{}`", column.name),
-        reason: error.to_string(),
-    })?;
+    let value = Value::decode(&column.kind, raw).map_err(|error| Error::bad_row(format!("column `{}`", column.name), error))?;
     Ok(match (value, &column.kind) {
         (Value::Int(value), _) => format!("CAST({value} AS SIGNED)"),
         (Value::UInt(value) | Value::Bit(value), _) => format!("CAST({value} AS UNSIGNED)"),

@@ -13,10 +13,7 @@ use crate::mysql::quote;
 /// # Errors
 /// The bytes are no value of the column, or its type cannot be part of a key.
 pub(crate) fn literal(table: &TableName, column: &Column, bytes: &[u8]) -> Result<String, Error> {
-    let bad = |reason: String| Error::BadRow {
-        table: table.to_string(),
-        reason: format!("key column `{}`: {reason}", column.name),
-    };
+    let bad = |reason: String| Error::bad_row(table, format!("key column `{}`: {reason}", column.name));
     let value = Value::decode(&column.kind, bytes).map_err(|error| bad(error.to_string()))?;
     Ok(match value {
         Value::Int(value) => value.to_string(),
