@@ -45,6 +45,12 @@ pub(super) fn is_supported(version: &str) -> bool {
     major.is_some_and(|major| major >= 8) && !version.to_lowercase().contains("mariadb")
 }
 
+/// The first two numbers of a version.
+pub(super) fn version_numbers(version: &str) -> (u32, u32) {
+    let mut numbers = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
+    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+}
+
 pub struct Session {
     conn: Conn,
     /// Carries the driver's bytes.

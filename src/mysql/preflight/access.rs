@@ -165,12 +165,6 @@ pub(in crate::mysql) fn check_version(object: &str, version: &str) -> Finding {
     Finding::ok(ErrorCode::ServerVersion, object, version)
 }
 
-/// The first two numbers of a version.
-pub(super) fn numbers(version: &str) -> (u32, u32) {
-    let mut numbers = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
-}
-
 /// The account may read the binlog, and list prepared transactions where there are such: a copy would miss their rows.
 pub(in crate::mysql) fn check_replication(grants: &Grants, endpoint: &DatabaseSpec, is_xa_used: bool) -> Finding {
     let object = format!("privileges of `{}` on the source", endpoint.user);

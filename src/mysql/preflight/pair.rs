@@ -10,11 +10,11 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::printable::some_of;
 use crate::mysql::error::Error;
-use crate::mysql::preflight::access::numbers;
 use crate::mysql::preflight::settings::{global, global_number};
 use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::session::version_numbers;
 use crate::mysql::source::binlog::system_zone::steady_offset;
 
 pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
@@ -184,7 +184,7 @@ fn check_unresolved(sink: &MysqlSink, source: &SourceFacts) -> Vec<Finding> {
 
 fn check_age(source: &ServerFacts, target: &ServerFacts) -> Finding {
     let object = "versions of both";
-    if numbers(&target.version) >= numbers(&source.version) {
+    if version_numbers(&target.version) >= version_numbers(&source.version) {
         return Finding::ok(
             ErrorCode::TargetOlderThanSource,
             object,

@@ -15,6 +15,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
+use crate::mysql::source::schema::tables::table_exists;
 
 /// The prefix of `after_hash` in an intent that waits for an operator. The number of restarts requested until then follows it.
 const ASKED: &str = "asked ";
@@ -142,12 +143,7 @@ impl Marker {
 
     /// Returns whether the statement was executed.
     pub(crate) async fn is_renamed(&self, session: &mut Session) -> Result<bool, Error> {
-        let sql = format!(
-            "SELECT 1 FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
-            quote::text(self.meta.schema()),
-            quote::text(&self.after)
-        );
-        Ok(session.first::<u32>(sql).await?.is_some())
+        table_exists(session, &TableName::new(self.meta.schema(), self.after.as_str())).await
     }
 
     /// Returns one atomic statement that renames the pairs and the marker.

@@ -30,6 +30,7 @@ use crate::mysql::sink::tables::shared;
 use crate::mysql::sink::tables::triggers;
 use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::source::schema::inspect;
+use crate::mysql::source::schema::tables::table_exists;
 
 /// Longest wait for somebody's lock before a table is emptied row by row instead, seconds: whoever wants to read the table waits as long.
 const TRUNCATE_WAIT_S: u32 = 1;
@@ -170,7 +171,7 @@ async fn copied_again(
     }
     let table = by.table.on_target().into_owned();
     let session = writer.owner().control();
-    let is_fit = create::table_exists(session, &table.name).await? && create::differences(session, &table).await?.is_empty();
+    let is_fit = table_exists(session, &table.name).await? && create::differences(session, &table).await?.is_empty();
     // A table that somebody made wider than the source's keeps its form. One that is as the job made it gets the columns that the job has now.
     let before = known.on_target();
     let has_other_columns = before.columns != table.columns;

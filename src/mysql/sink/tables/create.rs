@@ -22,6 +22,7 @@ use crate::mysql::sink::tables::counters;
 use crate::mysql::sink::tables::ddl_session;
 use crate::mysql::sink::tables::foreign_charsets;
 use crate::mysql::source::schema::inspect;
+use crate::mysql::source::schema::tables::table_exists;
 
 /// The account has no right to the schema as a whole.
 const SCHEMA_DENIED: u16 = 1044;
@@ -202,14 +203,6 @@ pub(crate) async fn drop_table(session: &mut Session, meta: &Meta, name: &TableN
         Err(error) if error.server_code() == Some(1049) => Ok(()),
         other => other,
     }
-}
-
-pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
-    let sql = format!(
-        "SELECT 1 FROM information_schema.tables WHERE {}",
-        of_table(&name.schema, &name.table)
-    );
-    Ok(session.first::<u32>(sql).await?.is_some())
 }
 
 /// Makes sure that the schema is there. One that is made, or has no tables yet, gets this default collation: tables that are made in it later, when the

@@ -18,7 +18,7 @@ use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{RowKey, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
-use crate::mysql::session::Session;
+use crate::mysql::session::{Session, version_numbers};
 use crate::mysql::source::chunks::canonical::{self, CanonicalError, RowEncoder, encode_key};
 use crate::mysql::source::chunks::key_range;
 use crate::mysql::source::chunks::waiting_users::{self, WaitingUsers};
@@ -498,7 +498,7 @@ pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> 
 
 /// Servers before 8.2 know only the old name, servers from 8.4 on only the new one.
 fn binlog_end_statement(version: &str) -> &'static str {
-    if is_before_8_2(version) {
+    if version_numbers(version) < (8, 2) {
         "SHOW MASTER STATUS"
     } else {
         "SHOW BINARY LOG STATUS"
@@ -519,11 +519,6 @@ fn position(session: &Session, mut row: Option<mysql_async::Row>) -> Result<Binl
         expected: "log_bin = ON".into(),
         fix: "start the source with --log-bin and binlog_format = ROW".into(),
     })
-}
-
-fn is_before_8_2(version: &str) -> bool {
-    let mut numbers = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) < (8, 2)
 }
 
 /// The table, read through its key's index: another index could give another order of equal collation weights.

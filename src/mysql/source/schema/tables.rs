@@ -49,7 +49,7 @@ pub(crate) async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &Tab
     let Some(chosen) = choose_one(&spec.tables, &spec.selection, name) else {
         return Ok(None);
     };
-    if !is_there(session, name).await? {
+    if !table_exists(session, name).await? {
         require_visible(session, name).await?;
         return Ok(None);
     }
@@ -144,7 +144,7 @@ pub(crate) async fn schema_collations(session: &mut Session) -> Result<BTreeMap<
     Ok(session.rows::<(String, String)>(sql).await?.into_iter().collect())
 }
 
-async fn is_there(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
     let sql = format!(
         "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
         quote::text(&name.schema),
