@@ -286,70 +286,40 @@ impl TableSql {
     pub(crate) fn tuple(&self, row: &Row, columns: &[usize]) -> Result<String, Error> {
         let mut sql = String::with_capacity(row.0.len() * 2 + 16);
         sql.push('(');
-        self.each(
-            row,
-            columns,
-            |sql, at, raw| {
-                if !sql.ends_with('(') {
-                    sql.push(',');
-                }
-                literal::push(sql, &self.table.schema.columns[at], raw)
-            },
-            &mut sql,
-        )?;
+        self.each(row, columns, ",", &mut sql, |sql, at, raw| {
+            literal::push(sql, &self.table.schema.columns[at], raw)
+        })?;
         sql.push(')');
         Ok(sql)
     }
 
     pub(crate) fn assignments(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::new();
-        self.each(
-            row,
-            &self.written,
-            |sql, at, raw| {
-                let separator = if sql.is_empty() { "" } else { ", " };
-                sql.push_str(separator);
-                sql.push_str(&self.quoted[at]);
-                sql.push_str(" = ");
-                literal::push(sql, &self.table.schema.columns[at], raw)
-            },
-            &mut sql,
-        )?;
+        self.each(row, &self.written, ", ", &mut sql, |sql, at, raw| {
+            sql.push_str(&self.quoted[at]);
+            sql.push_str(" = ");
+            literal::push(sql, &self.table.schema.columns[at], raw)
+        })?;
         Ok(sql)
     }
 
     pub(crate) fn exactly(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::new();
-        self.each(
-            row,
-            &self.written,
-            |sql, at, raw| {
-                if !sql.is_empty() {
-                    sql.push_str(" AND ");
-                }
-                literal::push_exact_match(sql, &self.table.schema.columns[at], &self.quoted[at], raw)
-            },
-            &mut sql,
-        )?;
+        self.each(row, &self.written, " AND ", &mut sql, |sql, at, raw| {
+            literal::push_exact_match(sql, &self.table.schema.columns[at], &self.quoted[at], raw)
+        })?;
         Ok(sql)
     }
 
     /// `(a = 1 AND b = 'x')`.
     pub(crate) fn key_condition(&self, row: &Row) -> Result<String, Error> {
         let mut sql = String::from("(");
-        self.each(
-            row,
-            self.key_columns(),
-            |sql, at, raw| {
-                let separator = if sql.len() == 1 { "" } else { " AND " };
-                sql.push_str(separator);
-                let column = &self.table.schema.columns[at];
-                sql.push_str(&literal::comparand(&column.kind, &self.quoted[at]));
-                sql.push_str(" = ");
-                literal::push(sql, column, raw)
-            },
-            &mut sql,
-        )?;
+        self.each(row, self.key_columns(), " AND ", &mut sql, |sql, at, raw| {
+            let column = &self.table.schema.columns[at];
+            sql.push_str(&literal::comparand(&column.kind, &self.quoted[at]));
+            sql.push_str(" = ");
+            literal::push(sql, column, raw)
+        })?;
         sql.push(')');
         Ok(sql)
     }
@@ -386,15 +356,20 @@ impl TableSql {
         self.table.schema.key.as_ref().map_or(&[], |key| &key.columns)
     }
 
+    /// Appends to `sql` what `write` makes of each of these columns, with `separator` between them.
     pub(crate) fn each(
         &self,
         row: &Row,
         columns: &[usize],
-        mut write: impl FnMut(&mut String, usize, Option<&[u8]>) -> Result<(), crate::core::row::value::ValueError>,
+        separator: &str,
         sql: &mut String,
+        mut write: impl FnMut(&mut String, usize, Option<&[u8]>) -> Result<(), crate::core::row::value::ValueError>,
     ) -> Result<(), Error> {
         let values = self.split(row)?;
-        for at in columns {
+        for (number, at) in columns.iter().enumerate() {
+            if number > 0 {
+                sql.push_str(separator);
+            }
             write(sql, *at, values[*at]).map_err(|error| self.bad_row(format!("column {}: {error}", self.quoted[*at])))?;
         }
         Ok(())

@@ -155,7 +155,7 @@ impl TableSql {
             sql.push_str(" AND ");
             literal::push_exact_match(sql, &self.table.schema.columns[at], &self.quoted[at], raw)
         };
-        self.each(&image.row, &known, push, &mut condition)?;
+        self.each(&image.row, &known, "", &mut condition, push)?;
         Ok(condition)
     }
 
