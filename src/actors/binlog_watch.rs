@@ -73,10 +73,7 @@ pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
             .records()
             .filter(|record| record.claim.is_some() && needs_binlog(record))
         {
-            let job = JobId {
-                name: record.name.clone(),
-                incarnation: record.incarnation,
-            };
+            let job = record.job_id();
             // The relay log is kept until a sink of the job has caught up without an error.
             let is_needed = || {
                 recorded.contains(&job)

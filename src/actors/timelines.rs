@@ -25,14 +25,14 @@ pub struct Timelines(Arc<Mutex<BTreeMap<JobId, Timeline>>>);
 impl Timelines {
     /// Returns a job's timeline, which is empty before its first sample.
     pub fn of(&self, record: &JobRecord) -> Timeline {
-        self.lock().get(&id_of(record)).cloned().unwrap_or_default()
+        self.lock().get(&record.job_id()).cloned().unwrap_or_default()
     }
 
     pub fn judge(&self, job: &JobSummary<'_>, context: &HealthContext) -> JobHealth {
         let timelines = self.lock();
         judge(
             job,
-            timelines.get(&id_of(job.record)).unwrap_or(&Timeline::default()),
+            timelines.get(&job.record.job_id()).unwrap_or(&Timeline::default()),
             context,
         )
     }
@@ -49,7 +49,7 @@ impl Timelines {
         let (table, view, now, mut samples) = (jobs.view(), me.view(), me.clock().now(), Vec::new());
         for record in table.records() {
             if record.is_alive() {
-                samples.push((id_of(record), sample(&view.summary(record), me.wall_ms())));
+                samples.push((record.job_id(), sample(&view.summary(record), me.wall_ms())));
                 // A thousand jobs must not keep this thread from moving rows.
                 tokio::task::coop::consume_budget().await;
             }
@@ -65,12 +65,5 @@ impl Timelines {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<JobId, Timeline>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-fn id_of(record: &JobRecord) -> JobId {
-    JobId {
-        name: record.name.clone(),
-        incarnation: record.incarnation,
     }
 }

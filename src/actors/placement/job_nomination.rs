@@ -441,10 +441,7 @@ mod tests {
     fn an_edit_that_moves_the_job_is_ranked_anew_though_the_roster_is_the_same() {
         let (mut nomination, view) = (JobNomination::new(node("me")), view());
         let record = submitted("shanghai");
-        let id = JobId {
-            name: record.name.clone(),
-            incarnation: record.incarnation,
-        };
+        let id = record.job_id();
         nomination.update(&record);
         assert_eq!(
             nomination.spec.as_ref().map(|spec| &spec.name),
@@ -473,10 +470,7 @@ mod tests {
     fn a_live_change_is_sent_once_to_the_running_sink_and_any_other_ends_it() {
         let (mut nomination, view) = (JobNomination::new(node("me")), view());
         let feed = |nomination: &mut JobNomination, record: &Arc<JobRecord>, at: u64| -> Vec<NominationEffect> {
-            let id = JobId {
-                name: record.name.clone(),
-                incarnation: record.incarnation,
-            };
+            let id = record.job_id();
             nomination.update(record);
             let mut events = nomination.events(&id, &view, FirstSync::Done);
             events.push(NominationEvent::Tick);
@@ -517,10 +511,7 @@ mod tests {
     fn an_edit_of_the_constraints_ends_the_sink_only_where_it_may_no_longer_run() {
         let (mut nomination, view) = (JobNomination::new(node("me")), view());
         let first = submitted("beijing");
-        let id = JobId {
-            name: first.name.clone(),
-            incarnation: first.incarnation,
-        };
+        let id = first.job_id();
         let feed = |nomination: &mut JobNomination, record: &Arc<JobRecord>| -> Vec<NominationEffect> {
             nomination.update(record);
             let events = nomination.events(&id, &view, FirstSync::Done);

@@ -43,7 +43,7 @@ pub(crate) async fn shut_target(
     record: &JobRecord,
     sink: &SinkSpec,
 ) -> Result<Option<EndedOwner>, OrderError> {
-    let request = acquire_request(peer.me(), id_of(record), record.instance().clone());
+    let request = acquire_request(peer.me(), record.job_id(), record.instance().clone());
     let shut = async {
         let target = TargetOwnership(sink);
         let ended = target.fence_out(&request).await?;
@@ -96,7 +96,7 @@ pub(crate) async fn adopt_in_target(
 /// # Errors
 /// The target is not reached from here or refuses.
 pub(crate) async fn purge_target(peer: &PeerHandle, record: &JobRecord, sink: &SinkSpec) -> Result<bool, OrderError> {
-    let request = acquire_request(peer.me(), id_of(record), record.instance().clone());
+    let request = acquire_request(peer.me(), record.job_id(), record.instance().clone());
     let forget = async {
         let target = TargetOwnership(sink);
         let mut forgot = target.purge(&request.job).await?;
@@ -118,13 +118,6 @@ fn acquire_request(me: &PeerContext, job: JobId, instance: JobInstanceId) -> Acq
         generation: me.generation(),
         epoch_seen: Epoch(0),
         protection: Duration::ZERO,
-    }
-}
-
-fn id_of(record: &JobRecord) -> JobId {
-    JobId {
-        name: record.name.clone(),
-        incarnation: record.incarnation,
     }
 }
 

@@ -144,10 +144,7 @@ impl Verifications {
         record: &JobRecord,
         order: Option<VerifyOrder>,
     ) -> Result<Option<VerifyReport>, Fault> {
-        let job = JobId {
-            name: record.name.clone(),
-            incarnation: record.incarnation,
-        };
+        let job = record.job_id();
         let spec = spec_of(record)?;
         match order {
             Some(order) => self.start(peer, job, &spec, order).await.map(Some),

@@ -11,7 +11,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::core::ids::{Epoch, Generation, Incarnation, JobInstanceId, JobName, NodeId, SourceEpoch};
+use crate::core::ids::{Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
 use crate::core::job::failure::{Cause, Move};
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
@@ -306,6 +306,13 @@ pub struct JobRecord {
 }
 
 impl JobRecord {
+    pub fn job_id(&self) -> JobId {
+        JobId {
+            name: self.name.clone(),
+            incarnation: self.incarnation,
+        }
+    }
+
     /// True while the incarnation lives; a purged one is a tombstone.
     pub fn is_alive(&self) -> bool {
         self.incarnation.0 % 2 == 1
