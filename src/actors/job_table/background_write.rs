@@ -88,7 +88,7 @@ impl BackgroundWrites {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::core::disposition::Disposition;
     use crate::core::error_code::ErrorCode;
@@ -112,8 +112,8 @@ mod tests {
         BackgroundWrite::Moved(Box::new(Move::new(RunId::default(), NodeId("p".into()), at_ms, "no")))
     }
 
-    fn failed(reason: &str) -> BackgroundWrite {
-        let error = ErrorReport {
+    pub(crate) fn fatal(reason: &str) -> ErrorReport {
+        ErrorReport {
             at: "t".into(),
             class: Disposition::Fatal,
             code: ErrorCode::Unsuitable,
@@ -123,10 +123,13 @@ mod tests {
             summary: None,
             gtid: None,
             repeated: None,
-        };
+        }
+    }
+
+    fn failed(reason: &str) -> BackgroundWrite {
         BackgroundWrite::Failed {
             reason: reason.into(),
-            cause: Box::new(Cause::new(RunId::default(), 1, 0, &error)),
+            cause: Box::new(Cause::new(RunId::default(), 1, 0, &fatal(reason))),
             author: "p".into(),
             at: "t".into(),
         }

@@ -223,33 +223,20 @@ impl SharedJobTable for JobTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::disposition::Disposition;
-    use crate::core::error_code::ErrorCode;
+    use crate::actors::job_table::background_write::tests::fatal;
     use crate::core::ids::{Epoch, Incarnation};
     use crate::core::job::failure::{Cause, RunId};
     use crate::core::job::record::{Claim, Dot, HoldKind, SpecEntry};
-    use crate::core::job::status::ErrorReport;
 
     fn name(number: usize) -> JobName {
         JobName(format!("job-{number}"))
     }
 
     fn failed(record: &JobRecord) -> BackgroundWrite {
-        let error = ErrorReport {
-            at: "t".into(),
-            class: Disposition::Fatal,
-            code: ErrorCode::Unsuitable,
-            text: "no such table".into(),
-            fix: "".into(),
-            faults: Vec::new(),
-            summary: None,
-            gtid: None,
-            repeated: None,
-        };
         let run = RunId::of(record).expect("a spec in force");
         BackgroundWrite::Failed {
             reason: "no such table".into(),
-            cause: Box::new(Cause::new(run, 1, 0, &error)),
+            cause: Box::new(Cause::new(run, 1, 0, &fatal("no such table"))),
             author: "me".into(),
             at: "t".into(),
         }
