@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use quinn::{Connection, ConnectionError, ReadError, RecvStream, SendStream, WriteError};
+use quinn::{Connection, ReadError, RecvStream, SendStream, WriteError};
 use tokio::time::timeout;
 
 use crate::core::ids::NodeId;
@@ -301,7 +301,7 @@ fn cut(what: &'static str, found: usize, expected: usize) -> Step {
 
 fn read_error(addr: SocketAddr, error: ReadError) -> TransportError {
     match error {
-        ReadError::ConnectionLost(error) => lost(addr, &error),
+        ReadError::ConnectionLost(error) => TransportError::from_connection(addr, &error),
         other => TransportError::Lost {
             addr,
             reason: other.to_string(),
@@ -311,14 +311,10 @@ fn read_error(addr: SocketAddr, error: ReadError) -> TransportError {
 
 fn write_error(addr: SocketAddr, error: WriteError) -> TransportError {
     match error {
-        WriteError::ConnectionLost(error) => lost(addr, &error),
+        WriteError::ConnectionLost(error) => TransportError::from_connection(addr, &error),
         other => TransportError::Lost {
             addr,
             reason: other.to_string(),
         },
     }
-}
-
-fn lost(addr: SocketAddr, error: &ConnectionError) -> TransportError {
-    TransportError::from_connection(addr, error)
 }

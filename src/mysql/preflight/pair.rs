@@ -13,8 +13,7 @@ use crate::mysql::error::Error;
 use crate::mysql::preflight::settings::{global, global_number};
 use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
-use crate::mysql::session::Session;
-use crate::mysql::session::version_numbers;
+use crate::mysql::session::{Session, version_numbers};
 use crate::mysql::source::binlog::system_zone::steady_offset;
 
 pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
