@@ -1,9 +1,10 @@
-//! Identifiers, text literals and table names as SQL.
+//! Identifiers, text literals, dates, times and table names as SQL.
 //!
 //! Used wherever SQL text is built. Not for column values of rows: `target::literal` writes those.
 
 use data_encoding::HEXLOWER;
 
+use crate::core::row::value::{DateTimeValue, TimeValue};
 use crate::core::table::schema::TableName;
 
 /// A name in backticks: `` a`b `` becomes `` `a``b` ``.
@@ -53,6 +54,35 @@ pub(crate) fn push_hex(sql: &mut String, bytes: &[u8]) {
     sql.push('\'');
 }
 
+/// `.123` for three digits, nothing for none.
+fn fraction(micros: u32, fsp: u8) -> String {
+    if fsp == 0 {
+        return String::new();
+    }
+    format!(".{:06}", micros)[..=usize::from(fsp.min(6))].to_owned()
+}
+
+/// `2026-01-31`, without quotes.
+pub(crate) fn date(value: DateTimeValue) -> String {
+    format!("{:04}-{:02}-{:02}", value.year, value.month, value.day)
+}
+
+/// `2026-01-31 23:59:59` and `fsp` fractional digits, without quotes.
+pub(crate) fn date_time(value: DateTimeValue, fsp: u8) -> String {
+    let (date, fraction) = (date(value), fraction(value.micros, fsp));
+    format!(
+        "{date} {:02}:{:02}:{:02}{fraction}",
+        value.hours, value.minutes, value.seconds
+    )
+}
+
+/// `-838:59:59` and `fsp` fractional digits, without quotes.
+pub(crate) fn time(value: TimeValue, fsp: u8) -> String {
+    let sign = if value.is_negative { "-" } else { "" };
+    let fraction = fraction(value.micros, fsp);
+    format!("{sign}{:02}:{:02}:{:02}{fraction}", value.hours, value.minutes, value.seconds)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -67,5 +97,19 @@ mod tests {
     fn a_quote_in_text_is_doubled_and_a_backslash_becomes_hex() {
         assert_eq!(text("it's"), "'it''s'");
         assert_eq!(text("a\\"), "_utf8mb4 x'615c'");
+    }
+
+    #[test]
+    fn temporals_have_the_digits_of_their_column() {
+        assert_eq!(fraction(120_000, 2), ".12");
+        assert_eq!(fraction(0, 0), "");
+        let value = TimeValue {
+            is_negative: true,
+            hours: 838,
+            minutes: 59,
+            seconds: 59,
+            micros: 0,
+        };
+        assert_eq!(time(value, 3), "-838:59:59.000");
     }
 }

@@ -6,9 +6,9 @@
 
 use std::fmt::Write as _;
 
-use crate::core::row::value::{DateTimeValue, TimeValue, Value, ValueError};
+use crate::core::row::value::{DateTimeValue, Value, ValueError};
 use crate::core::table::schema::{Column, ColumnKind};
-use crate::mysql::quote::push_hex;
+use crate::mysql::quote::{date, date_time, push_hex, time};
 use crate::mysql::sink::rows::json_literal;
 
 /// Character sets in which printable ASCII bytes are ASCII.
@@ -127,45 +127,6 @@ fn fsp(kind: &ColumnKind) -> u8 {
     }
 }
 
-/// `.123` for three digits, nothing for none.
-fn fraction(micros: u32, fsp: u8) -> String {
-    if fsp == 0 {
-        return String::new();
-    }
-    format!(".{:06}", micros)[..=usize::from(fsp.min(6))].to_owned()
-}
-
-fn date(value: DateTimeValue) -> String {
-    format!("{:04}-{:02}-{:02}", value.year, value.month, value.day)
-}
-
-fn date_time(value: DateTimeValue, fsp: u8) -> String {
-    let DateTimeValue {
-        hours,
-        minutes,
-        seconds,
-        micros,
-        ..
-    } = value;
-    format!(
-        "{} {hours:02}:{minutes:02}:{seconds:02}{}",
-        date(value),
-        fraction(micros, fsp)
-    )
-}
-
-fn time(value: TimeValue, fsp: u8) -> String {
-    let sign = if value.is_negative { "-" } else { "" };
-    let TimeValue {
-        hours,
-        minutes,
-        seconds,
-        micros,
-        ..
-    } = value;
-    format!("{sign}{hours:02}:{minutes:02}:{seconds:02}{}", fraction(micros, fsp))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -217,20 +178,6 @@ mod tests {
         assert_eq!(literal(kind(), Some("utf8mb4"), b"it's"), "_utf8mb4 x'69742773'");
         assert_eq!(literal(kind(), Some("utf8mb4"), b"a\\"), "_utf8mb4 x'615c'");
         assert_eq!(literal(kind(), Some("gbk"), b"ab"), "_gbk x'6162'");
-    }
-
-    #[test]
-    fn temporals_have_the_digits_of_their_column() {
-        assert_eq!(fraction(120_000, 2), ".12");
-        assert_eq!(fraction(0, 0), "");
-        let value = TimeValue {
-            is_negative: true,
-            hours: 838,
-            minutes: 59,
-            seconds: 59,
-            micros: 0,
-        };
-        assert_eq!(time(value, 3), "-838:59:59.000");
     }
 
     #[test]

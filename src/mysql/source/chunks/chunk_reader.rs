@@ -18,7 +18,7 @@ use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{RowKey, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
-use crate::mysql::session::Session;
+use crate::mysql::session::{Session, version_numbers};
 use crate::mysql::source::chunks::canonical::{self, CanonicalError, RowEncoder, encode_key};
 use crate::mysql::source::chunks::key_range;
 use crate::mysql::source::chunks::waiting_users::{self, WaitingUsers};
@@ -178,7 +178,7 @@ impl ChunkReader {
         values
             .map(|values| encode_key(table, key, &values))
             .transpose()
-            .map_err(|error| bad_row(table, &error))
+            .map_err(|error| Error::bad_row(&table.name, error))
     }
 
     /// The session, for questions that read no table.
@@ -337,7 +337,7 @@ impl ChunkReader {
                 self.reconnect().await?;
                 Ok(Selected::TooLarge)
             }
-            Ok(Some(Err(error))) => Err(bad_row(table, &error)),
+            Ok(Some(Err(error))) => Err(Error::bad_row(&table.name, error)),
             Ok(None) => Ok(Selected::Ended),
             Err(error) if error.server_code() == Some(DEFINITION_CHANGED) || error.is_lock_conflict() => {
                 self.session.execute(format!("ROLLBACK; {RELEASED}")).await?;
@@ -498,7 +498,7 @@ pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> 
 
 /// Servers before 8.2 know only the old name, servers from 8.4 on only the new one.
 fn binlog_end_statement(version: &str) -> &'static str {
-    if is_before_8_2(version) {
+    if version_numbers(version) < (8, 2) {
         "SHOW MASTER STATUS"
     } else {
         "SHOW BINARY LOG STATUS"
@@ -521,11 +521,6 @@ fn position(session: &Session, mut row: Option<mysql_async::Row>) -> Result<Binl
     })
 }
 
-fn is_before_8_2(version: &str) -> bool {
-    let mut numbers = version.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
-    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) < (8, 2)
-}
-
 /// The table, read through its key's index: another index could give another order of equal collation weights.
 pub(crate) fn indexed(table: &TableSchema, key: &RowKey) -> String {
     format!(
@@ -540,16 +535,6 @@ pub(crate) fn filter_sql(table: &TableSchema) -> Result<String, Error> {
     let Some(filter) = table.map.as_ref().and_then(|map| map.filter.as_ref()) else {
         return Ok("TRUE".into());
     };
-    let filter = RowFilter::of(filter, table).map_err(|reason| Error::BadRow {
-        table: table.name.to_string(),
-        reason,
-    })?;
+    let filter = RowFilter::of(filter, table).map_err(|reason| Error::bad_row(&table.name, reason))?;
     Ok(filter.sql())
-}
-
-pub(crate) fn bad_row(table: &TableSchema, error: &CanonicalError) -> Error {
-    Error::BadRow {
-        table: table.name.to_string(),
-        reason: error.to_string(),
-    }
 }
