@@ -117,7 +117,7 @@ pub(crate) async fn predict(session: &mut Session, at: &DdlContext<'_>, attempt:
 }
 
 /// Hash of the definition of the table a statement gives another one; empty when it does no such thing.
-pub(crate) async fn hash_now(session: &mut Session, ddl: &Ddl, tables: &[TableSchema]) -> Result<String, Error> {
+pub(super) async fn hash_now(session: &mut Session, ddl: &Ddl, tables: &[TableSchema]) -> Result<String, Error> {
     let Some(DdlStep::Execute { table }) = ddl.steps.first() else {
         return Ok(String::new());
     };

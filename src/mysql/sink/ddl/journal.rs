@@ -71,7 +71,7 @@ fn hashes(attempt: &Attempt) -> (&str, String) {
 }
 
 /// Writes an intent in place of what is there; for the transaction of group `seq`.
-pub(crate) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, attempt: &Attempt) -> [String; 2] {
+pub(super) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, attempt: &Attempt) -> [String; 2] {
     let (before, after) = hashes(attempt);
     [
         format!(
@@ -93,7 +93,7 @@ pub(crate) fn intent_statements(meta: &Meta, job: &JobId, seq: Seq, ddl: &Ddl, a
 }
 
 /// Notes that the target refused the intent of group `seq`.
-pub(crate) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
+pub(super) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
     format!(
         "UPDATE {} SET after_hash = '{REFUSED}' WHERE {} AND commit_seq = {seq} AND state = 'intent'",
         meta.table("ddl_journal"),
@@ -102,7 +102,7 @@ pub(crate) fn refused_statement(meta: &Meta, job: &JobId, seq: Seq) -> String {
 }
 
 /// Marks the intent of group `seq` done and forgets all but it: for the transaction that holds the new definitions.
-pub(crate) fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &Gtid) -> [String; 2] {
+pub(super) fn done_statements(meta: &Meta, job: &JobId, seq: Seq, gtid: &Gtid) -> [String; 2] {
     let (table, of_job) = (meta.table("ddl_journal"), of_job(job));
     [
         format!("DELETE FROM {table} WHERE {of_job} AND commit_seq < {seq}"),
@@ -132,7 +132,7 @@ impl Marker {
         }
     }
 
-    pub(crate) async fn lay_out(&self, session: &mut Session) -> Result<(), Error> {
+    pub(super) async fn lay_out(&self, session: &mut Session) -> Result<(), Error> {
         self.remove(session).await?;
         let sql = format!(
             "CREATE TABLE {} (id INT PRIMARY KEY) ENGINE=InnoDB",
@@ -142,12 +142,12 @@ impl Marker {
     }
 
     /// Returns whether the statement was executed.
-    pub(crate) async fn is_renamed(&self, session: &mut Session) -> Result<bool, Error> {
+    pub(super) async fn is_renamed(&self, session: &mut Session) -> Result<bool, Error> {
         table_exists(session, &TableName::new(self.meta.schema(), self.after.as_str())).await
     }
 
     /// Returns one atomic statement that renames the pairs and the marker.
-    pub(crate) fn rename_statement(&self, pairs: &[(TableName, TableName)]) -> String {
+    pub(super) fn rename_statement(&self, pairs: &[(TableName, TableName)]) -> String {
         let pairs = pairs.iter().map(|(from, to)| (quote::table(from), quote::table(to)));
         let marker = (self.meta.table(&self.before), self.meta.table(&self.after));
         let all: Vec<String> = pairs.chain([marker]).map(|(from, to)| format!("{from} TO {to}")).collect();

@@ -102,7 +102,7 @@ pub(crate) async fn altered(
 }
 
 /// Returns the table that the CREATE TABLE in `made` defines.
-pub(crate) async fn schema_from_create(
+pub(super) async fn schema_from_create(
     session: &mut Session,
     meta: &Meta,
     ddl: &Ddl,
@@ -117,7 +117,7 @@ pub(crate) async fn schema_from_create(
 }
 
 /// Returns the source's definition after DDL that came from the target.
-pub(crate) async fn schema_after(
+pub(super) async fn schema_after(
     session: &mut Session,
     meta: &Meta,
     ddl: &Ddl,

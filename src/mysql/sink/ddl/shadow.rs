@@ -45,7 +45,7 @@ impl<'a> Shadows<'a> {
     }
 
     /// The same after a failure too: the session is set up for peer's own statements again, and no table is left.
-    pub(crate) async fn give_up(mut self, name: &TableName) -> Result<(), Error> {
+    pub(super) async fn give_up(mut self, name: &TableName) -> Result<(), Error> {
         ddl_session::prepare(self.session).await?;
         if let Ok(shadow) = self.name(name) {
             self.take_away(&shadow).await?;
@@ -77,7 +77,7 @@ impl<'a> Shadows<'a> {
     }
 
     /// Returns whether the clauses make `after` of `before`, tables as the target has them. `source` is the session to run them in.
-    pub(crate) async fn make_of(
+    pub(super) async fn make_of(
         &mut self,
         before: &TableSchema,
         clauses: &str,
@@ -188,7 +188,7 @@ impl<'a> Shadows<'a> {
 }
 
 /// Makes the schema of empty tables, and holds it while other jobs wait.
-pub(crate) async fn hold_schema(session: &mut Session, schema: &str, wait: Duration) -> Result<(), Error> {
+pub(super) async fn hold_schema(session: &mut Session, schema: &str, wait: Duration) -> Result<(), Error> {
     let taken: Option<Option<i64>> = session
         .first(format!("SELECT GET_LOCK({}, {})", lock_name(schema), wait.as_secs()))
         .await?;
@@ -208,7 +208,7 @@ pub(crate) async fn hold_schema(session: &mut Session, schema: &str, wait: Durat
     session.execute(mark).await.map(drop)
 }
 
-pub(crate) async fn release_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
+pub(super) async fn release_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
     let sql = format!("SELECT RELEASE_LOCK({})", lock_name(schema));
     session.first::<Option<i64>>(sql).await.map(drop)
 }

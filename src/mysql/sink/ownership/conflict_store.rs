@@ -14,7 +14,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
 
 /// Decision of a record of a transaction that waits for an operator.
-pub(crate) const PAUSED: &str = "paused";
+pub(super) const PAUSED: &str = "paused";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordedConflicts {

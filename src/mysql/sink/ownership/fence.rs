@@ -16,7 +16,7 @@ use crate::mysql::sink::ownership::registered_session::{ClearWait, clear_older};
 
 /// False in a build with `--cfg peer_no_fence`, in which an older owner is neither ended nor refused. `scripts/faults no-fence` makes one to prove
 /// that its checks see what the fence prevents.
-pub(crate) const IS_FENCED: bool = !cfg!(peer_no_fence);
+pub(super) const IS_FENCED: bool = !cfg!(peer_no_fence);
 /// Times the bump is tried; each waits 2 s for the lock and kills who may hold it.
 const BUMP_TRIES: u32 = 5;
 /// Settings of the session that works on the meta tables outside of groups. It holds no lock between two statements, so it may
@@ -66,7 +66,7 @@ async fn ensure_row(session: &mut Session, meta: &Meta, request: &AcquireRequest
 }
 
 /// Makes sure that the row was made by this instance of the job in this cluster.
-pub(crate) fn refuse_foreign(
+pub(super) fn refuse_foreign(
     found: &FenceRow,
     job: &JobId,
     cluster_id: &ClusterId,
@@ -257,7 +257,7 @@ pub(crate) async fn end_owner(session: &mut Session, meta: &Meta, job: &JobId) -
 }
 
 /// Bumps the epoch of these rows with these values, and ends the sessions of the owner.
-pub(crate) async fn replace_owner(
+pub(super) async fn replace_owner(
     session: &mut Session,
     meta: &Meta,
     job: &JobId,

@@ -88,7 +88,7 @@ async fn read_scope(session: &mut Session, meta: &Meta, job: &JobId) -> Result<O
     read.map_err(|error| session.unexpected(error.to_string(), "the scope of a job as JSON"))
 }
 
-pub(crate) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
+pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
     let sql = format!(
         "SELECT schema_name, table_name, last_key, rows_copied, rows_estimate, state, existing_rows, start_gtid_set FROM {} WHERE {} \
          ORDER BY ordinal",
@@ -173,7 +173,7 @@ fn parse_old_rows(text: &str) -> Option<OldRows> {
 }
 
 /// Keeps what the tables and the copy are made with.
-pub(crate) fn scope_statement(meta: &Meta, job: &JobId, scope: &JobScope) -> String {
+pub(super) fn scope_statement(meta: &Meta, job: &JobId, scope: &JobScope) -> String {
     let definition = serde_json::to_string(scope).expect("a scope has only text keys");
     format!(
         "INSERT INTO {} (job, incarnation, definition) VALUES ({}, {}) ON DUPLICATE KEY UPDATE definition = VALUES(definition)",
@@ -207,7 +207,7 @@ pub(crate) fn copy_statement(meta: &Meta, job: &JobId, ordinal: usize, row: &Cop
     )
 }
 
-pub(crate) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, table: &TableSchema) -> String {
+pub(super) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version: Seq, table: &TableSchema) -> String {
     let definition = serde_json::to_string(table).expect("a definition has only text keys");
     format!(
         "INSERT INTO {} (job, incarnation, schema_name, table_name, commit_seq, definition, ordinal) \

@@ -79,7 +79,7 @@ pub(crate) enum ClearWait {
 }
 
 /// Kills the registered sessions of epochs before `epoch`, unless their connection id belongs to another session by now.
-pub(crate) async fn clear_older(
+pub(super) async fn clear_older(
     session: &mut Session,
     meta: &Meta,
     job: &JobId,

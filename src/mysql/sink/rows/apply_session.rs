@@ -22,7 +22,7 @@ const PACKET_BYTES: usize = 1 << 20;
 /// limit (a guess: it allows 2 s each in a packet with the COMMIT, 7 s each in one before it).
 const PACKET_STATEMENTS_MAX: usize = 16;
 /// Longest wait for the answers to a packet of row statements (guess; locks end after 2 s each).
-pub(crate) const ROWS_LIMIT: Duration = Duration::from_secs(120);
+pub(super) const ROWS_LIMIT: Duration = Duration::from_secs(120);
 /// Rows of one step when a table is emptied (guess: a second or two; the call is bounded at 60 s).
 const EMPTY_ROWS: u64 = 50_000;
 /// The settings of a session that writes rows. Autocommit is off, so nothing is committed without progress. The `sql_mode` is

@@ -26,9 +26,9 @@ mod column_type {
     pub(crate) const VARCHAR: u8 = 15;
     pub(crate) const BIT: u8 = 16;
     pub(crate) const DECIMAL: u8 = 246;
-    pub(crate) const TINY_BLOB: u8 = 249;
-    pub(crate) const MEDIUM_BLOB: u8 = 250;
-    pub(crate) const LONG_BLOB: u8 = 251;
+    pub(super) const TINY_BLOB: u8 = 249;
+    pub(super) const MEDIUM_BLOB: u8 = 250;
+    pub(super) const LONG_BLOB: u8 = 251;
     pub(crate) const BLOB: u8 = 252;
     pub(crate) const STRING: u8 = 254;
 }
@@ -50,7 +50,7 @@ pub(crate) fn push(sql: &mut String, raw: &[u8]) -> Result<(), ValueError> {
 
 /// Appends a condition that matches exactly this document. It compares text and types, because 1 and 1.0 are equal as JSON, and 1
 /// and UNSIGNED 1 are equal as text. Types cost more, so they are compared only if the text matches.
-pub(crate) fn push_exact_match(sql: &mut String, quoted_name: &str, raw: &[u8]) -> Result<(), ValueError> {
+pub(super) fn push_exact_match(sql: &mut String, quoted_name: &str, raw: &[u8]) -> Result<(), ValueError> {
     let _ = write!(sql, "(CAST(CAST({quoted_name} AS CHAR) AS BINARY) <=> CAST(CAST(");
     push(sql, raw)?;
     let letters = letters(&JsonTree::decode(raw)?);

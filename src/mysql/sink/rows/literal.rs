@@ -53,7 +53,7 @@ pub(crate) fn push(sql: &mut String, column: &Column, raw: Option<&[u8]>) -> Res
 }
 
 /// Appends a condition that holds for exactly this value and no other: bytes for strings, NULL equal to NULL.
-pub(crate) fn push_exact_match(
+pub(super) fn push_exact_match(
     sql: &mut String,
     column: &Column,
     quoted_name: &str,
@@ -96,7 +96,7 @@ fn sign_of_zero(value: &Value<'_>) -> Option<bool> {
 
 /// What to compare with a literal. The number of a SET of 64 members is signed in a comparison: with the last member in it, it
 /// would equal no number.
-pub(crate) fn comparand(kind: &ColumnKind, quoted_name: &str) -> String {
+pub(super) fn comparand(kind: &ColumnKind, quoted_name: &str) -> String {
     match kind {
         ColumnKind::Set { members } if members.len() > 63 => format!("CAST({quoted_name} AS UNSIGNED)"),
         _ => quoted_name.to_owned(),
@@ -104,7 +104,7 @@ pub(crate) fn comparand(kind: &ColumnKind, quoted_name: &str) -> String {
 }
 
 /// `'text'` where it is plain, `_charset x'…'` otherwise.
-pub(crate) fn push_text(sql: &mut String, charset: Option<&str>, bytes: &[u8]) {
+pub(super) fn push_text(sql: &mut String, charset: Option<&str>, bytes: &[u8]) {
     let is_plain = |byte: &u8| (b' '..=b'~').contains(byte) && *byte != b'\\' && *byte != b'\'';
     match charset {
         Some(charset) if ASCII_COMPATIBLE.contains(&charset) && bytes.iter().all(is_plain) => {

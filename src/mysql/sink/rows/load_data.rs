@@ -21,7 +21,7 @@ use crate::mysql::sink::rows::literal;
 use crate::mysql::sink::rows::statement::TableSql;
 
 /// Bytes of text in one statement (guess: as many rows as ten INSERTs; two of them are in memory at once).
-pub(crate) const LOAD_BYTES: usize = 2 << 20;
+pub(super) const LOAD_BYTES: usize = 2 << 20;
 /// Bytes handed to the connection at once: a packet of the protocol each.
 const PACKET_BYTES: usize = 256 << 10;
 

@@ -273,7 +273,7 @@ impl TableSql {
     }
 
     /// A value that is none of the column's labels (number 0): only sessions that were not strict could write it.
-    pub(crate) fn has_empty_enum(&self, row: &Row) -> Result<bool, Error> {
+    pub(super) fn has_empty_enum(&self, row: &Row) -> Result<bool, Error> {
         if self.enums.is_empty() {
             return Ok(false);
         }

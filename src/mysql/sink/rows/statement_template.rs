@@ -29,14 +29,14 @@ pub(crate) enum RowForm {
 
 /// The statement's beginning with IGNORE behind its first word. It lets the empty value of an ENUM in; a row that is there
 /// already is then skipped, which the count tells.
-pub(crate) fn ignoring(head: &str, is_ignored: bool) -> String {
+pub(super) fn ignoring(head: &str, is_ignored: bool) -> String {
     let (verb, rest) = head.split_at(6);
     format!("{verb}{}{rest}", if is_ignored { " IGNORE" } else { "" })
 }
 
 /// Rows by key on the key's own index. Compared in a tuple, ENUM and SET never equal a number (tried on 9.7: no row found),
 /// so their keys become conditions, at twice the price per row.
-pub(crate) fn delete_form(table: &TableSchema, name: &str, key_list: &str) -> StatementTemplate {
+pub(super) fn delete_form(table: &TableSchema, name: &str, key_list: &str) -> StatementTemplate {
     let index = table.key.as_ref().map_or(String::new(), |key| quote::identifier(&key.index));
     let key_columns = table.key.as_ref().map_or(&[][..], |key| &key.columns);
     let is_by_number = |at: &usize| matches!(table.columns[*at].kind, ColumnKind::Enum { .. } | ColumnKind::Set { .. });
@@ -57,7 +57,7 @@ pub(crate) fn delete_form(table: &TableSchema, name: &str, key_list: &str) -> St
 }
 
 /// Rows by key, each only when all of it is as it was.
-pub(crate) fn delete_exact_form(table: &TableSchema, name: &str) -> StatementTemplate {
+pub(super) fn delete_exact_form(table: &TableSchema, name: &str) -> StatementTemplate {
     let index = table.key.as_ref().map_or(String::new(), |key| quote::identifier(&key.index));
     StatementTemplate {
         operation: "delete",

@@ -104,7 +104,7 @@ pub(crate) async fn make(session: &mut Session, table: &TableSchema, there: &[Ta
 
 /// Selects the schema. A server that lacks a built-in function looks for a stored one in the current schema; without a schema its
 /// error only says that none is selected.
-pub(crate) async fn use_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
+pub(super) async fn use_schema(session: &mut Session, schema: &str) -> Result<(), Error> {
     session.execute(format!("USE {}", quote::identifier(schema))).await.map(drop)
 }
 

@@ -74,7 +74,7 @@ pub(crate) struct SourceTransaction<'a> {
 
 impl SourceTransaction<'_> {
     /// Rows of the copy belong to no transaction.
-    pub(crate) fn of_the_copy() -> Self {
+    pub(super) fn of_the_copy() -> Self {
         const NOWHERE: &BinlogPosition = &BinlogPosition {
             file: String::new(),
             offset: 0,
@@ -87,7 +87,7 @@ impl SourceTransaction<'_> {
 }
 
 /// A row by itself may tell what is wrong: a count, or a row that the server refuses.
-pub(crate) fn is_of_a_row(failure: &GroupFailure) -> bool {
+pub(super) fn is_of_a_row(failure: &GroupFailure) -> bool {
     match failure {
         GroupFailure::Statement { error: None, .. } => true,
         GroupFailure::Statement { error: Some(error), .. } => error.disposition() == Disposition::Fatal,
@@ -137,7 +137,7 @@ impl TransactionWriter {
     }
 
     /// Commits changes row by row; tried again when locks are in the way.
-    pub(crate) async fn apply_row_by_row(
+    pub(super) async fn apply_row_by_row(
         &mut self,
         rows: ReplayedRows<'_>,
         transaction: SourceTransaction<'_>,
@@ -176,7 +176,7 @@ impl TransactionWriter {
     }
 
     /// Writes changes one by one inside the open transaction.
-    pub(crate) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
+    pub(super) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
         match rows {
             ReplayedRows::OfCopy(changes) => {
                 for change in changes {
@@ -297,7 +297,7 @@ impl TransactionWriter {
     }
 
     /// Writes the records of what was decided, and commits. After an error the transaction may be open.
-    pub(crate) async fn commit_decided(
+    pub(super) async fn commit_decided(
         &mut self,
         conflicts: RowConflicts,
         transaction: SourceTransaction<'_>,
