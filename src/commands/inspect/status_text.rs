@@ -8,7 +8,7 @@ use crate::commands::inspect::status::{CopyView, PositionView, StatusView, Total
 use crate::commands::moment::span;
 use crate::commands::placement::placement_text;
 use crate::commands::text::{
-    LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, cut, duration_ms, or_unknown, put, put_wrapped, table, wrapped,
+    LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, duration_ms, or_unknown, put, put_wrapped, table, wrapped,
 };
 use crate::core::apply::commit_sizes::Sizes;
 use crate::core::health::summary::{Desired, JobPhase};
