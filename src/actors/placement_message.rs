@@ -17,11 +17,7 @@ pub enum PlacementMsg {
     /// From its watcher: the roster, the table or the lateness of gossip changed.
     Review,
     /// From `tasks`: the fence was won.
-    Acquired {
-        job: JobId,
-        /// The epoch now held.
-        epoch: Epoch,
-    },
+    Acquired { job: JobId, epoch: Epoch },
     /// From `tasks`: the sink ended; `None` if in good order.
     Ended {
         job: JobId,

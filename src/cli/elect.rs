@@ -125,7 +125,6 @@ fn database(text: &str, certificate: Option<&str>) -> Result<(DatabaseSpec, Stri
     ))
 }
 
-/// One election as this process sees it.
 struct Election<'a> {
     client: &'a Client,
     elect: &'a Elect,

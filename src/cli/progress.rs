@@ -53,7 +53,6 @@ impl ProgressDisplay {
         }
     }
 
-    /// Takes the bars away.
     pub(crate) fn finish(&self) {
         if let Self::Bars(bars) = self {
             bars.all.clear().unwrap_or_default();

@@ -211,7 +211,6 @@ impl HttpRequest {
         request.expect("every form of a command has a route")
     }
 
-    /// The path and the query.
     pub(crate) fn target(&self) -> String {
         let separator = if self.query.is_empty() { "" } else { "?" };
         format!("{}{separator}{}", self.route.path_with(&self.name), self.query)

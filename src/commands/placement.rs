@@ -31,7 +31,6 @@ pub struct PlacementView {
     pub spread: Option<f64>,
 }
 
-/// Where one task would run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PlacementSummaryView {
     /// `source` or `sink`.

@@ -194,7 +194,6 @@ impl<'t, 'a> Section<'t, 'a> {
         Some(found)
     }
 
-    /// Reads a whole number between two bounds.
     pub(crate) fn number(&self, key: &str, bounds: (u64, u64), example: u64, faults: &mut FaultList) -> Option<Found<u64>> {
         let node = self.node(key)?;
         let fix = format!("{key} = {example}");
@@ -261,7 +260,6 @@ impl<'t, 'a> Section<'t, 'a> {
         self.unit(key, parse, &expected, example, faults).map(|found| found.value)
     }
 
-    /// Reads one word of a list.
     pub(crate) fn word(&self, key: &str, words: &[&str], faults: &mut FaultList) -> Option<Found<String>> {
         let found = self.text(key, words[0], faults)?;
         if words.contains(&found.value.as_str()) {

@@ -64,7 +64,6 @@ pub enum ReceiverChannel {
 
 #[derive(Clone, PartialEq, Eq)]
 pub struct ReceiverServer {
-    /// Its name or address.
     pub host: String,
     pub port: u16,
     pub tls: ReceiverTls,
@@ -87,14 +86,12 @@ pub enum ReceiverTls {
 pub struct WebhookConfig {
     /// The value of the `Host` header.
     pub authority: String,
-    /// The path and the query.
     pub target: String,
     pub headers: Vec<(String, String)>,
     /// The template of the body; `None` if all fields are sent.
     pub body: Option<String>,
 }
 
-/// The envelope of a mail.
 #[derive(Clone, PartialEq, Eq)]
 pub struct MailConfig {
     pub from: String,

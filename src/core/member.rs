@@ -22,7 +22,6 @@ pub enum MemberState {
     /// Silent, not yet long enough to act on.
     Suspect,
     Dead,
-    /// It announced that it leaves.
     Left,
 }
 

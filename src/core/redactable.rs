@@ -94,7 +94,6 @@ impl Redactable {
     }
 }
 
-/// Who reads an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Audience {
     Viewer,

@@ -82,7 +82,6 @@ impl ClusterSnapshot {
         }
     }
 
-    /// Returns the text of its file.
     pub(crate) fn encode(&self) -> String {
         let body = serde_json::to_string(self).expect("it has only text keys") + "\n";
         format!("{HEADER}{}\n{body}", hex256(body.as_bytes()))

@@ -75,7 +75,6 @@ impl Readiness {
         self.components.insert(component.to_owned(), state);
     }
 
-    /// Returns the first component in this state.
     pub(crate) fn find(&self, state: ComponentState) -> Option<&str> {
         let found = self.components.iter().find(|(_, found)| **found == state);
         found.map(|(name, _)| name.as_str())

@@ -44,10 +44,7 @@ pub enum FlowError {
     Silent { limit: Duration },
     /// The other peer closed the stream without a reason.
     #[error("the stream ended while {while_}")]
-    Ended {
-        /// What was under way.
-        while_: &'static str,
-    },
+    Ended { while_: &'static str },
     /// A stage ended before the one that feeds it; its own error has the reason.
     #[error(transparent)]
     StageEnded(#[from] ChannelClosed),
@@ -67,7 +64,6 @@ pub enum FlowError {
     /// Prepared XA transactions have more rows than may wait on disk; nothing of them was passed on.
     #[error("the rows of prepared XA transactions, those of `{gtid}` the last, take more than {bytes_max} bytes on disk")]
     XaTooLarge {
-        /// Which was being read.
         gtid: String,
         /// The limit for all together.
         bytes_max: u64,
@@ -217,7 +213,6 @@ impl FlowError {
         }
     }
 
-    /// What an operator can do.
     pub fn fix(&self) -> Redactable {
         match self {
             Self::FirstStart(error) => error.fix(),

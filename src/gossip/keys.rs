@@ -98,9 +98,7 @@ pub struct TaskFact {
 pub enum Fact {
     /// Most tasks it takes.
     Capacity(u32),
-    /// It takes no new task.
     Draining(bool),
-    /// It will be gone.
     Leaving(Leaving),
     /// Addresses of the databases it reached lately; `core::placement::reach` bounds them.
     Reach(BTreeSet<String>),
@@ -125,7 +123,6 @@ pub struct PublishedFacts {
     pub profile: Profile,
     /// Most tasks it takes.
     pub capacity: u32,
-    /// It takes no new task.
     pub is_draining: bool,
     pub leaving: Option<Leaving>,
     /// Addresses of the databases it reached lately.

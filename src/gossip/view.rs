@@ -35,7 +35,6 @@ pub(crate) struct GossipEntry {
     pub heartbeat: u64,
     /// Grows with each changed fact.
     pub version: u64,
-    /// What the failure detector decided.
     pub is_live: bool,
 }
 

@@ -20,7 +20,6 @@ use crate::kafka::error::KafkaError;
 use crate::kafka::meta_topic::{self, MetaWriter, now_ms};
 use crate::kafka::topics::{self, NeededTopic};
 
-/// One epoch of a job.
 #[derive(Debug)]
 pub(super) struct KafkaOwner {
     writer: MetaWriter,

@@ -19,7 +19,6 @@ use crate::kafka::topics::{self, NeededTopic};
 /// Bytes of a topic's limit that are left for the head of the batch and the frames of its compression, beside one byte in 512.
 const BATCH_OVERHEAD_BYTES: usize = 256;
 
-/// An encoder whose topics exist.
 #[derive(Debug)]
 pub(super) struct Publisher {
     encoder: Encoder,

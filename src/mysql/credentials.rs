@@ -17,7 +17,6 @@ pub(crate) fn keep_in(store: SecretStore) {
     drop(STORE.set(store));
 }
 
-/// What a login may use.
 pub(crate) struct Credentials {
     /// The password; empty if the account has none.
     pub(crate) password: String,

@@ -204,11 +204,7 @@ pub enum Error {
     },
     /// The job cannot go on with the server of `hosts` that it has read, or would read. It chooses again until it can.
     #[error("{found}")]
-    Failover {
-        /// What the servers answered.
-        found: Redactable,
-        fix: String,
-    },
+    Failover { found: Redactable, fix: String },
     /// The binlog stream is damaged or lacks events. Nothing of the transaction was committed; read it again.
     #[error("{}", self.message())]
     BrokenStream {

@@ -16,7 +16,6 @@ pub(crate) const PRINT_FINGERPRINT: &str =
     "`openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` prints in the data folder of the server";
 
 impl Error {
-    /// What an operator can do.
     pub fn fix(&self) -> Redactable {
         match self {
             Self::Unreachable { .. } => {

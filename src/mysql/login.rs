@@ -79,7 +79,6 @@ impl<'a> Greeted<'a> {
         Ok(Self { spec, packets, greeting })
     }
 
-    /// The greeting as it came.
     pub(super) fn greeting(&self) -> &[u8] {
         &self.greeting
     }

@@ -29,11 +29,7 @@ struct Log {
 #[derive(Debug, Error)]
 pub(crate) enum LogError {
     #[error("`{found}` is not a filter such as `info` or `peer=debug,quinn=warn`: {reason}")]
-    Filter {
-        found: String,
-        /// Where it breaks.
-        reason: String,
-    },
+    Filter { found: String, reason: String },
     /// The system gives no thread that writes it.
     #[error("the log has no thread of its own")]
     Thread(#[from] std::io::Error),

@@ -8,12 +8,10 @@ use serde_json::{Value, json};
 pub enum LogFormat {
     #[default]
     Text,
-    /// One JSON object per line.
     Json,
 }
 
 impl LogFormat {
-    /// Returns a line as it is written.
     pub(super) fn normalize(self, line: &str) -> Cow<'_, str> {
         if self == Self::Text {
             return line.into();

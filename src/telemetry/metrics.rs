@@ -43,7 +43,6 @@ impl GaugeSeries {
     }
 }
 
-/// A gauge somebody answers for.
 pub struct GaugeGuard(Gauge);
 
 impl GaugeGuard {

@@ -213,7 +213,6 @@ impl Endpoint {
         self.shared.local_addr
     }
 
-    /// The address others should use.
     pub fn advertise_addr(&self) -> SocketAddr {
         self.shared.advertise.unwrap_or(self.shared.local_addr)
     }
@@ -288,7 +287,6 @@ impl Endpoint {
         Ok(())
     }
 
-    /// Returns what keeps revoked peers out.
     pub fn revocations(&self) -> &RevocationFilter {
         &self.shared.local.revocations
     }

@@ -54,7 +54,6 @@ pub enum TransportError {
     /// No answer in time. The next attempt makes a new connection.
     #[error("{addr} did not answer within {after:?}")]
     TimedOut { addr: SocketAddr, after: Duration },
-    /// The connection or stream ended.
     #[error("connection to {addr} was lost: {reason}")]
     Lost { addr: SocketAddr, reason: String },
     /// The stream ended in good order where a message was expected.

@@ -172,7 +172,6 @@ pub fn certificates_in(path: &Path) -> Result<Vec<CertificateDer<'static>>, KeyE
     Ok(certificates)
 }
 
-/// What a client believes.
 #[derive(Clone, Debug)]
 pub enum Proof {
     /// Certificates of these CAs: the cluster's, or a company's.

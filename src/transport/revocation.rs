@@ -28,7 +28,6 @@ struct FilterState {
 }
 
 impl RevocationFilter {
-    /// Returns the list that is in force.
     pub fn list(&self) -> RevocationList {
         self.state().list.clone()
     }

@@ -201,7 +201,6 @@ pub enum SourceToSink {
     },
 }
 
-/// A question to another peer.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Request {
     Ping,
@@ -300,7 +299,6 @@ pub enum Response {
     },
     /// To `Drain`: it is on that peer's disk.
     Drained {
-        /// It was not so before.
         is_changed: bool,
     },
     /// To `Leave`: it ends soon.

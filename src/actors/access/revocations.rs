@@ -26,7 +26,6 @@ impl Revocations {
         Self { store, filter, stored }
     }
 
-    /// Returns the list that is in force.
     pub fn list(&self) -> RevocationList {
         self.filter.list()
     }

@@ -21,7 +21,6 @@ pub enum BackgroundWrite {
     Moved(Box<Move>),
     /// The job failed on this peer and waits for an operator.
     Failed {
-        /// The error text.
         reason: Redactable,
         cause: Box<Cause>,
         /// This peer's name.

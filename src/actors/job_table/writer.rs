@@ -44,7 +44,6 @@ pub enum JobTableChange {
         update: bool,
         expect_version: Option<u64>,
     },
-    /// Makes the next version with other settings.
     Set(Vec<Setting>),
     /// Makes the next version from an earlier one.
     Revert(u64),

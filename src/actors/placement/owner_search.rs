@@ -22,7 +22,6 @@ pub(crate) struct Search {
     pub job: JobId,
     /// The last owner; `None` if it is not known.
     pub owner: Option<NodeId>,
-    /// Where it would write.
     pub sink: Option<SinkSpec>,
 }
 

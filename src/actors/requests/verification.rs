@@ -41,7 +41,6 @@ const DIGEST_TIME_MAX: Duration = Duration::from_secs(300);
 /// How often a report is kept in the target: what is compared again after an interruption.
 const KEEP_EVERY: Duration = Duration::from_secs(5);
 
-/// The comparison cannot go on.
 pub(super) const NOT_HERE: FlowError = FlowError::Ended {
     while_: "both sides were compared: the job does not run here any more",
 };

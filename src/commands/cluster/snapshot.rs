@@ -216,10 +216,7 @@ impl RestoreSnapshot {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum SnapshotAnswer {
-    Saved {
-        /// The text of its file.
-        snapshot: String,
-    },
+    Saved { snapshot: String },
     Restored(RestoreView),
 }
 

@@ -58,7 +58,6 @@ pub struct MemberView {
     pub datacenter: String,
     /// Its class; empty when none was given.
     pub class: String,
-    /// Its free tags.
     pub meta: BTreeMap<String, String>,
     pub version: Option<String>,
     /// Fingerprint of the cluster key that it uses: equal for all once a rotation has reached everybody.

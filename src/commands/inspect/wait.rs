@@ -100,7 +100,6 @@ pub struct WaitView {
     /// The GTIDs that the target is not known to have; empty if there are none.
     pub missing: String,
     pub state: JobPhase,
-    /// The same as a sentence.
     pub headline: Redactable,
 }
 

@@ -26,7 +26,6 @@ pub struct AuditEntry {
     pub from: String,
     /// The command, `pause`.
     pub command: String,
-    /// What else was typed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub arguments: String,
     /// To which job; `None` if it was for none.

@@ -65,7 +65,6 @@ impl RevocationList {
         self.in_force().map(|revocation| revocation.name.clone()).collect()
     }
 
-    /// Whether no peer was ever revoked.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

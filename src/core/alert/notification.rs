@@ -12,7 +12,6 @@ pub(crate) const NOTIFICATION_FIELDS: [&str; 9] = [
     "id", "cluster", "subject", "rule", "event", "action", "since", "title", "text",
 ];
 
-/// One message about one incident.
 #[derive(Debug)]
 pub(crate) struct AlertNotification(BTreeMap<&'static str, String>);
 

@@ -21,11 +21,9 @@ pub enum AlertRule {
     /// A job has work and writes nothing.
     Stalled,
     Failed,
-    /// A row did not fit.
     Conflict,
     /// A schema change or concurrent edits wait for a decision.
     Held,
-    /// An operator paused a job.
     Paused,
     /// No peer may run a job.
     Unplaced,
@@ -38,7 +36,6 @@ pub enum AlertRule {
     /// A certificate, a password or a token expires.
     Expiry,
     ClockSkew,
-    /// An operator tries the receivers.
     Test,
 }
 

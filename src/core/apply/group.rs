@@ -43,7 +43,6 @@ impl GroupTable {
     }
 }
 
-/// The tables named so far.
 #[derive(Clone, Debug, Default)]
 pub struct GroupTables {
     all: HashMap<SchemaId, Arc<GroupTable>>,

@@ -15,7 +15,6 @@ pub enum Severity {
     Ok,
     /// The job runs; an operator should know.
     Warn,
-    /// The job cannot run.
     Fail,
 }
 

@@ -33,7 +33,6 @@ impl Side {
     }
 }
 
-/// What one peer is asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Part {
@@ -201,7 +200,6 @@ pub struct TableFacts {
     pub target: TableName,
     /// Its columns as the target shall have them.
     pub columns: Vec<Column>,
-    /// Its own default collation.
     pub collation: Option<String>,
     /// The default collation of its schema.
     pub schema_collation: Option<String>,

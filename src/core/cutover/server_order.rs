@@ -58,7 +58,6 @@ pub struct CutoverTerms {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerAnswer {
     pub server_uuid: String,
-    /// Its host and port.
     pub address: (String, u16),
     /// `read_only` is off.
     pub is_writable: bool,

@@ -18,7 +18,6 @@ pub enum Touch {
     Definition,
     /// It may change rows of one, in statement format.
     Rows,
-    /// The statement was not understood.
     Unclear,
 }
 

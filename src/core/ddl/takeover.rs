@@ -12,7 +12,6 @@ pub(crate) enum Attempt {
     Asked {
         /// Restarts that were asked for until then.
         restarts: u64,
-        /// The definition by then.
         before: String,
     },
     /// It may have been run, or run still when its owner died.
@@ -23,7 +22,6 @@ pub(crate) enum Attempt {
     },
     /// The target answered that it does not do it: it was not run.
     Refused {
-        /// The definition by then.
         before: String,
     },
 }

@@ -34,7 +34,6 @@ pub(crate) enum Val<'a> {
     Double(f64),
     /// A text of a column; the flag says that it is UTF-8.
     Text(Cow<'a, [u8]>, Collation, bool),
-    /// A text of the filter.
     Literal(&'a str),
     Bytes(Cow<'a, [u8]>),
     Date(DateTimeParts),

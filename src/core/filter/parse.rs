@@ -19,7 +19,6 @@ pub struct ParseError {
     /// Where, counted from 1.
     pub at: usize,
     pub found: String,
-    /// What could stand there.
     pub expected: String,
 }
 

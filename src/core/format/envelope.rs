@@ -63,7 +63,6 @@ pub(super) trait Envelope: Debug + Send + Sync {
             .try_for_each(|at| self.write_column(table, row, *at, json.separate()))
     }
 
-    /// Writes some columns as an object.
     fn write_object(
         &self,
         table: &RecordTable,

@@ -34,7 +34,6 @@ pub enum FormatError {
     LossyMode {
         table: TableName,
         column: String,
-        /// What would be lost.
         loss: &'static str,
     },
     #[error("table {table}: found a row image that lacks columns or holds a partial JSON update, expected the whole row")]
@@ -43,11 +42,7 @@ pub enum FormatError {
     #[error("topic `{topic}`: found a record of {bytes} bytes, expected at most {bytes_max}")]
     TooLarge { topic: String, bytes: usize, bytes_max: usize },
     #[error("a row of table {table} does not fit its definition: {reason}")]
-    DamagedRow {
-        table: TableName,
-        /// What was found and expected.
-        reason: String,
-    },
+    DamagedRow { table: TableName, reason: String },
     #[error("found table {table}, expected one that was announced before")]
     UnknownTable {
         /// Its name or number.

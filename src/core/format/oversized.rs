@@ -12,7 +12,6 @@ use crate::core::row::value::ValueError;
 /// Values of up to so many bytes always stay. Every number, date, time and point is among them.
 const KEPT_BYTES: usize = 32;
 
-/// One attempt to make a row fit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shortening {
     value_bytes_max: usize,

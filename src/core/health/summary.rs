@@ -11,7 +11,6 @@ use crate::core::member::{Member, MemberState, find, name_of};
 use crate::core::placement::summary::Placed;
 use crate::core::stream::retention::BinlogReport;
 
-/// One job as this peer sees it.
 pub struct JobSummary<'a> {
     pub record: &'a JobRecord,
     pub roster: &'a [Member],

@@ -27,7 +27,6 @@ pub struct Move {
     /// The run of the job it counts for.
     #[serde(flatten)]
     pub run: RunId,
-    /// Who gave it up.
     pub peer: NodeId,
     /// When, by its wall clock, in milliseconds since 1970.
     pub at_ms: u64,

@@ -104,7 +104,6 @@ pub struct Held {
     pub spec: Option<Value>,
 }
 
-/// What a record asks for.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effective {
     /// Purged.

@@ -87,11 +87,7 @@ pub enum OperationError {
     Absent,
     /// Somebody else edited in between: look again.
     #[error("job is at version {found}, expected {expected}")]
-    VersionMoved {
-        found: u64,
-        /// The version the caller saw.
-        expected: u64,
-    },
+    VersionMoved { found: u64, expected: u64 },
     /// The holds are not those that the caller saw: look again.
     #[error("the job was paused, stopped or resumed, or it failed, since you looked")]
     HoldsChanged,

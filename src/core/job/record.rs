@@ -90,7 +90,6 @@ pub struct SpecEntry {
 /// A spec that a newer one replaced, kept for `peer history` and `peer revert`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PastSpec {
-    /// The event that wrote it.
     pub dot: Dot,
     pub version: u64,
     /// When it was written, as text for display.
@@ -299,7 +298,6 @@ pub struct JobRecord {
     /// Source transactions that an operator skipped. Absent in the stored text when there are none.
     #[serde(default, skip_serializing_if = "Skips::is_empty")]
     pub skips: Skips,
-    /// The newest known owner.
     pub claim: Option<Claim>,
     #[serde(flatten)]
     pub extra: Extra,

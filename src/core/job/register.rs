@@ -12,7 +12,6 @@ use crate::core::job::merge::merge_extra;
 use crate::core::job::record::{Extra, JobRecord};
 
 pub(crate) trait Register: Serialize + DeserializeOwned {
-    /// The field of the record.
     const FIELD: &'static str;
 
     /// Of two values, the one with the greater version stays.

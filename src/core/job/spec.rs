@@ -257,7 +257,6 @@ impl SinkSpec {
         }
     }
 
-    /// Returns the same for a change.
     pub fn endpoint_mut(&mut self) -> &mut DatabaseSpec {
         match self {
             Self::Mysql(sink) => &mut sink.endpoint,
@@ -306,7 +305,6 @@ impl SinkSpec {
         }
     }
 
-    /// Returns the same for a change.
     pub fn as_mysql_mut(&mut self) -> Option<&mut MysqlSink> {
         match self {
             Self::Mysql(sink) => Some(sink),
@@ -573,7 +571,6 @@ pub struct Affinity {
     pub weight: i32,
 }
 
-/// One wish to share tasks out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spread {
     /// Over the values of this, `${meta.rack}`.

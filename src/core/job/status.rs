@@ -145,7 +145,6 @@ pub struct Activity {
 }
 
 impl Activity {
-    /// Returns an activity that has just begun.
     pub fn new(what: Redactable, is_statement: bool) -> Self {
         Self {
             what,
@@ -296,7 +295,6 @@ pub struct ErrorReport {
     pub at: String,
     pub class: Disposition,
     pub code: ErrorCode,
-    /// What was found and expected.
     pub text: Redactable,
     /// A shorter form of `text` for lists and headlines, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -316,7 +314,6 @@ pub struct ErrorReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repeated {
     pub times: u64,
-    /// When it came first.
     pub since: String,
 }
 
@@ -336,7 +333,6 @@ impl ErrorReport {
         }
     }
 
-    /// Returns the shortest text of the error.
     pub fn brief(&self) -> &Redactable {
         self.summary.as_ref().unwrap_or(&self.text)
     }
@@ -347,7 +343,6 @@ impl ErrorReport {
         self.summary = self.summary.as_ref().map(|summary| summary.map(&edit));
     }
 
-    /// When it came first.
     pub fn since(&self) -> &str {
         self.repeated.as_ref().map_or(&self.at, |repeated| &repeated.since)
     }

@@ -60,7 +60,6 @@ pub struct RetryReport {
     pub peer: String,
     /// Failures that count on it; 0 after it gave the sink up for others.
     pub attempts: u32,
-    /// The most of them.
     pub attempts_max: u32,
     /// Moves that count: of all peers when they are limited, else those of this peer.
     pub moves: u32,

@@ -76,7 +76,6 @@ pub(crate) enum UpdateBase {
     Fresh,
     /// The target holds progress of it, and nobody runs it now.
     Idle,
-    /// A live peer runs it.
     Running,
 }
 

@@ -121,7 +121,6 @@ fn changes(record: &JobRecord, written: &Kept<'_>) -> Option<Vec<String>> {
     Some(differences(before.spec, written.spec))
 }
 
-/// One of several live specs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Concurrent<'a> {
     pub entry: &'a SpecEntry,

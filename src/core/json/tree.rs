@@ -54,7 +54,6 @@ impl JsonTree {
         jsonb::to_text(&self.encode())
     }
 
-    /// The document as JSONB.
     pub fn encode(&self) -> Vec<u8> {
         let (kind, mut body) = encode(self);
         body.insert(0, kind);

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 
-/// How far one transaction is.
 #[derive(Debug, Default)]
 pub(crate) struct ChangeCounts(BTreeMap<SchemaId, Count>);
 

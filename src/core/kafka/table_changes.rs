@@ -11,7 +11,6 @@ use crate::core::stream::schema_change::{Ddl, DdlKind, DdlOutcome, DdlResolution
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::{TableName, TableSchema};
 
-/// Returns the progress after a schema change.
 pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl) -> Progress {
     let tables = match &ddl.resolution {
         Some(DdlResolution::Known(tables)) => tables.clone(),

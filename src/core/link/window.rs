@@ -41,7 +41,6 @@ impl GrantWindow {
         if lacks > self.bytes / GROWTH_MIN_PART { lacks } else { 0 }
     }
 
-    /// What is added was granted.
     pub(crate) fn grow(&mut self, bytes: u64) {
         self.bytes += bytes;
     }

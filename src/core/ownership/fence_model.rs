@@ -5,7 +5,6 @@
 
 use crate::core::ids::{Epoch, NodeId, Seq};
 
-/// The two rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FenceModel {
     epoch: Epoch,
@@ -27,7 +26,6 @@ pub enum CommitError {
     /// A newer owner exists: stop quietly. The target says 1048.
     #[error("fence is at epoch {found}, expected {expected}")]
     Superseded {
-        /// The epoch in the row.
         found: Epoch,
         /// The writer's.
         expected: Epoch,
@@ -35,7 +33,6 @@ pub enum CommitError {
     /// The group before it is not there. The target says 1690.
     #[error("progress is at group {found}, expected {expected}")]
     WrongPredecessor {
-        /// The number in the row.
         found: Seq,
         /// The one before the writer's group.
         expected: Seq,

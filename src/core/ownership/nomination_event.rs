@@ -39,7 +39,6 @@ pub enum NominationEvent {
         /// Moves of all peers that count by now.
         moves: u32,
     },
-    /// The table holds this claim.
     ClaimSeen(Claim),
     /// The sink flow has the fence.
     AcquireWon(Epoch),

@@ -46,7 +46,6 @@ pub(crate) struct Retry {
 pub struct RetryStatus {
     /// Failures that count on this peer; 0 after a move.
     pub attempts: u32,
-    /// The most of them.
     pub attempts_max: u32,
     /// Moves that count: of all peers when they are limited, else those of this peer.
     pub moves: u32,

@@ -65,7 +65,6 @@ pub struct PeerVerdict {
     pub spread: Option<i32>,
 }
 
-/// Where a task may run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ranking {
     /// Best first.

@@ -37,7 +37,6 @@ impl VerdictTotals {
     }
 }
 
-/// Where both tasks would run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placed {
     /// The sink, which is placed first.

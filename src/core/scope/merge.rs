@@ -20,7 +20,6 @@ const CLASHES_MAX: usize = 20;
 /// What the texts of two filters tell about the rows that pass both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Answer {
-    /// There are none.
     No,
     /// The texts do not tell: there may be none.
     Unknown,

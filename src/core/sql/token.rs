@@ -52,7 +52,6 @@ impl Escapes {
     /// All ways in which some session reads a text.
     pub const ALL: [Self; 3] = [Self::Strings, Self::SingleQuoted, Self::Nowhere];
 
-    /// Whether it does between these quotes.
     pub fn are_in(self, quote: char) -> bool {
         match self {
             Self::Strings => quote != '`',
@@ -158,7 +157,6 @@ fn length(bytes: Bytes, first: u8, second: Option<u8>) -> usize {
     }
 }
 
-/// The tokens of a statement.
 pub fn tokens(text: &str, escapes: Escapes) -> Vec<SqlToken> {
     spanned(text, escapes).into_iter().map(|(token, _)| token).collect()
 }

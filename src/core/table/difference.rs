@@ -13,7 +13,6 @@ pub(crate) struct ColumnOutcome {
     pub name: String,
 }
 
-/// A definition in its parts.
 struct Definition<'a> {
     /// Name and what follows it.
     columns: Vec<(String, &'a str)>,

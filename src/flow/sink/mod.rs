@@ -162,7 +162,6 @@ impl ApplyJob {
 /// Why a sink ended a stream without an error of its target.
 #[derive(Debug)]
 pub enum StreamEnd {
-    /// It was asked to stop.
     Stopped,
     /// The stream ended; whole transactions that came before are committed.
     Drained,

@@ -65,7 +65,6 @@ pub struct ReceiverArgs {
     pub acks: FrameSender,
     /// To the applier.
     pub items: ByteSender<Arrived>,
-    /// What arrives is noted here.
     pub meter: Arc<SinkMeter>,
     /// The initial window: bytes of batches that the source may have in flight.
     pub window_bytes: u64,

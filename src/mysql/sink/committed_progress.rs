@@ -63,7 +63,6 @@ impl NextProgress {
         }
     }
 
-    /// Adds transactions that are committed with it.
     pub(crate) fn add(&mut self, group: &Group) {
         self.executed.union(&group.added);
         self.position.clone_from(&group.position);
@@ -85,7 +84,6 @@ pub(crate) struct CommittedProgress {
 }
 
 impl CommittedProgress {
-    /// Reads what earlier owners left.
     pub(crate) async fn read(owner: &mut Owner) -> Result<Self, Error> {
         let (meta, job, epoch) = (owner.meta().clone(), owner.job().clone(), owner.epoch());
         let progress = progress_store::read(owner.control(), &meta, &job, epoch).await?;
@@ -189,7 +187,6 @@ impl CommittedProgress {
         self.refresh_has_notes();
     }
 
-    /// An operator skipped this transaction.
     pub(crate) fn is_skipped(&self, gtid: &Gtid) -> bool {
         !self.skips.is_empty() && self.skips.contains_key(&gtid.to_string())
     }

@@ -18,7 +18,6 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
 /// Between two looks for triggers that somebody made meanwhile: one query (guess).
 const TRIGGERS_EVERY: Duration = Duration::from_secs(15);
 
-/// When each was last done.
 #[derive(Debug)]
 pub(crate) struct Maintenance {
     due_at: Instant,

@@ -35,7 +35,6 @@ struct OpenTxn {
     last_committed: i64,
     sequence_number: i64,
     commit_us: u64,
-    /// Its first part was emitted.
     is_begun: bool,
     /// Changes of the next part. They wait, because it is not known yet whether that part is the last.
     pending: Vec<Change>,

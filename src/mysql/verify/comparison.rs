@@ -135,7 +135,6 @@ pub(crate) struct VerifyArgs {
     pub target: DatabaseSpec,
     pub digesters: DigesterPool,
     pub ask_source: AskSource,
-    /// How far the job is.
     pub applied: AppliedNow,
     pub is_copied_again: IsCopiedAgain,
     /// What is done with rows that differ.

@@ -12,7 +12,6 @@ use crate::mysql::quote;
 use crate::mysql::sink::rows::statement::{ANY_COUNT, CheckedStatement, TableSql};
 use crate::mysql::source::chunks::key_range;
 
-/// The range of one chunk.
 #[derive(Debug)]
 pub(crate) struct OldRange {
     table: Arc<GroupTable>,

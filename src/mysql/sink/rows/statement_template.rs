@@ -20,7 +20,6 @@ pub(crate) struct StatementTemplate {
 pub(crate) enum RowForm {
     /// All columns that are written: `(1,'a')`.
     Whole,
-    /// The key as a tuple.
     Key,
     KeyCondition,
     /// The key and every column, byte by byte.

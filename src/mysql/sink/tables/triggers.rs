@@ -13,7 +13,6 @@ use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::owner::Owner;
 
-/// The table of dropped triggers.
 const DROPPED: &str = "dropped_trigger";
 /// Somebody else dropped it.
 const NO_SUCH_TRIGGER: u16 = 1360;

@@ -102,7 +102,6 @@ enum TransactionOutcome {
     Committed(LoadOutcome),
     /// It failed, or one before it did.
     RolledBack,
-    /// The connection is gone.
     Lost(Error),
 }
 

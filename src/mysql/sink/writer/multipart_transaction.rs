@@ -33,7 +33,6 @@ pub(crate) struct MultipartState {
     in_flight: Option<PartInFlight>,
     /// Stands in for the writer's connection while that executes a part.
     spare: Option<ApplySession>,
-    /// Its first part was sent.
     is_begun: bool,
 }
 

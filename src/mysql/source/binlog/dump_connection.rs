@@ -57,7 +57,6 @@ impl DumpConnection {
         })
     }
 
-    /// Runs a statement without a result.
     pub(crate) async fn execute(&mut self, sql: &str) -> Result<(), Error> {
         self.packets.command(&[&[QUERY], sql.as_bytes()].concat()).await?;
         self.ok("a statement").await

@@ -67,7 +67,6 @@ impl DumpRecorder {
         Ok(ended.map(|gtid| (gtid, self.received - self.connection.unread() as u64)))
     }
 
-    /// Whether no transaction is open.
     pub(crate) fn is_between(&self) -> bool {
         self.open.is_none()
     }

@@ -288,7 +288,6 @@ impl ChunkReader {
         }))
     }
 
-    /// Opens a consistent view.
     pub async fn begin_view(&mut self) -> Result<(), Error> {
         self.session.execute(BEGIN_VIEW).await.map(drop)
     }

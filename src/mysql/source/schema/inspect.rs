@@ -411,7 +411,6 @@ fn kind(described: &Described) -> Option<ColumnKind> {
     })
 }
 
-/// One column of a unique index.
 struct Part {
     /// `None` if an expression stands in place of a column.
     column: Option<String>,
