@@ -339,8 +339,12 @@ pub(crate) mod tests {
     fn a_conflict_names_the_row_and_the_command() {
         let text =
             "row id = 17 of shop.orders is missing on the target; the source's update needs it otherwise, in transaction u:7";
+        let conflict = ErrorReport {
+            summary: Some("row id = 17 of shop.orders is missing on the target".into()),
+            ..error(ErrorCode::RowConflict, text, "")
+        };
         assert_eq!(
-            headline(&paused(Some(error(ErrorCode::RowConflict, text, "")), "pause"), NOW),
+            headline(&paused(Some(conflict), "pause"), NOW),
             "orders has been paused since 14:02 UTC (5 min): row id = 17 of shop.orders is missing on the target. \
              Run `peer conflicts orders`."
         );
