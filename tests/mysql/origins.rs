@@ -26,7 +26,7 @@ async fn reader(bed: &Bed) -> BinlogReader {
     let mut session = Session::connect(&endpoint).await.unwrap();
     let executed: Option<String> = session.first("SELECT @@GLOBAL.gtid_executed").await.unwrap();
     let options = ReaderOptions {
-        server_id: 3_100_000_000 + std::process::id(),
+        server_id: 3_300_000_000 + std::process::id(),
         replica_uuid: format!("00000000-0000-4000-9000-{:012x}", std::process::id()),
         from: GtidSet::parse(&executed.unwrap()).unwrap(),
         heartbeat: Duration::from_secs(1),

@@ -67,7 +67,8 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
         spec,
         progress,
         window_bytes: 1 << 30,
-        cluster_id: ClusterId("c".repeat(64)),
+        // The replica ID is derived from it, and a server disconnects the older of two replicas with one ID.
+        cluster_id: ClusterId(format!("{:064}", std::process::id())),
         stream: wire.source,
         rates: vec![RateLimit::new(0)],
         budget_bytes: 32 << 20,
