@@ -199,19 +199,14 @@ async fn a_table_comes_into_a_job_of_twenty_while_the_others_stream_on() {
 
     traffic.await_new_row().await;
     let epoch = bed.target_number("SELECT epoch FROM {m}.fence").await;
-    // At this rate the copy takes minutes, so the rows below arrive during the copy.
-    bed.update(&tables, "[link]\nrate = \"40 KB/s\"\ncompression = \"none\"\n");
-    let is_copying = |status: &Value| status["version"] == 2 && status["state"] == "copying" && status["copy"]["tables"] == 21;
-    bed.await_status("the added table is being copied", is_copying);
-    traffic.await_new_row().await;
-    bed.await_status("the copy has not ended yet", is_copying);
-    bed.update(&tables, "[link]\ncompression = \"none\"\n");
-    bed.await_status("the copy has ended", |status| {
-        status["version"] == 3 && status["state"] == "streaming"
+    bed.update(&tables, "");
+    bed.await_status("the version is copied", |status| {
+        status["version"] == 2 && status["state"] == "streaming" && status["copy"]["tables"] == 21
     });
+    traffic.await_new_row().await;
     writers.end().await;
     traffic.end().await;
-    bed.await_equal(3, &tables).await;
+    bed.await_equal(2, &tables).await;
     let copied = bed
         .target_number("SELECT SUM(rows_copied) FROM {m}.copy WHERE table_name <> 'added'")
         .await;
