@@ -47,7 +47,7 @@ const AREAS: &[(&str, &str, &[&str])] = &[
     (
         "On the target",
         "The job stops; nothing of the group or statement is committed.",
-        &["mysql/sink/"],
+        &["mysql/sink/", "mysql/verify/"],
     ),
     (
         "The choice of tables",
