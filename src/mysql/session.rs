@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, DriverError, OptsBuilder, Value};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::redactable::Redactable;
@@ -59,6 +59,8 @@ pub struct Session {
     server_uuid: String,
     version: String,
     call_limit: Duration,
+    /// When the last call of `within` ended.
+    used_at: Instant,
     /// What it marks its DDL with; local if it marks none.
     origin: Origin,
 }
@@ -95,6 +97,7 @@ impl Session {
             server_uuid: String::new(),
             version: String::new(),
             call_limit: CALL_LIMIT,
+            used_at: Instant::now(),
             origin: Origin::default(),
         };
         let (version, uuid) = session.who_is_there().await?;
@@ -234,7 +237,9 @@ impl Session {
         operation: &'static str,
         work: impl AsyncFnOnce(&mut Conn) -> mysql_async::Result<T>,
     ) -> Result<T, Error> {
-        match timeout(limit, work(&mut self.conn)).await {
+        let outcome = timeout(limit, work(&mut self.conn)).await;
+        self.used_at = Instant::now();
+        match outcome {
             Ok(Ok(value)) => Ok(value),
             Ok(Err(error)) => Err(self.explain(operation, error)),
             Err(_) => Err(Error::TimedOut {
@@ -243,6 +248,11 @@ impl Session {
                 limit,
             }),
         }
+    }
+
+    /// The time that counts towards the server's `wait_timeout`.
+    pub fn idle_time(&self) -> Duration {
+        self.used_at.elapsed()
     }
 
     pub async fn ping(&mut self) -> Result<(), Error> {

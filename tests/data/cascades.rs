@@ -70,16 +70,6 @@ fn a_child_that_is_not_carried_as_it_is_or_without_its_parent_is_refused_by_name
     let skipping = bed.cluster.any().json(&["submit", &bed.file()]).unwrap_err();
     assert!(skipping.contains("the job does not carry the table as it is"), "{skipping}");
     bed.job.extra = String::new();
-    // A target before 9 cascades in its engine, as the source does: all steps arrive.
-    if !bed.runtime.block_on(servers().target.is_before_9()) {
-        bed.job.name = "chain".into();
-        let file = bed.file_of(&["tree"]);
-        let refused = bed.cluster.any().json(&["submit", &file]).unwrap_err();
-        assert!(refused.contains("PEER2049"), "{refused}");
-        bed.cluster.any().json(&["submit", &file, "--no-check"]).unwrap();
-        let chain = bed.await_state("failed");
-        assert!(chain.to_string().contains("leaves rows of grandchildren behind"), "{chain:#}");
-    }
     bed.job.name = "keyless".into();
     bed.job.start = "now";
     bed.on_target(&[

@@ -15,5 +15,6 @@ mod filters;
 mod load_data;
 mod random_schema;
 mod row_filter;
+mod row_writes;
 #[path = "../support/mod.rs"]
 mod support;

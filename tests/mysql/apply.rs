@@ -470,7 +470,7 @@ async fn every_type_of_a_large_transaction_arrives_byte_for_byte_as_row_events()
         .await;
 }
 
-/// Rows with generated columns and vectors go as SQL.
+/// Tables with generated columns get no minimal images.
 fn event_types() -> String {
     let others = ALL_TYPES.replace(", gv INT AS (i4 + 1) VIRTUAL, gs INT AS (i4 + 2) STORED", "");
     others.replace("vec VECTOR(3)", "vec VARBINARY(12)")

@@ -422,17 +422,14 @@ fn a_shard_that_comes_takes_no_rows_of_those_that_are_there() {
 }
 
 #[test]
-fn plan_and_submit_refuse_a_table_that_would_stop_the_running_job() {
+fn plan_and_submit_accept_a_self_referencing_cascade() {
     let bed = JobBed::streaming("deep", &["a"]);
-    let cascades_in_its_engine = |server: support::servers::Server| bed.runtime.block_on(server.is_before_9());
-    let is_too_deep = cascades_in_its_engine(bed.source) && !cascades_in_its_engine(servers().target);
     bed.on_source(&[
         "CREATE TABLE {}.tree (id INT PRIMARY KEY, up INT, FOREIGN KEY (up) REFERENCES {}.tree (id) ON DELETE CASCADE)",
     ]);
     let file = bed.file_of(&["a", "tree"]);
     for command in [&["plan", &file][..], &["submit", &file, "--update"]] {
         let refusal = bed.cluster.any().json(command).err().unwrap_or_default();
-        assert_eq!(refusal.contains("PEER2049"), is_too_deep, "{command:?}: {refusal}");
-        assert!(is_too_deep || refusal.is_empty(), "{command:?}: {refusal}");
+        assert!(refusal.is_empty(), "{command:?}: {refusal}");
     }
 }

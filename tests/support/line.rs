@@ -1,6 +1,7 @@
-//! A TCP line in front of a server that can go dead: bytes are taken and go nowhere, and no side gets an error.
+//! A TCP line in front of a server that can be slow, or go dead: bytes are taken and go nowhere, and no side gets an error.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -18,6 +19,11 @@ pub struct Line {
 
 impl Line {
     pub async fn to(port: u16) -> Self {
+        Self::delayed(port, Duration::ZERO).await
+    }
+
+    /// Delays each answer of the server.
+    pub async fn delayed(port: u16, delay: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let front = listener.local_addr().unwrap().port();
         let (is_dead, dead) = watch::channel(false);
@@ -27,8 +33,8 @@ impl Line {
             while let Ok((client, _)) = listener.accept().await {
                 let server = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).await.unwrap();
                 let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
-                ways.spawn(carry(from_client, to_server, dead.clone()));
-                ways.spawn(carry(from_server, to_client, dead.clone()));
+                ways.spawn(carry(from_client, to_server, Duration::ZERO, dead.clone()));
+                ways.spawn(carry(from_server, to_client, delay, dead.clone()));
             }
         });
         Self {
@@ -44,9 +50,12 @@ impl Line {
     }
 }
 
-async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, dead: watch::Receiver<bool>) {
+async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration, dead: watch::Receiver<bool>) {
     let mut buffer = vec![0; 64 << 10];
     while let Ok(size @ 1..) = from.read(&mut buffer).await {
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
         if !*dead.borrow() && to.write_all(&buffer[..size]).await.is_err() {
             break;
         }

@@ -7,13 +7,14 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::core::apply::net_effect::{FoldError, NetEffect, TableEffect};
-use crate::core::row::change::Change;
-use crate::core::row::layout::RowLayout;
+use crate::core::row::change::{Change, Row};
+use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::row::row_counter::counted_column;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
+use crate::core::table::definition::{definition_lines, quoted};
 use crate::core::table::schema::{SchemaId, TableSchema};
 
 /// Rows in one group: bounds how long its locks are held; beyond some hundred rows a larger group gains little
@@ -31,6 +32,8 @@ pub struct GroupTable {
     pub layout: RowLayout,
     /// The column that the server numbers; `None` if there is none.
     pub counted: Option<usize>,
+    /// The columns on which secondary unique keys depend.
+    unique: Vec<usize>,
 }
 
 impl GroupTable {
@@ -38,9 +41,35 @@ impl GroupTable {
         Self {
             layout: RowLayout::new(&schema),
             counted: counted_column(&schema),
+            unique: unique_columns(&schema),
             schema,
         }
     }
+
+    /// Returns whether an update changes a value of a secondary unique key, so that its order among other updates matters.
+    pub(crate) fn changes_unique_value(&self, before: &Row, after: &Row) -> Result<bool, RowError> {
+        if self.unique.is_empty() {
+            return Ok(false);
+        }
+        let (mut old, mut new) = (Vec::new(), Vec::new());
+        self.layout.split(&before.0, &mut old)?;
+        self.layout.split(&after.0, &mut new)?;
+        Ok(self.unique.iter().any(|at| old[*at] != new[*at]))
+    }
+}
+
+/// Returns all columns if a unique key is missing from the definition (only the target has it) or covers a generated column.
+fn unique_columns(table: &TableSchema) -> Vec<usize> {
+    if !table.has_secondary_unique {
+        return Vec::new();
+    }
+    let mut keys = definition_lines(&table.create_sql);
+    keys.retain(|line| line.starts_with("  UNIQUE KEY ") || line.starts_with("  PRIMARY KEY "));
+    let all = 0..table.columns.len();
+    let is_listed = |at: &usize| keys.iter().any(|key| key.contains(&quoted(&table.columns[*at].name)));
+    let listed: Vec<usize> = all.clone().filter(is_listed).collect();
+    let is_known = keys.len() > 1 && !listed.iter().any(|at| table.columns[*at].is_generated);
+    if is_known { listed } else { all.collect() }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -82,7 +111,7 @@ impl GroupTables {
     }
 
     /// The change as one of the table that stands for all that are one: what it does to a key is seen beside what they do.
-    fn as_one(&self, mut change: Change) -> Change {
+    pub(crate) fn as_one(&self, mut change: Change) -> Change {
         match &mut change {
             Change::Insert { table, .. }
             | Change::Delete { table, .. }

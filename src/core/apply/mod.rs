@@ -7,3 +7,4 @@ pub(crate) mod dependencies;
 pub mod group;
 pub(crate) mod net_effect;
 pub(crate) mod row_by_row;
+pub(crate) mod stride;

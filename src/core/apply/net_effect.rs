@@ -1,7 +1,8 @@
 //! What a run of changes does to each table in the end: first before-image and last after-image of every key.
 //!
 //! Fed by `core::apply::group`, feeds `mysql::sink::rows::statement`. Insert + delete is nothing but a number that is used up, delete + insert is an update, an
-//! update that ends where it began is nothing, a changed key is a delete and an insert. Tables without a key keep every
+//! update that ends where it began is nothing. An update that changes the key or a unique value of an existing row is not folded:
+//! it stays an update only in source order, so the table keeps that order from there on. Tables without a key keep every
 //! change in source order: their rows cannot be told apart. Images that lack columns are laid over each other where the target takes
 //! such images; where it does not, or that cannot be (a changed key, changes inside of a document, unique values beside the key), the
 //! table keeps the order of the source from there on.
@@ -190,7 +191,13 @@ impl TableFold {
             Change::Delete { before, .. } => self.delete(self.key(&before)?, Known::Whole(before)),
             Change::Update { before, after, .. } => {
                 let (old, new) = (self.key(&before)?, self.key(&after)?);
-                if old == new {
+                let is_inserted = self.change_of.get(&old).is_some_and(|at| self.changes[*at].before.is_none());
+                let changes_unique_value = self.table.changes_unique_value(&before, &after);
+                if !is_inserted && (old != new || changes_unique_value.map_err(|reason| self.bad_row(reason))?) {
+                    let table = self.id;
+                    self.in_order.push(Change::Update { table, before, after });
+                    Ok(())
+                } else if old == new {
                     self.update(old, Known::Whole(before), Known::Whole(after))
                 } else {
                     self.delete(old, Known::Whole(before))?;
@@ -359,7 +366,10 @@ impl TableFold {
                 (None, Some(Known::Whole(after))) => effect.inserts.push(after),
                 (Some(Known::Whole(before)), Some(Known::Whole(after))) if before == after => {}
                 (Some(Known::Whole(before)), Some(Known::Whole(after))) => effect.updates.push((before, after)),
-                (Some(before), Some(after)) => effect.partials.push((image(before), Some(image(after)))),
+                (Some(before), Some(after)) => {
+                    effect.is_uncountable |= matches!(after, Known::Whole(_));
+                    effect.partials.push((image(before), Some(image(after))));
+                }
                 (None, Some(Known::Some(_))) => unreachable!("what is laid over an insert is whole"),
             }
         }
@@ -473,9 +483,10 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_changed_key_is_a_delete_and_an_insert() {
-        let effect = fold(&[update((1, 1), (2, 1))]);
-        assert_eq!((effect.deletes, effect.inserts), (vec![row(1, 1)], vec![row(2, 1)]));
+    fn a_changed_key_stays_an_update_unless_the_row_is_new() {
+        let changes = [update((1, 1), (2, 1)), insert(1, 5)];
+        assert_eq!(fold(&changes).in_order, changes);
+        assert_eq!(fold(&[insert(1, 1), update((1, 1), (2, 1))]).inserts, [row(2, 1)]);
     }
 
     #[test]
@@ -636,6 +647,14 @@ pub(crate) mod tests {
         for after in &effect.inserts {
             let (id, value) = read(after);
             assert_eq!(model.insert(id, value), None, "an insert finds no row");
+        }
+        for (before, after) in effect.in_order.iter().map(Change::images) {
+            if let Some((id, value)) = before.map(read) {
+                assert_eq!(model.remove(&id), Some(value), "an ordered change finds its row");
+            }
+            if let Some((id, value)) = after.map(read) {
+                assert_eq!(model.insert(id, value), None, "an ordered change finds its key free");
+            }
         }
     }
 

@@ -73,8 +73,12 @@ impl RowByRowLog {
         for effect in group.tables.iter().filter(|effect| !effect.in_order.is_empty()) {
             let Some(table) = tables.get(effect.table) else { continue };
             let mut rows_of: BTreeMap<Reason, u64> = BTreeMap::new();
-            for change in &effect.in_order {
-                *rows_of.entry(reason_of(change, table)).or_default() += 1;
+            for reason in effect
+                .in_order
+                .iter()
+                .filter_map(|change| reason_of(change, &effect.in_order[0], table))
+            {
+                *rows_of.entry(reason).or_default() += 1;
             }
             for (reason, rows) in rows_of {
                 let seen = self.0.entry((table.schema.name.clone(), reason)).or_default();
@@ -99,12 +103,13 @@ impl RowByRowLog {
     }
 }
 
-fn reason_of(change: &Change, table: &GroupTable) -> Reason {
-    match change {
-        Change::Cascade(_) => Reason::Cascades,
-        _ if table.schema.key.is_none() => Reason::NoKey,
-        // The first of them, and what follows it in its group.
-        _ => Reason::PartialImages,
+/// `first` is the change from which the table keeps source order. Changes that only follow a changed unique value are sent in batches.
+fn reason_of(change: &Change, first: &Change, table: &GroupTable) -> Option<Reason> {
+    match (change, first) {
+        (Change::Cascade(_), _) => Some(Reason::Cascades),
+        _ if table.schema.key.is_none() => Some(Reason::NoKey),
+        (Change::Partial { .. }, _) | (_, Change::Partial { .. }) => Some(Reason::PartialImages),
+        _ => None,
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::core::apply::group::{Group, GroupTable, GroupTables};
 use crate::core::apply::net_effect::TableEffect;
-use crate::core::row::change::{Key, Row};
+use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::key::key_of;
 use crate::core::table::schema::TableName;
 
@@ -120,7 +120,15 @@ impl RecentChanges {
 fn rows_of(effect: &TableEffect) -> impl Iterator<Item = &Row> {
     let updated = effect.updates.iter().map(|(_, after)| after);
     let partial = effect.partials.iter().map(|(before, _)| &before.row);
-    effect.deletes.iter().chain(updated).chain(&effect.inserts).chain(partial)
+    let is_whole = |change: &&Change| !matches!(change, Change::Partial { .. } | Change::Cascade(_));
+    let ordered = effect.in_order.iter().filter(is_whole).flat_map(Change::rows);
+    effect
+        .deletes
+        .iter()
+        .chain(updated)
+        .chain(&effect.inserts)
+        .chain(partial)
+        .chain(ordered)
 }
 
 #[cfg(test)]

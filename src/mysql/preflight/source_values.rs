@@ -1,5 +1,5 @@
 //! Values of generated columns that the source's server once made with a warning, or never made: a column that was added as VIRTUAL is not
-//! looked at. The target makes them in a strict mode, in which the same warning refuses the row.
+//! looked at. The target accepts such a row as a row event, but its strict mode refuses it as SQL.
 //!
 //! Looks at some rows at both ends of the primary key, which takes a millisecond for each column; a value further inside is told when it is met.
 
@@ -7,7 +7,6 @@ use mysql_async::prelude::Queryable;
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::table::definition;
 use crate::core::table::schema::{ColumnKind, TableSchema};
 use crate::mysql::error::Error;
@@ -21,9 +20,7 @@ const ROWS: usize = 500;
 const TIME_MAX_MS: u64 = 500;
 
 /// A finding for each generated column whose values a strict server would refuse.
-pub(super) async fn check(session: &mut Session, spec: &JobSpec, tables: &[TableSchema]) -> Result<Vec<Finding>, Error> {
-    let is_copied = matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly);
-    let severity = if is_copied { Severity::Fail } else { Severity::Warn };
+pub(super) async fn check(session: &mut Session, tables: &[TableSchema]) -> Result<Vec<Finding>, Error> {
     let mut findings = Vec::new();
     findings.extend(check_images(session, tables).await?);
     for table in tables {
@@ -45,11 +42,11 @@ pub(super) async fn check(session: &mut Session, spec: &JobSpec, tables: &[Table
             };
             if let Some(code) = warning(session, table, &value).await? {
                 findings.push(Finding::bad(
-                    severity,
+                    Severity::Warn,
                     ErrorCode::GeneratedColumnFails,
                     format!("generated column `{}` of {}", column.name, table.name),
                     format!("rows from which it cannot be made without a warning ({code})"),
-                    "rows that a strict server takes, as the target is",
+                    "rows without a warning, unless the target accepts row events from the job's account (REPLICATION_APPLIER)",
                     format!(
                         "to = {{ plain_columns = [\"{}\"] }} in the [[tables]] of {}: the target gets the source's values in a plain column",
                         column.name, table.name

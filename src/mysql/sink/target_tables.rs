@@ -3,7 +3,7 @@
 //! `writer` keeps this, and rebuilds it after a takeover and after each schema change. Rows go as row events if the target's
 //! table has the source's columns, else as SQL. That is checked once per stream: if somebody alters a target table in between,
 //! events write to the wrong columns, as on MySQL's own replica. If the server refuses events whose rows fit as SQL, the rest of
-//! the stream goes as SQL.
+//! the stream goes as SQL wherever that has the same result (`rows::row_events`).
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use tracing::warn;
 
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::core::apply::group::{Group, GroupLimits, GroupTables, Grouper};
-use crate::core::apply::net_effect::TableEffect;
-use crate::core::row::change::Change;
+use crate::core::apply::net_effect::{NetEffect, TableEffect};
+use crate::core::row::change::{Change, Row};
 use crate::core::row::minimal_image::MinimalImages;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::stream::item::TxnPart;
@@ -20,14 +20,15 @@ use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::rows::apply_session::ApplySession;
-use crate::mysql::sink::rows::row_events::RowEvents;
+use crate::mysql::sink::rows::row_events::{RowEvents, is_row_event};
 use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits, TableSql};
-use crate::mysql::sink::tables::cascade_check;
 use crate::mysql::sink::tables::triggers;
 use crate::mysql::source::schema::inspect::{self, TABLES_AT_ONCE, UniqueIndexNames};
 
 /// A table with fewer rows in a group goes as SQL, which can share a packet with the COMMIT. Row events cannot.
 pub(crate) const GROUP_ROWS_MIN: usize = 16;
+/// As a minimum of rows: only those changes go as row events for which SQL is no substitute.
+pub(crate) const PREFER_SQL: usize = usize::MAX;
 
 /// Questions about [`TABLES_AT_ONCE`] tables between two heartbeats.
 const CHUNKS_PER_HEARTBEAT: usize = 5;
@@ -56,17 +57,51 @@ impl TargetTable {
         limits: StatementLimits,
         check: RowCheck,
     ) -> Result<Vec<CheckedStatement>, Error> {
-        let events = self
-            .events
-            .as_ref()
-            .filter(|_| (effect.rows() >= rows_min || effect.is_uncountable) && check == RowCheck::Key);
-        let Some(mut statements) = events.map(|events| events.statements(effect, limits)).transpose()?.flatten() else {
+        let Some(events) = &self.events else {
             return self.sql.effect(effect, limits, check);
         };
-        for change in &effect.in_order {
-            self.sql.in_order(change, check, &mut statements)?;
+        let is_wanted = events.are_necessary() || (events.are_preferred() && self.gains_from_events(effect, rows_min)?);
+        let folded = match is_wanted && (check == RowCheck::Key || effect.partials.is_empty()) {
+            true => events.statements(effect, limits)?,
+            false => None,
+        };
+        let mut statements = match folded {
+            Some(folded) => {
+                let mut statements = self.sql.check_images(effect, limits, check)?;
+                statements.extend(folded);
+                statements
+            }
+            None => self.sql.folded_rows(effect, limits, check)?,
+        };
+        statements.extend(events.in_order(&effect.in_order, is_wanted, limits, check)?);
+        if let Some(zone) = events.zone().filter(|_| statements.iter().any(is_row_event)) {
+            statements.extend(zone.comparisons(&self.sql, effect, limits)?);
         }
         Ok(statements)
+    }
+
+    fn gains_from_events(&self, effect: &TableEffect, rows_min: usize) -> Result<bool, Error> {
+        if rows_min == PREFER_SQL {
+            return Ok(false);
+        }
+        let mut gains = effect.rows() + effect.in_order.len() >= rows_min || effect.is_uncountable;
+        for (before, after) in &effect.updates {
+            gains = gains || self.sql.may_look_unchanged(before, after)?;
+        }
+        Ok(gains)
+    }
+
+    /// The statements that insert rows of the copy.
+    pub(crate) fn insert(&self, id: SchemaId, rows: &[Row], limits: StatementLimits) -> Result<Vec<CheckedStatement>, Error> {
+        let effect = TableEffect {
+            inserts: rows.to_vec(),
+            ..TableEffect::new(id)
+        };
+        self.statements(&effect, PREFER_SQL, limits, RowCheck::Key)
+    }
+
+    pub(crate) fn needs_row_events(&self) -> bool {
+        self.events.as_ref().is_some_and(|events| events.are_necessary())
     }
 }
 
@@ -107,7 +142,6 @@ impl TargetTables {
     /// Names the tables anew, by their definitions on the source.
     pub(crate) async fn name_all(&mut self, owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
         self.tables.clear();
-        cascade_check::check(owner.control(), tables).await?;
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
         let unique = inspect::unique_index_names(owner.control(), &names).await?;
         for (id, table) in (0..).map(SchemaId).zip(tables) {
@@ -192,13 +226,34 @@ impl TargetTables {
         Ok(statements)
     }
 
-    /// The statements of a group, all as SQL.
-    pub(crate) fn sql_statements(&self, group: &Group, limits: StatementLimits) -> Result<Vec<CheckedStatement>, Error> {
-        let mut statements = Vec::new();
-        for effect in &group.tables {
-            statements.extend(self.get(effect.table)?.sql.effect(effect, limits, self.policy.check)?);
+    /// Folds some changes of one transaction, and returns their statements.
+    pub(crate) fn batch_statements<'a>(
+        &self,
+        changes: impl Iterator<Item = &'a Change>,
+        limits: StatementLimits,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        let mut effect = NetEffect::default();
+        for change in changes {
+            let pushed = effect.push(&self.folding, self.folding.as_one(change.clone()));
+            pushed.map_err(|error| Error::bad_row(format!("table {}", change.table().0), error))?;
         }
-        Ok(statements)
+        let group = Group {
+            tables: effect.finish(),
+            ..Group::default()
+        };
+        self.statements(&group, PREFER_SQL, limits)
+    }
+
+    /// Returns whether a cascade of this group cannot go as a row event.
+    pub(crate) fn has_sql_cascade(&self, group: &Group) -> Result<bool, Error> {
+        let changes = group.tables.iter().flat_map(|effect| &effect.in_order);
+        for change in changes.filter(|change| matches!(change, Change::Cascade(_))) {
+            match &self.get(change.table())?.events {
+                Some(events) if events.can_express(change)? => {}
+                _ => return Ok(true),
+            }
+        }
+        Ok(false)
     }
 
     pub(crate) fn folding(&self) -> &GroupTables {
@@ -244,9 +299,8 @@ impl TargetTables {
             let names: Vec<TableName> = some.iter().flatten().map(|table| table.sql.name().clone()).collect();
             let mut columns = inspect::known_columns(owner.control(), &names).await?;
             for table in some.iter_mut().flatten() {
-                if columns.remove(table.sql.name()).as_ref() == Some(&table.sql.table().schema.columns) {
-                    table.events = RowEvents::of(&table.sql).map(Arc::new);
-                }
+                let found = columns.remove(table.sql.name()).unwrap_or_default();
+                table.events = RowEvents::for_columns(&table.sql, &found).map(Arc::new);
             }
         }
         Ok(())
@@ -264,8 +318,15 @@ impl TargetTables {
 
     /// The server refused events whose rows fit as SQL.
     pub(crate) fn row_events_were_refused(&mut self, owner: &Owner) {
-        warn!(job = %owner.job().name, "the target refused row events whose rows fit as SQL: no more are sent on this stream");
-        self.give_up_row_events();
+        let is_preferred = |table: &TargetTable| table.events.as_ref().is_some_and(|events| events.are_preferred());
+        if !self.tables.iter().flatten().any(is_preferred) {
+            return;
+        }
+        warn!(job = %owner.job().name, "the target refused row events whose rows fit as SQL: this stream now prefers SQL");
+        for events in self.tables.iter_mut().flatten().filter_map(|table| table.events.as_mut()) {
+            *events = Arc::new(events.only_where_necessary());
+        }
+        self.is_minimal_known = false;
     }
 
     /// The tables of which the key and the changed columns are enough; `None` if the source knows them already. There are none while rows are

@@ -74,7 +74,7 @@ fn generated(bed: &Bed) -> Vec<Seed> {
             .finds("made empty there"),
         table("a number made of a text that is none", "PEER2047", TEXT)
             .does(On::Source, &[ROW])
-            .fails("cannot be made without a warning"),
+            .warns("cannot be made without a warning"),
         table("the same, as a plain one", "PEER2041", TEXT)
             .does(On::Source, &[ROW])
             .spec(rule(bed, &[], &["n"]))

@@ -71,7 +71,6 @@ async fn every_case_arrives(way: Way) {
     let mut cases = chosen();
     assert!(!cases.is_empty(), "FIDELITY names no case");
     if servers().source.is_before_9().await {
-        leave_out_deep_cascades(&mut cases).await;
         cases.retain(|case| case.name != "tagged_gtids");
     }
     // Neither an older source nor an older target knows the type.
@@ -89,19 +88,9 @@ async fn every_case_arrives(way: Way) {
 async fn what_the_engine_of_the_source_cascades_and_does_not_log_arrives_too() {
     let mut cases = chosen();
     cases.retain(|case| case.name.starts_with("fk_"));
-    leave_out_deep_cascades(&mut cases).await;
     if !cases.is_empty() {
         let source = start("native", &["--innodb_native_foreign_keys=ON"]);
         check(source, &cases, &Way::ALL).await;
-    }
-}
-
-/// What a source does not log of cascades of several steps is refused on a target that does not carry them to the end (`mysql::sink::tables::cascade_check`).
-async fn leave_out_deep_cascades(cases: &mut Vec<Case>) {
-    let target = servers().target;
-    // Servers before 9 have no other foreign keys than those of the engine.
-    if !target.is_before_9().await && target.number("SELECT @@innodb_native_foreign_keys").await != 1 {
-        cases.retain(|case| !["fk_chain", "fk_cycle_and_self"].contains(&case.name));
     }
 }
 

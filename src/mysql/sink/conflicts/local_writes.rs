@@ -35,7 +35,7 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::conflicts::row_versions::RowVersions;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits};
-use crate::mysql::sink::target_tables::{TargetTables, unknown_table};
+use crate::mysql::sink::target_tables::{PREFER_SQL, TargetTables, unknown_table};
 use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use crate::mysql::source::chunks::chunk_reader::binlog_end;
 use crate::mysql::stages::pump::Pump;
@@ -152,13 +152,16 @@ impl LocalWrites {
     pub(crate) async fn collides(&self, group: &Group) -> Result<bool, Error> {
         let journal = self.journal.lock().await;
         for (part, change) in group.changes_in_order() {
-            for touched in key_changes(&journal.tables, change)? {
-                if journal.concurrent(part, change.table(), &touched.key)?.is_some() {
-                    return Ok(true);
-                }
+            if journal.is_concurrent(part, change)? {
+                return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// Whether the target has changed the row of this change without the source knowing.
+    pub(crate) async fn is_concurrent(&self, part: &TxnPart, change: &Change) -> Result<bool, Error> {
+        self.journal.lock().await.is_concurrent(part, change)
     }
 
     /// Decides about a change of the transaction `part`; `None` if the source knew all that the target did to the row.
@@ -228,22 +231,52 @@ pub(crate) fn lock_statements(
             net.entry((change.table(), touched.key.clone())).or_insert((touched, None)).1 = after;
         }
     }
+    net.retain(|_, (first, last)| first.is_whole && first.before == *last);
+    let keys: Vec<_> = net.into_iter().map(|((table, _), (first, _))| (table, first)).collect();
+    locks(&keys, tables, limits, RowCheck::Image)
+}
+
+/// Returns statements that lock keys, each given with its first change. They fail if a row is unexpectedly missing or present.
+pub(crate) fn lock_keys(
+    keys: &[(SchemaId, KeyChange)],
+    tables: &TargetTables,
+    limits: StatementLimits,
+) -> Result<Vec<CheckedStatement>, Error> {
+    locks(keys, tables, limits, RowCheck::Key)
+}
+
+/// A missing row is inserted and deleted again, because a gap lock would block the inserts of others. `keys` are sorted by table.
+fn locks(
+    keys: &[(SchemaId, KeyChange)],
+    tables: &TargetTables,
+    limits: StatementLimits,
+    check: RowCheck,
+) -> Result<Vec<CheckedStatement>, Error> {
     let mut statements = Vec::new();
-    for ((table, _), (first, _)) in net
-        .into_iter()
-        .filter(|(_, (first, last))| first.is_whole && first.before == *last)
-    {
-        let effect = match first.before {
-            Some(row) => TableEffect {
-                updates: vec![(row.clone(), row)],
-                ..TableEffect::new(table)
-            },
-            None => TableEffect {
-                passing: first.after,
-                ..TableEffect::new(table)
-            },
+    for keys in keys.chunk_by(|a, b| a.0 == b.0) {
+        let (id, table) = (keys[0].0, tables.get(keys[0].0)?);
+        let (mut present, mut missing) = (Vec::new(), Vec::new());
+        for (_, first) in keys {
+            match &first.before {
+                None if first.is_whole => missing.push(first.row().clone()),
+                before => present.push(before.as_ref().unwrap_or_else(|| first.row())),
+            }
+        }
+        statements.extend(table.sql.lock(present.into_iter(), limits, check)?);
+        // Rows that the source had one after the other may share a unique value.
+        let at_once = if table.sql.table().schema.has_secondary_unique && check == RowCheck::Image {
+            1
+        } else {
+            limits.rows
         };
-        statements.extend(tables.get(table)?.sql.effect(&effect, limits, RowCheck::Image)?);
+        for rows in missing.chunks(at_once) {
+            statements.extend(table.insert(id, rows, limits)?);
+            let effect = TableEffect {
+                deletes: rows.to_vec(),
+                ..TableEffect::new(id)
+            };
+            statements.extend(table.statements(&effect, PREFER_SQL, limits, RowCheck::Key)?);
+        }
     }
     Ok(statements)
 }
@@ -328,6 +361,15 @@ impl Journal {
             }
         }
         Ok(())
+    }
+
+    fn is_concurrent(&self, part: &TxnPart, change: &Change) -> Result<bool, Error> {
+        for touched in key_changes(&self.tables, change)? {
+            if self.concurrent(part, change.table(), &touched.key)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the target's last version of a row, unless the source had it when it committed `part`.

@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use mysql_async::Value;
 use mysql_async::prelude::Queryable;
+use tracing::warn;
 
 use crate::core::apply::concurrent::{KeyChange, Resolution};
 use crate::core::apply::conflict::{ConflictKind, ConflictPolicy, OnConflict, RowCheck, RowDisplay, SourceChange};
 use crate::core::apply::group::GroupTables;
-use crate::core::apply::net_effect::NetEffect;
+use crate::core::apply::net_effect::{NetEffect, TableEffect};
+use crate::core::disposition::Disposition;
 use crate::core::redactable::Redactable;
 use crate::core::row::change::{Change, Row};
 use crate::core::table::schema::{SchemaId, TableName};
@@ -21,7 +23,10 @@ use crate::mysql::session::Session;
 use crate::mysql::sink::conflicts::local_writes::ResolvedChange;
 use crate::mysql::sink::conflicts::row_display::{display, unreadable};
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
+use crate::mysql::sink::rows::generated_zone::COMPARISON;
+use crate::mysql::sink::rows::row_events::is_row_event;
 use crate::mysql::sink::rows::statement::{CheckedStatement, TableSql};
+use crate::mysql::sink::target_tables::{PREFER_SQL, TargetTable};
 use crate::mysql::source::chunks::canonical::{self, RowEncoder};
 
 /// Rows in the way that are shown: a row can clash on every unique key.
@@ -30,6 +35,19 @@ const FOUND_MAX: usize = 3;
 const INSPECTION_TIME_MAX: Duration = Duration::from_secs(60);
 /// A unique value is there already.
 const DUPLICATE: u16 = 1062;
+/// A row event did not find its row.
+const NOT_FOUND: u16 = 1032;
+
+/// The outcome of writing one change; it is rolled back unless it was applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Attempt {
+    Applied,
+    /// A statement did not find its row, or did not change it.
+    WrongCount,
+    Duplicate,
+    /// A generated column got another value than on the source.
+    WrongZone,
+}
 
 #[derive(Debug)]
 pub(crate) struct RowConflict {
@@ -66,6 +84,7 @@ pub(crate) struct RowWriter<'a> {
     pub apply: &'a mut ApplySession,
     /// For questions about the table.
     pub control: &'a mut Session,
+    pub table: &'a TargetTable,
     pub sql: &'a TableSql,
     pub tables: &'a GroupTables,
     pub policy: ConflictPolicy,
@@ -88,24 +107,17 @@ impl RowWriter<'_> {
         effect
             .push(self.tables, change.clone())
             .map_err(|error| Error::bad_row(self.sql.name(), error))?;
-        let mut statements = vec![self.savepoint("SAVEPOINT one")];
-        for effect in &effect.finish() {
-            let limits = self.apply.limits().row_by_row();
-            statements.extend(self.sql.effect(effect, limits, self.policy.check)?);
-        }
-        if statements.len() == 1 {
+        let Some(effect) = effect.finish().pop() else {
+            return Ok(None);
+        };
+        let attempt = self.attempt(&effect, self.policy.check).await?;
+        if attempt == Attempt::Applied {
             return Ok(None);
         }
-        let code = match self.apply.execute(&statements).await.map_err(GroupFailure::into_error) {
-            Ok(()) => return Ok(None),
-            Err(Some(error)) if error.server_code() != Some(DUPLICATE) => return Err(error.about_table(self.sql.name())),
-            Err(duplicate) => duplicate,
-        };
-        self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
         let (before, after) = change.images();
         let exactly = self.exactly(change)?;
         let obstacles = self.find_obstacles(before, after, &exactly).await?;
-        let Some(kind) = self.kind(before.is_some(), &obstacles, code.is_some()) else {
+        let Some(kind) = self.kind(before.is_some(), &obstacles, attempt == Attempt::Duplicate) else {
             // The row is as expected. The count was 0 only because the server sees no difference between the old row and the new
             // one.
             self.put_change(change, &obstacles).await?;
@@ -118,23 +130,121 @@ impl RowWriter<'_> {
         Ok(Some(conflict))
     }
 
+    /// Writes the effect of one change. If the server refuses a row event, SQL is tried, whose errors say more. A cascade is not
+    /// retried, because SQL may not complete it.
+    async fn attempt(&mut self, effect: &TableEffect, check: RowCheck) -> Result<Attempt, Error> {
+        let limits = self.apply.limits().row_by_row();
+        let may_retry = self.table.needs_row_events() && !matches!(effect.in_order.first(), Some(Change::Cascade(_)));
+        match self.run_in_source_zone(effect, check).await {
+            Err(error) if may_retry && error.server_code().is_some() && error.disposition() == Disposition::Fatal => {
+                self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
+                self.run(self.sql.effect(effect, limits, check)?).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Writes an effect in a time zone in which its generated columns get the source's values (`rows::generated_zone`).
+    async fn run_in_source_zone(&mut self, effect: &TableEffect, check: RowCheck) -> Result<Attempt, Error> {
+        let (table, limits) = (self.table, self.apply.limits().row_by_row());
+        let statements = || table.statements(effect, PREFER_SQL, limits, check);
+        let first = self.run(statements()?).await?;
+        let zone = table.events.as_ref().and_then(|events| events.zone());
+        let Some(zone) =
+            zone.filter(|zone| first == Attempt::WrongZone || (first != Attempt::Applied && zone.may_cause_conflicts()))
+        else {
+            return Ok(first);
+        };
+        let (offset, mut conflict) = (zone.offset(), Some(first).filter(|first| *first != Attempt::WrongZone));
+        for candidate in zone.candidates() {
+            zone.set_offset(candidate);
+            match self.run(statements()?).await? {
+                Attempt::Applied => return Ok(Attempt::Applied),
+                Attempt::WrongZone => {}
+                other => conflict = conflict.or(Some(other)),
+            }
+        }
+        zone.set_offset(offset);
+        if let Some(conflict) = conflict {
+            return Ok(conflict);
+        }
+        warn!(table = %self.sql.name(), "no time zone reproduces the source's generated values; they may differ on the target (PEER2046)");
+        zone.abandon();
+        self.run(statements()?).await
+    }
+
+    async fn run(&mut self, mut statements: Vec<CheckedStatement>) -> Result<Attempt, Error> {
+        if statements.is_empty() {
+            return Ok(Attempt::Applied);
+        }
+        statements.insert(0, self.savepoint("SAVEPOINT one"));
+        let attempt = match self.apply.execute(&statements).await {
+            Ok(()) => return Ok(Attempt::Applied),
+            Err(GroupFailure::Statement { at, error: None, .. }) if statements[at].operation == COMPARISON => Attempt::WrongZone,
+            Err(GroupFailure::Statement { error: None, .. }) => Attempt::WrongCount,
+            Err(
+                GroupFailure::Statement { error: Some(error), .. } | GroupFailure::Commit(error) | GroupFailure::Other(error),
+            ) => match error.server_code() {
+                Some(NOT_FOUND) => Attempt::WrongCount,
+                Some(DUPLICATE) => Attempt::Duplicate,
+                _ => return Err(error.about_table(self.sql.name())),
+            },
+        };
+        self.apply.session().execute("ROLLBACK TO SAVEPOINT one").await?;
+        Ok(attempt)
+    }
+
+    /// Writes one change unfolded, finding its row by key.
+    async fn write(&mut self, change: Change) -> Result<Attempt, Error> {
+        let effect = TableEffect {
+            in_order: vec![change.clone()],
+            ..TableEffect::new(change.table())
+        };
+        self.attempt(&effect, RowCheck::Key).await
+    }
+
+    /// Updates the row with the key of `before`, whatever it holds, so that the target's binlog has an update. Returns false if the
+    /// row has to be deleted and inserted instead.
+    async fn overwrite(&mut self, table: SchemaId, before: &Row, after: &Row) -> Result<bool, Error> {
+        let effect = TableEffect {
+            in_order: vec![Change::Update {
+                table,
+                before: before.clone(),
+                after: after.clone(),
+            }],
+            ..TableEffect::new(table)
+        };
+        let statements = self
+            .table
+            .statements(&effect, PREFER_SQL, self.apply.limits(), RowCheck::Key)?;
+        let attempt = match statements.iter().any(is_row_event) {
+            true => self.run_in_source_zone(&effect, RowCheck::Key).await?,
+            // The SQL of an effect skips an update whose images are identical.
+            false => self.run(vec![self.sql.overwrite(before, after, RowCheck::Key)?]).await?,
+        };
+        Ok(attempt == Attempt::Applied)
+    }
+
     /// Locks a key until the transaction ends, whether or not a row has it. A gap lock would keep the inserts of others waiting, so a missing
-    /// row is made and deleted again.
-    pub(crate) async fn lock(&mut self, change: &KeyChange) -> Result<(), Error> {
-        let (name, condition) = (self.sql.quoted_name(), self.sql.key_condition(change.row())?);
-        let select = format!("SELECT 1 FROM {name} WHERE {condition} FOR UPDATE");
+    /// row is made and deleted again. Returns whether the key was taken or free as the change expects.
+    pub(crate) async fn lock(&mut self, table: SchemaId, change: &KeyChange) -> Result<bool, Error> {
+        let row = change.before.as_ref().unwrap_or_else(|| change.row());
+        let select = format!(
+            "SELECT 1 FROM {} WHERE {} FOR UPDATE",
+            self.sql.quoted_name(),
+            self.sql.key_condition(row)?
+        );
         if self.apply.session().first::<u8>(select).await?.is_some() || !change.is_whole {
-            return Ok(());
+            return Ok(change.before.is_some());
         }
         // A failed insert has locked the row that it collided with. If that row has another key, `put_resolved` notices any
         // concurrent change.
-        if self.try_insert(change.row()).await? {
-            self.apply
-                .session()
-                .execute(format!("DELETE FROM {name} WHERE {condition}"))
-                .await?;
+        if !self.try_insert(table, change.row()).await? {
+            return Ok(false);
         }
-        Ok(())
+        let before = change.row().clone();
+        self.write(Change::Delete { table, before }).await?;
+        Ok(change.before.is_none())
     }
 
     /// Gives a key that both sites changed at once the row that won. If another row has one of its unique values, the job is to pause.
@@ -169,14 +279,9 @@ impl RowWriter<'_> {
                 .holds_one_of(&condition, is_there, std::slice::from_ref(&resolved.winner))
                 .await?
         {
-            self.apply
-                .session()
-                .execute(format!("DELETE FROM {} WHERE {condition}", self.sql.quoted_name()))
-                .await?;
-            if let Some(winner) = &resolved.winner
-                && !self.try_insert(winner).await?
-            {
-                obstacles = self.find_obstacles(None, Some(winner), "TRUE").await?;
+            if !self.replace(table, change.row(), is_there, resolved.winner.as_ref()).await? {
+                let winner = resolved.winner.as_ref();
+                obstacles = self.find_obstacles(None, winner, "TRUE").await?;
                 (kind, resolution.outcome) = (ConflictKind::Duplicate, OnConflict::Pause);
             }
         }
@@ -184,6 +289,22 @@ impl RowWriter<'_> {
             resolution,
             ..self.conflict(kind, &change.to_change(table), &obstacles)?
         })
+    }
+
+    /// Gives the key of `row` the row `winner`, or none. Returns false if another row has one of the winner's unique values.
+    async fn replace(&mut self, table: SchemaId, row: &Row, is_there: bool, winner: Option<&Row>) -> Result<bool, Error> {
+        if let Some(winner) = winner
+            && is_there
+            && self.overwrite(table, row, winner).await?
+        {
+            return Ok(true);
+        }
+        let before = row.clone();
+        self.write(Change::Delete { table, before }).await?;
+        match winner {
+            Some(winner) => self.try_insert(table, winner).await,
+            None => Ok(true),
+        }
     }
 
     /// Whether the key of `condition` holds exactly one of these rows. `is_there`: it holds a row at all.
@@ -205,12 +326,9 @@ impl RowWriter<'_> {
     }
 
     /// Returns false if a row is there that has one of its unique values.
-    async fn try_insert(&mut self, row: &Row) -> Result<bool, Error> {
-        let insert = self.sql.insert([row].into_iter(), self.apply.limits().row_by_row())?;
-        match self.apply.execute(&insert).await.map_err(GroupFailure::into_error) {
-            Err(Some(error)) if error.server_code() != Some(DUPLICATE) => Err(error.about_table(self.sql.name())),
-            outcome => Ok(outcome.is_ok()),
-        }
+    async fn try_insert(&mut self, table: SchemaId, row: &Row) -> Result<bool, Error> {
+        let after = row.clone();
+        Ok(self.write(Change::Insert { table, after }).await? == Attempt::Applied)
     }
 
     /// The condition that an old row meets which is as it was on the source, as far as that is known.
@@ -326,56 +444,81 @@ impl RowWriter<'_> {
         // not.
         let is_cascading = matches!(change, Change::Cascade(_)) && obstacles.own.is_some();
         if is_whole && !is_cascading {
-            return self.put(before, after, obstacles).await;
+            return self.put(change.table(), before, after, obstacles).await;
         }
         if obstacles.own.is_none() {
             // A row cannot be made anew of some of its columns, and the job pauses.
             return Ok(());
         }
+        self.delete_clashes(obstacles).await?;
+        // The count may be wrong, because the row may already hold the new values.
+        match self.write(change.clone()).await? {
+            Attempt::Applied | Attempt::WrongCount => Ok(()),
+            Attempt::Duplicate | Attempt::WrongZone => Err(self.cannot_put()),
+        }
+    }
+
+    async fn delete_clashes(&mut self, obstacles: &Obstacles) -> Result<(), Error> {
         if let Some(condition) = &obstacles.clash_condition {
             let sql = format!("DELETE FROM {} WHERE {condition}", self.sql.quoted_name());
             self.apply.session().execute(sql).await?;
         }
-        let mut statements = Vec::new();
-        self.sql.in_order(change, RowCheck::Key, &mut statements)?;
-        for statement in statements {
-            self.apply.session().execute(statement.sql).await?;
-        }
         Ok(())
     }
 
-    async fn put(&mut self, before: Option<&Row>, after: Option<&Row>, obstacles: &Obstacles) -> Result<(), Error> {
-        let name = self.sql.quoted_name().to_owned();
-        if let Some(before) = before {
-            let sql = if self.has_key() {
-                format!("DELETE FROM {name} WHERE {}", self.sql.key_condition(before)?)
-            } else {
-                self.sql.delete_exactly(before)?.sql
-            };
-            self.apply.session().execute(sql).await?;
+    async fn put(
+        &mut self,
+        table: SchemaId,
+        before: Option<&Row>,
+        after: Option<&Row>,
+        obstacles: &Obstacles,
+    ) -> Result<(), Error> {
+        // Without a key, the clashes may include the old row, so they are deleted after it.
+        if self.has_key() {
+            self.delete_clashes(obstacles).await?;
         }
-        let Some(after) = after else { return Ok(()) };
-        if let Some(condition) = &obstacles.clash_condition {
-            let sql = format!("DELETE FROM {name} WHERE {condition}");
-            self.apply.session().execute(sql).await?;
+        if let (Some(before), Some(after), Some(_)) = (before, after, &obstacles.own)
+            && self.overwrite(table, before, after).await?
+        {
+            return Ok(());
         }
-        let mut inserts = self.sql.insert([after].into_iter(), self.apply.limits().row_by_row())?;
-        match self.apply.execute(&inserts).await {
-            Ok(()) => Ok(()),
+        if let Some(before) = before.filter(|_| obstacles.own.is_some() || !self.has_key()).cloned() {
+            self.write(Change::Delete { table, before }).await?;
+        }
+        let Some(after) = after.cloned() else { return Ok(()) };
+        if !self.has_key() {
+            self.delete_clashes(obstacles).await?;
+        }
+        match self
+            .write(Change::Insert {
+                table,
+                after: after.clone(),
+            })
+            .await?
+        {
+            Attempt::Applied => Ok(()),
+            Attempt::WrongCount | Attempt::WrongZone => Err(self.cannot_put()),
             // A unique key of expressions, which no condition here finds.
-            Err(GroupFailure::Statement { error: Some(error), .. }) if error.server_code() == Some(DUPLICATE) => {
-                let insert = inserts.pop().ok_or(error)?;
-                let sql = insert.sql.replacen("INSERT", "REPLACE", 1);
-                self.apply.session().execute(sql).await.map(drop)
+            Attempt::Duplicate => {
+                for insert in self.sql.insert([&after].into_iter(), self.apply.limits())? {
+                    self.apply
+                        .session()
+                        .execute(insert.sql.replacen("INSERT", "REPLACE", 1))
+                        .await?;
+                }
+                Ok(())
             }
-            Err(GroupFailure::Statement { error: None, .. }) => Err(self.control.unexpected(
-                format!("a row of {name} that is skipped"),
-                "the source's row put in its place",
-            )),
-            Err(
-                GroupFailure::Statement { error: Some(error), .. } | GroupFailure::Commit(error) | GroupFailure::Other(error),
-            ) => Err(error.about_table(self.sql.name())),
         }
+    }
+
+    fn cannot_put(&self) -> Error {
+        self.control.unexpected(
+            format!(
+                "a row of {} that conflicts on a unique key over expressions",
+                self.sql.quoted_name()
+            ),
+            "the source's row put in its place",
+        )
     }
 
     /// Rows that meet a condition, locked, and whether `exactly` holds for each.

@@ -23,7 +23,6 @@ use crate::mysql::quote;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::ddl::pending_indexes::drop_plain_indexes;
 use crate::mysql::sink::rows::apply_session::STRICT;
-use crate::mysql::sink::tables::cascade_check;
 use crate::mysql::sink::tables::create;
 use crate::mysql::sink::tables::ddl_session;
 use crate::mysql::sink::tables::shared;
@@ -67,27 +66,6 @@ impl KeptAlive {
     }
 }
 
-/// Adds advice on how to resume at once, because one added table now stops the whole job.
-fn with_way_back(error: Error) -> Error {
-    let Error::Unsuitable {
-        object,
-        found,
-        expected,
-        fix,
-    } = error
-    else {
-        return error;
-    };
-    Error::Unsuitable {
-        object,
-        found,
-        expected,
-        fix: format!(
-            "`peer revert JOB VERSION`, then `peer restart JOB` go on with the tables of before; to have this one: {fix}"
-        ),
-    }
-}
-
 /// Makes what is missing, then commits the change. The stream ends behind it.
 pub(crate) async fn run(change: &ScopeChange, writer: &mut TransactionWriter) -> Result<Seq, Error> {
     let before = writer.committed().get().clone();
@@ -100,9 +78,6 @@ pub(crate) async fn run(change: &ScopeChange, writer: &mut TransactionWriter) ->
         writer.tables().protected().allow(name).map_err(Error::unsuitable)?;
     }
     triggers::require_right(writer.owner(), &names).await?;
-    cascade_check::check(writer.owner().control(), &after)
-        .await
-        .map_err(with_way_back)?;
     let mut copy = Vec::new();
     ddl_session::take_all_definitions(writer.session().session()).await?;
     let mut alive = KeptAlive::new();

@@ -13,7 +13,7 @@ use crate::core::check::circular::{self, rings_with};
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{CheckQuestion, CheckReport, SourceFacts};
 use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::{JobSpec, MysqlSink};
+use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink};
 use crate::core::scope::selection::target_schemas;
 use crate::core::table::schema::TableName;
 use crate::mysql::error::Error;
@@ -23,6 +23,7 @@ use crate::mysql::meta_schema::TARGET_NAME;
 use crate::mysql::preflight::{WallClock, access, pair, read_clock};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::sink::rows::apply_session::ApplySession;
 use crate::mysql::sink::tables::cascade_check;
 
 /// Looks at the target side, with what the question tells of the other side, of the job and of other jobs.
@@ -71,7 +72,7 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckQuestion, now_us: Wa
         report
             .findings
             .push(circular::finding(spec, &[rings, question.rings.clone()].concat()));
-        report.findings.extend(deep_cascade(&mut session, source).await?);
+        report.findings.extend(deep_cascade(&mut session, endpoint, source).await?);
         report.findings.extend(left_out(source));
         report
             .findings
@@ -149,8 +150,14 @@ async fn tables_begun(session: &mut Session, spec: &JobSpec) -> BTreeSet<String>
 }
 
 /// Returns the refusal of a table whose cascades this target does not carry to the end; `None` if there is none.
-async fn deep_cascade(session: &mut Session, source: &SourceFacts) -> Result<Option<Finding>, Error> {
+async fn deep_cascade(session: &mut Session, endpoint: &DatabaseSpec, source: &SourceFacts) -> Result<Option<Finding>, Error> {
     let Some(table) = &source.deep_cascade else { return Ok(None) };
+    let mut apply = ApplySession::connect(endpoint).await?;
+    let takes_row_events = apply.takes_row_events().await;
+    apply.close().await;
+    if takes_row_events? {
+        return Ok(None);
+    }
     match cascade_check::require_engine_cascades(session, table).await {
         Err(Error::Unsuitable {
             object,

@@ -10,6 +10,7 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::progress_commit::{COMMIT_LIMIT, WRONG_COUNT, expecting, guard_statement};
+use crate::mysql::sink::rows::generated_zone::{BACK_TO_UTC, SET_ZONE};
 use crate::mysql::sink::rows::load_data;
 use crate::mysql::sink::rows::packet::{Packet, PacketError};
 use crate::mysql::sink::rows::row_events::{format_description, is_row_event};
@@ -130,6 +131,10 @@ impl ApplySession {
         &mut self.session
     }
 
+    pub(crate) fn idle_time(&self) -> Duration {
+        self.session.idle_time()
+    }
+
     pub async fn close(self) {
         self.session.close().await;
     }
@@ -210,6 +215,17 @@ impl ApplySession {
 
     /// Runs statements inside the transaction, in packets, and checks every count.
     pub async fn execute(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
+        let outcome = self.execute_packets(statements).await;
+        if let Err(failure) = &outcome
+            && !failure.error().is_some_and(Error::is_connection_gone)
+            && statements.iter().any(|statement| statement.operation == SET_ZONE)
+        {
+            self.session.execute(BACK_TO_UTC).await.map_err(GroupFailure::Other)?;
+        }
+        outcome
+    }
+
+    async fn execute_packets(&mut self, statements: &[CheckedStatement]) -> Result<(), GroupFailure> {
         let mut from = 0;
         while from < statements.len() {
             if statements[from].sql.len() >= self.packet_bytes_max {

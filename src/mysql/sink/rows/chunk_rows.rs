@@ -1,4 +1,5 @@
-//! The rows of a chunk in an open transaction: by LOAD DATA where that stores exactly the same values, else by INSERT.
+//! The rows of a chunk in an open transaction: by LOAD DATA where that stores exactly the same values, else by INSERT. A
+//! table with generated columns or functional indexes gets row events (`row_events`).
 //!
 //! Used by `commit_queue`. Commits nothing and keeps nothing.
 
@@ -25,7 +26,11 @@ pub(crate) async fn write(
     mark: Option<&str>,
 ) -> Result<LoadOutcome, GroupFailure> {
     let mut load_outcome = LoadOutcome::Fine;
-    if table.is_loadable
+    if table.needs_row_events() {
+        if !session.takes_row_events().await.map_err(GroupFailure::Other)? {
+            return Err(GroupFailure::NEEDS_REPLAY);
+        }
+    } else if table.is_loadable
         && let Some(statement) = load_data::statement(&table.sql)
         && session.takes_load_data().await.map_err(GroupFailure::Other)?
     {
@@ -41,7 +46,7 @@ pub(crate) async fn write(
         load_outcome = LoadOutcome::Refused;
     }
     session.execute_marked(mark, &[]).await?;
-    insert(session, &table.sql, chunk).await?;
+    insert(session, table, chunk).await?;
     Ok(load_outcome)
 }
 
@@ -66,14 +71,14 @@ async fn load(session: &mut ApplySession, table: &TableSql, chunk: &Chunk, state
     Ok(true)
 }
 
-async fn insert(session: &mut ApplySession, table: &TableSql, chunk: &Chunk) -> Result<(), GroupFailure> {
+async fn insert(session: &mut ApplySession, table: &TargetTable, chunk: &Chunk) -> Result<(), GroupFailure> {
     let limits = StatementLimits {
         rows: STATEMENT_ROWS_MAX,
         ..session.limits()
     };
     // Piece by piece: the text of a whole chunk is several times its rows.
     for rows in chunk.rows.chunks(STATEMENT_ROWS_MAX) {
-        let statements = table.insert(rows.iter(), limits).map_err(GroupFailure::Other)?;
+        let statements = table.insert(chunk.table, rows, limits).map_err(GroupFailure::Other)?;
         session.execute(&statements).await?;
     }
     Ok(())

@@ -16,6 +16,9 @@ use crate::mysql::source::chunks::canonical::json_types;
 const EXACT_DIGITS_MAX: usize = 15;
 /// The largest power of ten that is a double without loss.
 const EXACT_POWER_MAX: i32 = 22;
+/// The limits of the DECIMAL type.
+const DECIMAL_PRECISION_MAX: u8 = 65;
+const DECIMAL_SCALE_MAX: u8 = 30;
 
 /// The column types that occur in JSON (`enum_field_types`).
 mod column_type {
@@ -57,6 +60,36 @@ pub(super) fn push_exact_match(sql: &mut String, quoted_name: &str, raw: &[u8]) 
     let types = json_types(quoted_name);
     let _ = write!(sql, " AS CHAR) AS BINARY) AND COALESCE(({types}), '') = '{letters}')");
     Ok(())
+}
+
+/// Returns false only if the server is certain to compare two documents (JSONB) as different.
+pub(super) fn may_be_equal(one: &[u8], other: &[u8]) -> bool {
+    match (JsonTree::decode(one), JsonTree::decode(other)) {
+        (Ok(one), Ok(other)) => trees_may_be_equal(&one, &other),
+        _ => true,
+    }
+}
+
+fn trees_may_be_equal(one: &JsonTree, other: &JsonTree) -> bool {
+    use JsonTree::{Array, Object, Opaque};
+    let number = |tree: &JsonTree| tree.to_text().ok()?.parse::<f64>().ok();
+    match (one, other) {
+        (Array(one), Array(other)) => one.len() == other.len() && one.iter().zip(other).all(|(a, b)| trees_may_be_equal(a, b)),
+        (Object(one), Object(other)) => {
+            one.len() == other.len()
+                && one
+                    .iter()
+                    .zip(other)
+                    .all(|(a, b)| a.0 == b.0 && trees_may_be_equal(&a.1, &b.1))
+        }
+        (Array(_) | Object(_), _) | (_, Array(_) | Object(_)) => false,
+        // A DATE equals the DATETIME of its midnight.
+        (Opaque { kind: a, .. }, Opaque { kind: b, .. }) if a != b => true,
+        _ => match (number(one), number(other)) {
+            (Some(one), Some(other)) => one.partial_cmp(&other).is_none_or(std::cmp::Ordering::is_eq),
+            _ => one == other,
+        },
+    }
 }
 
 /// The server reads the text as the same types and values. Numbers up to 32 bits become INTEGER, larger ones UNSIGNED INTEGER.
@@ -135,8 +168,7 @@ fn push_opaque(sql: &mut String, tree: &JsonTree, kind: u8, bytes: &[u8]) -> Res
     // Writing to a String cannot fail.
     let _ = match kind {
         column_type::DECIMAL => {
-            let (precision, scale) = (bytes[0], bytes[1]);
-            write!(sql, "CAST('{text}' AS DECIMAL({precision},{scale}))")
+            write!(sql, "{}", decimal(text, bytes[0], bytes[1]))
         }
         column_type::DATE => write!(sql, "DATE'{text}'"),
         column_type::TIME => write!(sql, "{}", time(text)),
@@ -163,6 +195,17 @@ fn push_opaque(sql: &mut String, tree: &JsonTree, kind: u8, bytes: &[u8]) -> Res
         }
     };
     Ok(())
+}
+
+/// Arithmetic yields decimals of up to 81 digits, which no DECIMAL type holds but a bare literal does. A leading zero would take
+/// nine of those digits.
+fn decimal(text: &str, precision: u8, scale: u8) -> String {
+    let (sign, digits) = text.strip_prefix('-').map_or(("", text), |digits| ("-", digits));
+    let digits = digits.trim_start_matches('0');
+    if scale <= DECIMAL_SCALE_MAX && digits.bytes().filter(u8::is_ascii_digit).count() <= usize::from(DECIMAL_PRECISION_MAX) {
+        return format!("CAST('{text}' AS DECIMAL({},{scale}))", precision.min(DECIMAL_PRECISION_MAX));
+    }
+    format!("{sign}{digits}")
 }
 
 /// Returns the TIME literal that becomes this value inside JSON. MySQL 8.0 splits the hours into days of 32 hours there, and then

@@ -2,6 +2,7 @@
 
 pub mod apply_session;
 pub(crate) mod chunk_rows;
+pub(crate) mod generated_zone;
 mod json_literal;
 pub(crate) mod literal;
 mod load_data;

@@ -1,20 +1,29 @@
 //! Changes of rows as the row events they came from, in a BINLOG statement: the server parses nothing and builds no expressions
 //! (docs/benchmarks.md has what it gains).
 //!
-//! Used by `target_tables` for tables whose definition on the target is that of the source, column by column. The server refuses a row that
-//! is there already and misses one that is not, and a statement that fails leaves nothing behind. Decides nothing about what is refused:
-//! the same rows then go as SQL.
+//! Used by `target_tables`. The server refuses a row that is there already and misses one that is not, and a statement that fails
+//! leaves nothing behind. Events are also the way in which a replica applies two things that SQL cannot:
+//!
+//! - InnoDB cascades from an event to any depth. The SQL layer of 9.6 and later leaves orphans (`core::row::cascade`).
+//! - A warning in a generated column or a functional index does not refuse the row.
+//!
+//! The server computes generated columns itself even if an event holds their values (tried on 8.0.33 and 9.7.4), so images omit them.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use data_encoding::BASE64;
 
+use crate::core::apply::conflict::RowCheck;
 use crate::core::apply::group::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
-use crate::core::row::image::{PartialRow, bitmap};
+use crate::core::row::change::{Change, Row};
+use crate::core::row::image::{JSON_CHANGES, PartialRow, bitmap, is_set};
+use crate::core::table::definition::{definition_lines, quoted};
+use crate::core::table::mapping::is_same;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::sink::rows::generated_zone::GeneratedZone;
 use crate::mysql::sink::rows::statement::{ANY_COUNT, CheckedStatement, StatementLimits, TableSql};
 use crate::mysql::source::binlog::table_map::binlog_type;
 
@@ -26,8 +35,9 @@ const DELETE_ROWS: u8 = 32;
 const FORMAT_DESCRIPTION: u8 = 15;
 /// Any number: the map goes in front of each of its rows events.
 const TABLE_ID: [u8; 6] = [1, 0, 0, 0, 0, 0];
-/// The event ends its statement; foreign keys are not checked, as everywhere in an apply session.
-const ROWS_FLAGS: u16 = 1 | 2;
+/// Flags of a rows event.
+const ENDS_STATEMENT: u16 = 1;
+const NO_FOREIGN_KEY_CHECKS: u16 = 2;
 /// The length of a BIT column is exact.
 const MAP_FLAGS: u16 = 1;
 /// Only its own length.
@@ -41,8 +51,8 @@ const POST_HEADER_BYTES: [u8; 40] = [
 ];
 /// The version whose events these are.
 const VERSION: &[u8] = b"8.0.30";
-/// The name of a generated invisible primary key. The source's events flag such a key, but the events made here do not.
-const GENERATED_KEY: &str = "my_row_id";
+/// The optional metadata of a table map that lists the dimensions of its vectors.
+const VECTOR_DIMENSIONS: u8 = 13;
 
 /// The statement that tells a session how the events behind it are made: without checksums.
 pub fn format_description() -> String {
@@ -65,65 +75,260 @@ pub fn is_row_event(statement: &CheckedStatement) -> bool {
     statement.sql.starts_with(HEAD)
 }
 
-/// How what happens to the rows of one table becomes events.
-#[derive(Debug)]
-pub struct RowEvents {
-    sql: Arc<TableSql>,
-    /// Body of the table map.
-    map: Vec<u8>,
+/// Which changes of a table go as events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Usage {
+    /// Only those that cascade: the target's table is wider than the source's.
+    Cascades,
+    /// Those, and all changes if the table has expressions.
+    Necessary,
+    /// Also those that are faster as events.
+    Preferred,
 }
 
-/// The columns of a row before and after.
+/// How what happens to the rows of one table becomes events.
+#[derive(Clone, Debug)]
+pub struct RowEvents {
+    sql: Arc<TableSql>,
+    /// Body of the table map, which describes the target's table.
+    map: Vec<u8>,
+    /// The source's ordinal of each column of the target.
+    ordinals: Vec<Option<usize>>,
+    /// The columns that events can set: not generated, and encoded identically on both sides.
+    settable: Bytes,
+    /// The columns by which events find a row: those, and generated columns of the key.
+    findable: Bytes,
+    /// Whole rows are valid images as they are.
+    is_verbatim: bool,
+    /// The table has generated columns or functional indexes.
+    has_expressions: bool,
+    /// `None` if the time zone does not matter.
+    zone: Option<Arc<GeneratedZone>>,
+    usage: Usage,
+}
+
+/// The columns of a row before and after, by the source's ordinals.
 type Columns = (Option<Bytes>, Option<Bytes>);
 
 impl RowEvents {
     /// Prepares a table that has the same columns on both sides; `None` if its rows cannot go this way.
     pub fn of(sql: &Arc<TableSql>) -> Option<Self> {
+        Self::for_columns(sql, &sql.table().schema.columns)
+    }
+
+    /// Prepares a table that has the columns `found` on the target; `None` if its rows cannot go this way.
+    pub(crate) fn for_columns(sql: &Arc<TableSql>, found: &[Column]) -> Option<Self> {
+        let schema = &sql.table().schema;
+        let wanted = &schema.columns;
+        let ordinal = |column: &Column| wanted.iter().position(|other| is_same(&other.name, &column.name));
+        let ordinals: Vec<Option<usize>> = found.iter().map(ordinal).collect();
+        if !ordinals.iter().flatten().copied().eq(0..wanted.len()) {
+            return None;
+        }
+        let shared = found.iter().zip(&ordinals).filter(|(_, ordinal)| ordinal.is_some());
+        let is_identical = |((one, _), other): ((&Column, _), &Column)| {
+            (&one.kind, &one.charset, one.is_generated) == (&other.kind, &other.charset, other.is_generated)
+        };
+        let identical: Vec<bool> = shared.zip(wanted).map(is_identical).collect();
+        let is_key = |at: usize| schema.key.as_ref().is_some_and(|key| key.columns.contains(&at));
+        let has_generated = wanted.iter().any(|column| column.is_generated);
+        let usage = if found == wanted.as_slice() {
+            Usage::Preferred
+        } else if found.len() == wanted.len() && !identical.contains(&false) {
+            Usage::Necessary
+        } else {
+            Usage::Cascades
+        };
+        let has_functional_index = definition_lines(&schema.create_sql).into_iter().any(is_functional_index);
+        // An index entry can only be found in the time zone in which it was written.
+        let may_change_zone = has_generated && !has_functional_index && usage > Usage::Cascades;
         Some(Self {
             sql: Arc::clone(sql),
-            map: table_map(&sql.table().schema)?,
+            zone: may_change_zone
+                .then(|| GeneratedZone::of(sql.table()))
+                .flatten()
+                .map(Arc::new),
+            map: table_map(schema, found)?,
+            settable: bitmap(wanted.len(), |at| identical[at] && !wanted[at].is_generated),
+            findable: bitmap(wanted.len(), |at| identical[at] && (!wanted[at].is_generated || is_key(at))),
+            is_verbatim: usage > Usage::Cascades && !has_generated,
+            has_expressions: has_generated || has_functional_index,
+            ordinals,
+            usage,
         })
+    }
+
+    /// The same table after the server refused events: SQL is used wherever it has the same result.
+    pub(crate) fn only_where_necessary(&self) -> Self {
+        Self {
+            usage: self.usage.min(Usage::Necessary),
+            ..self.clone()
+        }
     }
 
     pub fn table(&self) -> &Arc<GroupTable> {
         self.sql.table()
     }
 
-    /// Images that lack columns can go this way.
-    pub fn takes_images(&self) -> bool {
-        let schema = &self.sql.table().schema;
-        schema.key.is_some() && !schema.has_secondary_unique
+    /// All changes should go as events, however few they are.
+    pub(crate) fn are_necessary(&self) -> bool {
+        self.usage >= Usage::Necessary && self.has_expressions
     }
 
-    /// Returns the statements that do what is folded of an effect; `None` if it has to go as SQL. Where values of a unique key may swap places, events one
-    /// by one would meet a value that is still there.
+    pub(crate) fn zone(&self) -> Option<&GeneratedZone> {
+        self.zone.as_deref()
+    }
+
+    pub(crate) fn are_preferred(&self) -> bool {
+        self.usage == Usage::Preferred
+    }
+
+    /// Images that lack columns can be folded.
+    pub fn takes_images(&self) -> bool {
+        let schema = &self.sql.table().schema;
+        self.are_preferred() && schema.key.is_some() && !schema.has_secondary_unique
+    }
+
+    /// Returns the statements that do what is folded of an effect; `None` if a row is too large and it has to go as SQL.
     ///
     /// # Errors
     /// A row does not fit the table.
     pub fn statements(&self, effect: &TableEffect, limits: StatementLimits) -> Result<Option<Vec<CheckedStatement>>, Error> {
-        let is_insert = effect.inserts.len() == effect.rows();
-        if !is_insert && !self.takes_images() {
-            return Ok(None);
-        }
+        let effect = self.sql.without_swaps(effect)?;
         let mut packing = Packing::new(self, limits);
-        let all = bitmap(self.columns(), |_| true);
+        let (old, new) = (Some(self.findable.clone()), Some(self.settable.clone()));
+        let (delete, update, insert) = ((old.clone(), None), (old, new.clone()), (None, new));
         let mut is_packed = true;
         for row in &effect.deletes {
-            is_packed &= packing.push(&(Some(all.clone()), None), &[&row.0]);
+            is_packed &= packing.push_whole(&delete, Some(row), None)?;
         }
         // A row that was inserted and deleted must use up its auto-increment number on the target too.
         if let Some(row) = &effect.passing {
-            is_packed &= packing.push(&(None, Some(all.clone())), &[&row.0]);
-            is_packed &= packing.push(&(Some(all.clone()), None), &[&row.0]);
+            is_packed &= packing.push_whole(&insert, None, Some(row))?;
+            is_packed &= packing.push_whole(&delete, Some(row), None)?;
         }
-        is_packed &= self.partials(effect, &mut packing)?;
+        is_packed &= self.partials(&effect, &mut packing)?;
         for (before, after) in &effect.updates {
-            is_packed &= packing.push(&(Some(all.clone()), Some(all.clone())), &[&before.0, &after.0]);
+            is_packed &= packing.push_whole(&update, Some(before), Some(after))?;
         }
         for row in &effect.inserts {
-            is_packed &= packing.push(&(None, Some(all.clone())), &[&row.0]);
+            is_packed &= packing.push_whole(&insert, None, Some(row))?;
         }
         Ok(is_packed.then(|| packing.finish()))
+    }
+
+    /// Returns the statements for changes in source order. Cascades go as events wherever possible, and other changes if
+    /// `is_wanted`; the rest goes as SQL.
+    pub(crate) fn in_order(
+        &self,
+        changes: &[Change],
+        is_wanted: bool,
+        limits: StatementLimits,
+        check: RowCheck,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        let mut packing = Packing::new(self, limits);
+        for change in changes {
+            let cascades = matches!(change, Change::Cascade(_));
+            let columns = match cascades || (is_wanted && self.suits(change, check)) {
+                true => self.columns_of(change)?,
+                false => None,
+            };
+            if let Some(columns) = columns {
+                if check == RowCheck::Image
+                    && let Some(statement) = self.sql.check_image(change)?
+                {
+                    packing.end_statement().push(statement);
+                }
+                if let Some((before, documents)) = self.json_changes(change)? {
+                    self.sql
+                        .partial(before, Some(&documents), RowCheck::Key, packing.end_statement())?;
+                }
+                packing.set_cascading(cascades);
+                let (before, after) = change.images();
+                if packing.push_rows(&columns, before, after)? {
+                    continue;
+                }
+            }
+            self.sql.in_order(change, check, packing.end_statement())?;
+        }
+        Ok(packing.finish())
+    }
+
+    /// Returns whether a change that does not cascade is better sent as an event.
+    fn suits(&self, change: &Change, check: RowCheck) -> bool {
+        let (table, is_partial) = (self.table(), matches!(change, Change::Partial { .. }));
+        let has_json = || (0..self.columns()).any(|at| table.layout.is_json(at));
+        match table.schema.key {
+            _ if is_partial && self.json_changes(change).is_ok_and(|found| found.is_some()) => false,
+            // The server would take a row with 1.0 in a document for the row with 1.
+            None => self.are_necessary() && (matches!(change, Change::Insert { .. }) || !has_json()),
+            // Events cannot share a packet with the check of each image.
+            Some(_) => self.are_necessary() || (check == RowCheck::Key && !is_partial),
+        }
+    }
+
+    pub(crate) fn can_express(&self, change: &Change) -> Result<bool, Error> {
+        Ok(self.columns_of(change)?.is_some())
+    }
+
+    /// Returns the columns of a change's event; `None` if the event could not find the row, or not set a column that changes.
+    fn columns_of(&self, change: &Change) -> Result<Option<Columns>, Error> {
+        let (before, after) = change.images();
+        let (old_image, new_image) = match change.plain() {
+            Change::Partial { before, after, .. } => (Some(before), after.as_ref()),
+            _ => (None, None),
+        };
+        let has = |image: Option<&PartialRow>, at: usize| image.is_none_or(|image| image.has(at));
+        let is_old = |at: usize| is_set(&self.findable, at) && has(old_image, at);
+        let key = self.table().schema.key.as_ref();
+        if before.is_some()
+            && !key
+                .map_or(self.sql.written(), |key| &key.columns)
+                .iter()
+                .all(|at| is_old(*at))
+        {
+            return Ok(None);
+        }
+        if let (Some(before), Some(after), Usage::Cascades) = (before, after, self.usage) {
+            let (old, new) = (self.sql.split(before)?, self.sql.split(after)?);
+            let changes = |at: usize| has(new_image, at) && (!has(old_image, at) || old[at] != new[at]);
+            if self
+                .sql
+                .written()
+                .iter()
+                .any(|at| changes(*at) && !is_set(&self.settable, *at))
+            {
+                return Ok(None);
+            }
+        }
+        let documents = self.json_changes(change)?;
+        let is_document = |at: usize| documents.as_ref().is_some_and(|(_, image)| image.has(at));
+        let is_new = |at: usize| is_set(&self.settable, at) && has(new_image, at) && !is_document(at);
+        if after.is_some() && !(0..self.columns()).any(is_new) {
+            return Ok(None);
+        }
+        let (old, new) = (bitmap(self.columns(), is_old), bitmap(self.columns(), is_new));
+        Ok(Some((before.and(Some(old)), after.and(Some(new)))))
+    }
+
+    /// Returns the before image, and the columns of the after image that hold changes of a JSON document, which go as SQL.
+    fn json_changes<'c>(&self, change: &'c Change) -> Result<Option<(&'c PartialRow, PartialRow)>, Error> {
+        let Change::Partial {
+            before,
+            after: Some(after),
+            ..
+        } = change.plain()
+        else {
+            return Ok(None);
+        };
+        let values = self.sql.split(&after.row)?;
+        let is_changes = |at: usize| self.table().layout.is_json(at) && matches!(values[at], Some([JSON_CHANGES, ..]));
+        // The bit after the last column says that the update may change nothing.
+        let image = || PartialRow {
+            row: after.row.clone(),
+            present: bitmap(values.len() + 1, |at| at == values.len() || is_changes(at)),
+        };
+        Ok((0..values.len()).any(is_changes).then(|| (before, image())))
     }
 
     /// Those with the same columns follow each other: an event has one bitmap for all its rows.
@@ -135,29 +340,20 @@ impl RowEvents {
         };
         order.sort_by_cached_key(|partial| columns(partial));
         let mut is_packed = true;
-        let (mut old, mut new) = (Vec::new(), Vec::new());
         for partial in order {
             let (before, after) = partial;
-            self.image(before, &mut old)?;
-            new.clear();
-            if let Some(after) = after {
-                self.image(after, &mut new)?;
-            }
-            is_packed &= packing.push(&columns(partial), &[&old, &new]);
+            is_packed &= packing.push_rows(&columns(partial), Some(&before.row), after.as_ref().map(|after| &after.row))?;
         }
         Ok(is_packed)
-    }
-
-    fn image(&self, image: &PartialRow, bytes: &mut Vec<u8>) -> Result<(), Error> {
-        bytes.clear();
-        let layout = &self.sql.table().layout;
-        let written = layout.push_some(&image.row.0, &image.present, bytes);
-        written.map_err(|error| self.sql.bad_row(error.to_string()))
     }
 
     fn columns(&self) -> usize {
         self.sql.table().schema.columns.len()
     }
+}
+
+fn is_functional_index(line: &str) -> bool {
+    (line.starts_with("  KEY ") || line.starts_with("  UNIQUE KEY ")) && (line.contains(" ((") || line.contains(",("))
 }
 
 /// Puts rows into events and events into statements.
@@ -169,6 +365,10 @@ struct Packing<'a> {
     events: Vec<u8>,
     /// The event that is not complete: its columns, and where it begins.
     open: Option<(Columns, usize)>,
+    /// The rows that follow run with foreign keys in force.
+    is_cascading: bool,
+    /// Reused for the images of one row.
+    images: Vec<u8>,
 }
 
 impl<'a> Packing<'a> {
@@ -180,10 +380,47 @@ impl<'a> Packing<'a> {
             statements: Vec::new(),
             events: Vec::new(),
             open: None,
+            is_cascading: false,
+            images: Vec::new(),
         }
     }
 
-    /// Adds what happens to one row; false: it is too large for a statement.
+    fn set_cascading(&mut self, is_cascading: bool) {
+        if std::mem::replace(&mut self.is_cascading, is_cascading) != is_cascading {
+            self.end_event();
+        }
+    }
+
+    /// As `push_rows`, for `columns` that are all findable and all settable ones.
+    fn push_whole(&mut self, columns: &Columns, before: Option<&Row>, after: Option<&Row>) -> Result<bool, Error> {
+        if !self.of.is_verbatim {
+            return self.push_rows(columns, before, after);
+        }
+        let images = [before, after].map(|row| row.map_or(&[][..], |row| &row.0[..]));
+        Ok(self.push(columns, &images))
+    }
+
+    /// Adds these columns of a row before and after; false if they are too large for a statement.
+    fn push_rows(&mut self, columns: &Columns, before: Option<&Row>, after: Option<&Row>) -> Result<bool, Error> {
+        let (table, mut images) = (self.of.table(), std::mem::take(&mut self.images));
+        images.clear();
+        for (row, present) in [before.zip(columns.0.as_ref()), after.zip(columns.1.as_ref())]
+            .into_iter()
+            .flatten()
+        {
+            let pushed = table.layout.push_some(&row.0, present, &mut images);
+            pushed.map_err(|error| self.of.sql.bad_row(error.to_string()))?;
+        }
+        let is_packed = self.push(columns, &[&images]);
+        self.images = images;
+        // Without a key the server applies the rows of one event in the order of its table scan.
+        if table.schema.key.is_none() && before.is_some() {
+            self.end_event();
+        }
+        Ok(is_packed)
+    }
+
+    /// Adds what happens to one row; false: it is too large for a statement. A cascade is added whatever its size.
     fn push(&mut self, columns: &Columns, images: &[&[u8]]) -> bool {
         let bytes: usize = images.iter().map(|image| image.len()).sum();
         let is_open = self.open.as_ref().is_some_and(|(open, _)| open == columns);
@@ -191,7 +428,7 @@ impl<'a> Packing<'a> {
         if !self.events.is_empty() && self.events.len() + head + bytes > self.bytes_max {
             self.end_statement();
         }
-        if self.events.is_empty() && self.head_bytes() + bytes > self.bytes_max {
+        if self.events.is_empty() && self.head_bytes() + bytes > self.bytes_max && !self.is_cascading {
             return false;
         }
         if self.open.as_ref().is_none_or(|(open, _)| open != columns) {
@@ -210,7 +447,7 @@ impl<'a> Packing<'a> {
     /// Bytes in front of the rows of an event, its table map included.
     fn head_bytes(&self) -> usize {
         // Table id, flags, length of the extra data, number of columns, two bitmaps.
-        HEADER_BYTES * 2 + self.of.map.len() + 13 + 2 * self.of.columns().div_ceil(8)
+        HEADER_BYTES * 2 + self.of.map.len() + 13 + 2 * self.of.ordinals.len().div_ceil(8)
     }
 
     fn begin_event(&mut self, columns: &Columns) {
@@ -221,14 +458,13 @@ impl<'a> Packing<'a> {
         };
         push_event(&mut self.events, TABLE_MAP, &[&self.of.map]);
         self.open = Some((columns.clone(), self.events.len()));
-        push_event(
-            &mut self.events,
-            kind,
-            &[&TABLE_ID, &ROWS_FLAGS.to_le_bytes(), &NO_EXTRA_DATA],
-        );
-        push_packed(&mut self.events, self.of.columns());
-        for bitmap in [&columns.0, &columns.1].into_iter().flatten() {
-            self.events.extend_from_slice(bitmap);
+        let flags = ENDS_STATEMENT | if self.is_cascading { 0 } else { NO_FOREIGN_KEY_CHECKS };
+        push_event(&mut self.events, kind, &[&TABLE_ID, &flags.to_le_bytes(), &NO_EXTRA_DATA]);
+        let ordinals = &self.of.ordinals;
+        push_packed(&mut self.events, ordinals.len());
+        for present in [&columns.0, &columns.1].into_iter().flatten() {
+            let is_present = |at: usize| ordinals[at].is_some_and(|ordinal| is_set(present, ordinal));
+            self.events.extend_from_slice(&bitmap(ordinals.len(), is_present));
         }
     }
 
@@ -239,32 +475,30 @@ impl<'a> Packing<'a> {
         }
     }
 
-    fn end_statement(&mut self) {
+    /// Returns the statements so far, to which SQL may be appended.
+    fn end_statement(&mut self) -> &mut Vec<CheckedStatement> {
         self.end_event();
         if self.events.is_empty() {
-            return;
+            return &mut self.statements;
         }
-        self.statements.push(CheckedStatement {
+        let events = CheckedStatement {
             sql: binlog(&self.events),
             expected: ANY_COUNT,
             table: Arc::clone(self.of.sql.table()),
             operation: "change of rows",
             key: None,
-        });
+        };
+        match self.of.zone().and_then(|zone| zone.frame(self.of.table())) {
+            Some([set, reset]) => self.statements.extend([set, events, reset]),
+            None => self.statements.push(events),
+        }
         self.events.clear();
+        &mut self.statements
     }
 }
 
-fn table_map(table: &TableSchema) -> Option<Vec<u8>> {
-    // A row of another table need not hold what a generated column is; a vector's dimension would have to be told.
-    let is_foreign = |column: &Column| column.is_generated || matches!(column.kind, ColumnKind::Vector);
-    if table.map.is_some()
-        || table.columns.iter().any(is_foreign)
-        || table.columns.first()?.name.eq_ignore_ascii_case(GENERATED_KEY)
-    {
-        return None;
-    }
-    let types = table.columns.iter().map(|column| binlog_type(&column.kind));
+fn table_map(table: &TableSchema, columns: &[Column]) -> Option<Vec<u8>> {
+    let types = columns.iter().map(|column| binlog_type(&column.kind));
     let types: Vec<(u8, Vec<u8>)> = types.collect::<Option<_>>()?;
     let mut map = TABLE_ID.to_vec();
     map.extend_from_slice(&MAP_FLAGS.to_le_bytes());
@@ -278,8 +512,23 @@ fn table_map(table: &TableSchema) -> Option<Vec<u8>> {
     let metadata: Vec<u8> = types.iter().flat_map(|(_, metadata)| metadata.iter().copied()).collect();
     push_packed(&mut map, metadata.len());
     map.extend_from_slice(&metadata);
-    map.extend_from_slice(&bitmap(types.len(), |at| table.columns[at].is_nullable));
+    map.extend_from_slice(&bitmap(types.len(), |at| columns[at].is_nullable));
+    let mut dimensions = Vec::new();
+    for column in columns.iter().filter(|column| column.kind == ColumnKind::Vector) {
+        push_packed(&mut dimensions, vector_dimension(&table.create_sql, &column.name)?);
+    }
+    if !dimensions.is_empty() {
+        map.push(VECTOR_DIMENSIONS);
+        push_packed(&mut map, dimensions.len());
+        map.extend_from_slice(&dimensions);
+    }
     Some(map)
+}
+
+fn vector_dimension(create_sql: &str, column: &str) -> Option<usize> {
+    let head = format!("  {} vector(", quoted(column));
+    let rest = create_sql.lines().find_map(|line| line.strip_prefix(&head))?;
+    rest.split_once(')')?.0.parse::<u16>().ok().map(usize::from)
 }
 
 /// A number of columns, or of bytes about them, as the protocol packs it.
@@ -405,13 +654,23 @@ mod tests {
     }
 
     #[test]
-    fn what_servers_make_up_themselves_goes_another_way() {
-        let mut table = table_with_key();
-        assert!(table_map(&table).is_some());
-        table.columns[1].is_generated = true;
-        assert!(table_map(&table).is_none());
-        let mut table = table_with_key();
-        table.columns[0].name = GENERATED_KEY.into();
-        assert!(table_map(&table).is_none());
+    fn a_wider_table_takes_a_cascade_unless_it_changes_a_wider_column() {
+        let table = table_with_key();
+        let mut found = table.columns.clone();
+        found[1].kind = ColumnKind::Int {
+            bytes: 8,
+            unsigned: false,
+        };
+        found.insert(0, Column::new("extra", ColumnKind::Year));
+        let sql = Arc::new(TableSql::new(Arc::new(GroupTable::new(table))));
+        let events = RowEvents::for_columns(&sql, &found).expect("the columns are in order");
+        let update = |after| Change::Update {
+            table: SchemaId(0),
+            before: row(1, 1),
+            after,
+        };
+        assert!(!events.are_preferred());
+        assert!(events.can_express(&update(row(2, 1))).unwrap());
+        assert!(!events.can_express(&update(row(2, 2))).unwrap());
     }
 }

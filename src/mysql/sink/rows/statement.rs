@@ -4,6 +4,7 @@
 //! changed, one missing" would count like "one changed, one inserted". Deletes are forced onto the key's index: after a bulk
 //! load without fresh statistics the optimizer would scan. Generated columns are never written.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::core::apply::conflict::RowCheck;
@@ -13,8 +14,8 @@ use crate::core::row::change::Row;
 use crate::core::table::schema::{ColumnKind, TableName};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
-use crate::mysql::sink::rows::literal;
-use crate::mysql::sink::rows::statement_template::{RowForm, StatementTemplate, delete_exact_form, delete_form, ignoring};
+use crate::mysql::sink::rows::statement_template::{RowForm, StatementTemplate, delete_form, ignoring, lock_form};
+use crate::mysql::sink::rows::{json_literal, literal};
 
 mod in_order;
 
@@ -61,12 +62,10 @@ pub struct TableSql {
     /// Places of the columns that are written; the server computes the others.
     written: Vec<usize>,
     delete: StatementTemplate,
-    /// Deletes a row only when every column is as it was.
-    delete_exact: StatementTemplate,
+    lock_keys: StatementTemplate,
+    lock_images: StatementTemplate,
     insert: StatementTemplate,
     update: StatementTemplate,
-    /// Updates run as a delete and an insert.
-    is_replaced: bool,
     has_json: bool,
     enums: Vec<usize>,
 }
@@ -111,10 +110,10 @@ impl TableSql {
         let is_enum = |at: &usize| matches!(schema.columns[*at].kind, ColumnKind::Enum { .. });
         Self {
             delete: delete_form(schema, &name, &list(key_columns)),
-            delete_exact: delete_exact_form(schema, &name),
+            lock_keys: lock_form(schema, &name, &list(key_columns), RowCheck::Key),
+            lock_images: lock_form(schema, &name, &list(key_columns), RowCheck::Image),
             insert,
             update,
-            is_replaced: schema.has_secondary_unique || has_json,
             has_json,
             enums: written.iter().copied().filter(is_enum).collect(),
             name,
@@ -159,39 +158,121 @@ impl TableSql {
     /// All statements of an effect, in the order in which they must run. With `RowCheck::Image` an old row is only found when every
     /// column of it is as it was on the source.
     pub fn effect(&self, effect: &TableEffect, limits: StatementLimits, check: RowCheck) -> Result<Vec<CheckedStatement>, Error> {
-        let mut statements = Vec::new();
+        let mut statements = self.folded_rows(effect, limits, check)?;
+        for change in &effect.in_order {
+            self.in_order(change, check, &mut statements)?;
+        }
+        Ok(statements)
+    }
+
+    /// The statements of an effect without its `in_order`.
+    pub(crate) fn folded_rows(
+        &self,
+        effect: &TableEffect,
+        limits: StatementLimits,
+        check: RowCheck,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        let mut statements = self.check_images(effect, limits, check)?;
+        let effect = self.without_swaps(effect)?;
         // Deletes go before inserts, because the server may treat two keys as equal whose bytes differ.
         let (gone, kept): (Vec<_>, Vec<_>) = effect.partials.iter().partition(|(_, after)| after.is_none());
         for (before, after) in gone {
             self.folded(before, after.as_ref(), check, &mut statements)?;
         }
-        let (befores, afters) = (
-            effect.updates.iter().map(|update| &update.0),
-            effect.updates.iter().map(|update| &update.1),
-        );
-        if self.is_replaced || check == RowCheck::Image {
-            let delete = match check {
-                RowCheck::Key => &self.delete,
-                RowCheck::Image => &self.delete_exact,
-            };
-            // Values of a unique key may swap places: no row of the new state may meet one of the old. And JSON values that
-            // are equal to the server, as 1 and 1.0, are no change to it: an update would leave the old one and count 0.
-            statements.extend(self.rows(effect.deletes.iter().chain(befores), limits, delete)?);
-            self.pass(effect, limits, &mut statements)?;
-            statements.extend(self.insert(afters.chain(&effect.inserts), limits)?);
-        } else {
-            statements.extend(self.rows(effect.deletes.iter(), limits, &self.delete)?);
-            self.pass(effect, limits, &mut statements)?;
-            statements.extend(self.rows(afters, limits, &self.update)?);
-            statements.extend(self.insert(effect.inserts.iter(), limits)?);
+        let (mut updated, mut replaced) = (Vec::new(), Vec::new());
+        for (before, after) in &effect.updates {
+            match self.may_look_unchanged(before, after)? {
+                true => replaced.push(after),
+                false => updated.push(after),
+            }
         }
+        statements.extend(self.rows(effect.deletes.iter().chain(replaced.iter().copied()), limits, &self.delete)?);
+        self.pass(&effect, limits, &mut statements)?;
+        if self.table.schema.has_secondary_unique && check == RowCheck::Key {
+            // If a row is missing, ON DUPLICATE KEY UPDATE would overwrite another row that has its unique value.
+            statements.extend(self.lock(updated.iter().copied(), limits, check)?);
+        }
+        statements.extend(self.rows(updated.into_iter(), limits, &self.update)?);
+        statements.extend(self.insert(replaced.into_iter().chain(&effect.inserts), limits)?);
         for (before, after) in kept {
             self.folded(before, after.as_ref(), check, &mut statements)?;
         }
-        for change in &effect.in_order {
-            self.in_order(change, check, &mut statements)?;
-        }
         Ok(statements)
+    }
+
+    /// Returns the statements that compare the folded rows with their before images; none for `RowCheck::Key`.
+    pub(crate) fn check_images(
+        &self,
+        effect: &TableEffect,
+        limits: StatementLimits,
+        check: RowCheck,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        let befores = effect.deletes.iter().chain(effect.updates.iter().map(|(before, _)| before));
+        match check {
+            RowCheck::Key => Ok(Vec::new()),
+            RowCheck::Image => self.lock(befores, limits, check),
+        }
+    }
+
+    /// Locks rows without writing them. The count is wrong if a row is missing or, with `RowCheck::Image`, different.
+    pub(crate) fn lock<'a>(
+        &self,
+        rows: impl Iterator<Item = &'a Row>,
+        limits: StatementLimits,
+        check: RowCheck,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        let form = match check {
+            RowCheck::Key => &self.lock_keys,
+            RowCheck::Image => &self.lock_images,
+        };
+        Ok(self.rows(rows, limits, form)?.into_iter().map(locking).collect())
+    }
+
+    /// Locks one row for each condition, which must include the key. The count is wrong if a row is not found.
+    pub(crate) fn require(&self, conditions: &[String], operation: &'static str) -> CheckedStatement {
+        locking(CheckedStatement {
+            sql: format!("{}{}", self.lock_images.head, conditions.join(" OR ")),
+            expected: conditions.len() as u64,
+            table: Arc::clone(&self.table),
+            operation,
+            key: None,
+        })
+    }
+
+    /// Turns folded updates that may swap unique values into deletes and inserts, because no order of such updates need be valid.
+    /// They come from a delete and an insert on the source, from a repair, or from a unique key that only the target has.
+    pub(crate) fn without_swaps<'a>(&self, effect: &'a TableEffect) -> Result<Cow<'a, TableEffect>, Error> {
+        let (mut swapping, mut kept) = (Vec::new(), Vec::new());
+        for update in &effect.updates {
+            match self.table.changes_unique_value(&update.0, &update.1) {
+                Ok(true) => swapping.push(update),
+                Ok(false) => kept.push(update),
+                Err(error) => return Err(self.bad_row(error.to_string())),
+            }
+        }
+        if swapping.len() < 2 {
+            return Ok(Cow::Borrowed(effect));
+        }
+        let mut effect = effect.clone();
+        effect.updates = kept.into_iter().cloned().collect();
+        effect.deletes.extend(swapping.iter().map(|(before, _)| before.clone()));
+        effect.inserts.extend(swapping.iter().map(|(_, after)| after.clone()));
+        Ok(Cow::Owned(effect))
+    }
+
+    /// Returns whether only JSON values change, and in a way that the server may not see, such as 1 to 1.0. An UPDATE would then
+    /// leave the old row.
+    pub(crate) fn may_look_unchanged(&self, before: &Row, after: &Row) -> Result<bool, Error> {
+        if !self.has_json {
+            return Ok(false);
+        }
+        let (old, new) = (self.split(before)?, self.split(after)?);
+        let (json, others): (Vec<usize>, Vec<usize>) = self.written.iter().partition(|at| self.table.layout.is_json(**at));
+        let may_be_equal = |at: &usize| match (old[*at], new[*at]) {
+            (Some(old), Some(new)) => old == new || json_literal::may_be_equal(old, new),
+            (old, new) => old == new,
+        };
+        Ok(others.iter().all(|at| old[*at] == new[*at]) && json.iter().all(may_be_equal))
     }
 
     /// Inserts and deletes a transient row, so that its auto-increment number is used up on the target too. If a remaining row
@@ -387,6 +468,15 @@ impl TableSql {
     }
 }
 
+/// Completes a `SELECT COUNT(*) INTO`, which then affects one row if it finds the expected number and none otherwise.
+fn locking(count: CheckedStatement) -> CheckedStatement {
+    CheckedStatement {
+        sql: format!("{} HAVING COUNT(*) = {} FOR UPDATE", count.sql, count.expected),
+        expected: 1,
+        ..count
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -442,7 +532,7 @@ mod tests {
     }
 
     #[test]
-    fn with_a_secondary_unique_key_all_old_rows_go_before_any_new_one_comes() {
+    fn updates_that_may_swap_unique_values_become_deletes_and_inserts() {
         let found = statements(TableSchema {
             map: None,
             has_secondary_unique: true,
@@ -453,20 +543,18 @@ mod tests {
     }
 
     #[test]
-    fn with_the_image_checked_an_old_row_goes_only_when_all_of_it_is_as_it_was() {
+    fn the_image_check_locks_the_old_rows_and_an_update_stays_an_update() {
         let sql = TableSql::new(Arc::new(GroupTable::new(table_with_key())));
         let found = sql.effect(&effect(), LIMITS, RowCheck::Image).unwrap();
         let row = |id: u8, v: u8| format!("((`id` = {id}) AND `id` <=> {id} AND `v` <=> {v})");
         let expected = format!(
-            "DELETE FROM `s`.`t` USING `s`.`t` FORCE INDEX (`PRIMARY`) WHERE {} OR {}",
+            "SELECT COUNT(*) INTO @peer_rows FROM `s`.`t` FORCE INDEX (`PRIMARY`) WHERE {} OR {} HAVING COUNT(*) = 2 FOR UPDATE",
             row(1, 1),
             row(2, 1)
         );
-        assert_eq!((found[0].sql.as_str(), found[0].expected), (expected.as_str(), 2));
-        assert!(
-            found[2..].iter().all(|statement| statement.sql.starts_with("INSERT")),
-            "{found:?}"
-        );
+        assert_eq!((found[0].sql.as_str(), found[0].expected), (expected.as_str(), 1));
+        let operations: Vec<_> = found.iter().map(|statement| statement.operation).collect();
+        assert_eq!(operations, ["lock", "lock", "delete", "update", "update", "insert"]);
     }
 
     #[test]

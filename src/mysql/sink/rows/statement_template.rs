@@ -2,6 +2,7 @@
 //!
 //! Made once per table by `statement`, which fills the rows in. Knows no values.
 
+use crate::core::apply::conflict::RowCheck;
 use crate::core::table::schema::{ColumnKind, TableSchema};
 use crate::mysql::quote;
 
@@ -33,37 +34,49 @@ pub(super) fn ignoring(head: &str, is_ignored: bool) -> String {
     format!("{verb}{}{rest}", if is_ignored { " IGNORE" } else { "" })
 }
 
+/// Deletes rows by key.
+pub(super) fn delete_form(table: &TableSchema, name: &str, key_list: &str) -> StatementTemplate {
+    by_key(table, "delete", &format!("DELETE FROM {name} USING {name}"), key_list)
+}
+
+/// Counts rows by key; `TableSql::lock` completes the statement.
+pub(super) fn lock_form(table: &TableSchema, name: &str, key_list: &str, check: RowCheck) -> StatementTemplate {
+    let verb = format!("SELECT COUNT(*) INTO @peer_rows FROM {name}");
+    let by_key = by_key(table, "lock", &verb, key_list);
+    match check {
+        RowCheck::Key => by_key,
+        RowCheck::Image => StatementTemplate {
+            head: format!("{} ", on_index(table, &verb)),
+            separator: " OR ",
+            tail: String::new(),
+            row: RowForm::Image,
+            ..by_key
+        },
+    }
+}
+
+fn on_index(table: &TableSchema, verb: &str) -> String {
+    let index = table.key.as_ref().map_or(String::new(), |key| quote::identifier(&key.index));
+    format!("{verb} FORCE INDEX ({index}) WHERE")
+}
+
 /// Rows by key on the key's own index. Compared in a tuple, ENUM and SET never equal a number (tried on 9.7: no row found),
 /// so their keys become conditions, at twice the price per row.
-pub(super) fn delete_form(table: &TableSchema, name: &str, key_list: &str) -> StatementTemplate {
-    let index = table.key.as_ref().map_or(String::new(), |key| quote::identifier(&key.index));
+fn by_key(table: &TableSchema, operation: &'static str, verb: &str, key_list: &str) -> StatementTemplate {
     let key_columns = table.key.as_ref().map_or(&[][..], |key| &key.columns);
     let is_by_number = |at: &usize| matches!(table.columns[*at].kind, ColumnKind::Enum { .. } | ColumnKind::Set { .. });
-    let from = format!("DELETE FROM {name} USING {name} FORCE INDEX ({index}) WHERE");
+    let from = on_index(table, verb);
     let (head, separator, tail, row) = if key_columns.iter().any(is_by_number) {
         (format!("{from} "), " OR ", "", RowForm::KeyCondition)
     } else {
         (format!("{from} ({key_list}) IN ("), ",", ")", RowForm::Key)
     };
     StatementTemplate {
-        operation: "delete",
+        operation,
         head,
         separator,
         tail: tail.into(),
         count: 1,
         row,
-    }
-}
-
-/// Rows by key, each only when all of it is as it was.
-pub(super) fn delete_exact_form(table: &TableSchema, name: &str) -> StatementTemplate {
-    let index = table.key.as_ref().map_or(String::new(), |key| quote::identifier(&key.index));
-    StatementTemplate {
-        operation: "delete",
-        head: format!("DELETE FROM {name} USING {name} FORCE INDEX ({index}) WHERE "),
-        separator: " OR ",
-        tail: String::new(),
-        count: 1,
-        row: RowForm::Image,
     }
 }

@@ -1,6 +1,7 @@
 //! Checks that the target repeats the foreign key cascades that the source's engine performs without logging them.
 //!
-//! Asked by `writer` before it writes to tables with such foreign keys, and by `peer check`. Changes nothing.
+//! Row events always do. Asked by `writer` before it sends a cascade as SQL instead, and by `peer check` for an account that cannot
+//! send row events. Changes nothing.
 
 use crate::core::row::cascade::beyond_the_server;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -27,10 +28,12 @@ pub(crate) async fn require_engine_cascades(session: &mut Session, table: &Table
     }
     Err(Error::Unsuitable {
         object: format!("table {table} of the target"),
-        found: "foreign keys that cascade to it in a third step, or on from it to itself, which the source does not log and this server does \
-                not carry to the end: with native foreign keys off it leaves rows of grandchildren behind"
+        found: "a cascade that reaches it through three foreign keys or a self-reference, and that cannot be sent as a row event: as SQL, \
+                this server leaves rows of grandchildren behind"
             .into(),
-        expected: "a target whose engine cascades, or foreign keys that cascade in two steps at most".into(),
-        fix: "start the target with innodb_native_foreign_keys = ON, or the source from 9.6 on with it OFF".into(),
+        expected: "a target that accepts row events for the parent table, or one with native foreign keys".into(),
+        fix: "GRANT REPLICATION_APPLIER, SESSION_VARIABLES_ADMIN ON *.* to the job's account on the target, unset replica_skip_errors \
+              and give the parent table the source's column types; or start the target with innodb_native_foreign_keys = ON"
+            .into(),
     })
 }

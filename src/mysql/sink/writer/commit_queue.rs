@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::apply::conflict::RowCheck;
@@ -127,7 +127,7 @@ impl Caution {
 /// The connections, and what is in flight on them, oldest first.
 #[derive(Debug, Default)]
 pub struct CommitQueue {
-    idle: Vec<(ApplySession, Instant)>,
+    idle: Vec<ApplySession>,
     in_flight: VecDeque<InFlight>,
     /// The oldest one when its task has ended and nobody has looked at it.
     ended: Option<(Ticket, Ended)>,
@@ -176,6 +176,9 @@ impl CommitQueue {
 
     /// Begins to execute a transaction; it commits behind all that were submitted before it.
     pub(crate) async fn submit(&mut self, work: Work, credit: u64, writer: &mut TransactionWriter) -> Result<(), Error> {
+        if let Work::Group(group) = &work {
+            writer.check_cascades(group).await?;
+        }
         let session = self.connection(writer.owner()).await?;
         let mut next = match self.newest() {
             Some(newest) => newest.next.following(),
@@ -305,26 +308,28 @@ impl CommitQueue {
         Ok(completed)
     }
 
-    /// A connection on which nothing is open.
+    /// A connection on which nothing is open. The server may have ended those that were idle during long work on another one.
     pub(crate) async fn connection(&mut self, owner: &mut Owner) -> Result<ApplySession, Error> {
+        self.close_idle(owner).await?;
         match self.idle.pop() {
-            Some((session, _)) => Ok(session),
+            Some(session) => Ok(session),
             None => owner.connect().await,
         }
     }
 
     /// Takes a connection on which nothing is open any more.
     pub(crate) fn give_back(&mut self, session: ApplySession) {
-        self.idle.push((session, Instant::now()));
+        self.idle.push(session);
     }
 
     /// Closes connections that were idle for a while.
     pub(crate) async fn close_idle(&mut self, owner: &mut Owner) -> Result<(), Error> {
-        let now = Instant::now();
         let idle = std::mem::take(&mut self.idle);
-        let (old, kept) = idle.into_iter().partition::<Vec<_>, _>(|(_, since)| now - *since > IDLE_MAX);
+        let (old, kept) = idle
+            .into_iter()
+            .partition::<Vec<_>, _>(|session| session.idle_time() > IDLE_MAX);
         self.idle = kept;
-        for (mut session, _) in old {
+        for mut session in old {
             let conn_id = session.session().connection_id();
             session.close().await;
             owner.forget(conn_id).await?;
@@ -334,7 +339,7 @@ impl CommitQueue {
 
     /// Closes the idle connections; the others end with their tasks.
     pub(crate) async fn close(self) {
-        for (session, _) in self.idle {
+        for session in self.idle {
             session.close().await;
         }
     }
@@ -374,7 +379,7 @@ impl QueuedTransaction {
     /// After an error the transaction is rolled back, unless the connection is gone.
     async fn commit(&mut self, session: &mut ApplySession, work: &Work) -> Result<TransactionOutcome, GroupFailure> {
         let statements = match work {
-            Work::Group(group) => self.statements(session, group).await.map_err(GroupFailure::Other)?,
+            Work::Group(group) => self.statements(session, group).await?,
             Work::Chunk(..) => Vec::new(),
         };
         if !self.has_before_reached(self.wait_for, session).await? {
@@ -400,14 +405,16 @@ impl QueuedTransaction {
         Ok(TransactionOutcome::Committed(load_outcome))
     }
 
-    async fn statements(&mut self, session: &mut ApplySession, group: &Group) -> Result<Vec<CheckedStatement>, Error> {
+    async fn statements(&self, session: &mut ApplySession, group: &Group) -> Result<Vec<CheckedStatement>, GroupFailure> {
         let has_events = self.tables.iter().any(|table| table.events.is_some());
-        if has_events && !session.takes_row_events().await? {
-            self.tables.iter_mut().for_each(|table| table.events = None);
+        // SQL is no substitute for every event, so the writer's connection applies the group.
+        if has_events && !session.takes_row_events().await.map_err(GroupFailure::Other)? {
+            return Err(GroupFailure::NEEDS_REPLAY);
         }
         let mut statements = Vec::new();
         for (effect, table) in group.tables.iter().zip(&self.tables) {
-            statements.extend(table.statements(effect, GROUP_ROWS_MIN, session.limits(), self.check)?);
+            let of_table = table.statements(effect, GROUP_ROWS_MIN, session.limits(), self.check);
+            statements.extend(of_table.map_err(GroupFailure::Other)?);
         }
         Ok(statements)
     }

@@ -6,6 +6,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::core::apply::group::Group;
 use crate::core::copy::late_index::late;
@@ -49,6 +52,8 @@ pub(crate) mod replay;
 
 /// Times a transaction is tried when locks are in its way; each wait is 2 s (guess: if it takes longer, an operator must look).
 const LOCK_TRIES: u32 = 5;
+/// Between two heartbeats during long work; other peers wait 3 s for one.
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
 /// Maximum old rows that one transaction deletes, which takes a second or two. If a chunk replaces more, the excess is deleted in
 /// earlier transactions.
 const CLEARED_ROWS_MAX: u64 = 50_000;
@@ -109,6 +114,8 @@ pub struct TransactionWriter {
     is_paired: bool,
     /// `None` unless it is paired and the stream has told what the source has of the target.
     local_writes: Option<LocalWrites>,
+    /// When `keep_alive` last sent a heartbeat.
+    heartbeat_at: Instant,
 }
 
 impl TransactionWriter {
@@ -139,6 +146,7 @@ impl TransactionWriter {
             existing: spec.existing_table,
             is_paired: spec.reverse_job.is_some(),
             local_writes: None,
+            heartbeat_at: Instant::now(),
         };
         match writer.name_tables().await {
             Ok(()) => Ok(writer),
@@ -192,6 +200,23 @@ impl TransactionWriter {
     pub(crate) async fn prepare_row_events(&mut self) -> Result<(), Error> {
         if self.tables.has_row_events() && !self.session.takes_row_events().await? {
             self.tables.give_up_row_events();
+        }
+        Ok(())
+    }
+
+    /// Fails if a cascade of this group has to go as SQL, and the target would not complete it.
+    pub(crate) async fn check_cascades(&mut self, group: &Group) -> Result<(), Error> {
+        if !self.tables.has_sql_cascade(group)? {
+            return Ok(());
+        }
+        cascade_check::check(self.owner.control(), &self.progress.get().tables).await
+    }
+
+    /// Sends a heartbeat if one is due. Called during work that may keep the applier from its maintenance for long.
+    async fn keep_alive(&mut self) -> Result<(), Error> {
+        if self.heartbeat_at.elapsed() >= HEARTBEAT_EVERY {
+            self.heartbeat_at = Instant::now();
+            self.owner.send_heartbeat().await?;
         }
         Ok(())
     }
@@ -256,7 +281,6 @@ impl TransactionWriter {
             self.tables.protected().allow(name).map_err(Error::unsuitable)?;
         }
         triggers::require_right(&mut self.owner, &names).await?;
-        cascade_check::check(self.owner.control(), &tables).await?;
         ddl_session::take_all_definitions(self.session.session()).await?;
         let made = self.make_tables(&tables, copy).await;
         self.session.session().execute(STRICT).await?;
@@ -436,18 +460,19 @@ impl TransactionWriter {
 
     pub(crate) async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
         self.prepare_row_events().await?;
+        self.check_cascades(group).await?;
         let statements = self.tables.statements(group, GROUP_ROWS_MIN, self.session.limits())?;
-        let has_events = statements.iter().any(is_row_event);
         let next = self.progress.after(group);
         match self.try_commit_group(group, &statements, next).await {
             Ok(seq) => Ok(seq),
             Err(failure) if !is_of_a_row(&failure) || self.tables.ask_for_whole_images(group) => {
                 Err(self.owner.explain(failure, &statements).await)
             }
-            Err(_) => {
+            Err(failure) => {
+                let is_of_events = matches!(failure, GroupFailure::Statement { at, error: Some(_), .. } if statements.get(at).is_some_and(is_row_event));
                 let conflicts = self.progress.conflicts().last;
                 let seq = self.replay(group).await?;
-                if has_events && self.progress.conflicts().last == conflicts {
+                if is_of_events && self.progress.conflicts().last == conflicts {
                     self.row_events_were_refused();
                 }
                 Ok(seq)
@@ -457,6 +482,7 @@ impl TransactionWriter {
 
     /// Commits a chunk of the copy: its rows, its copy row and progress. The position in the source's stream stays where it is.
     pub(crate) async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
+        self.prepare_row_events().await?;
         let sql = Arc::clone(&self.tables.get(chunk.table)?.sql);
         let limits = self.session.limits();
         let removing = match self.progress.old_rows(chunk) {
@@ -470,7 +496,8 @@ impl TransactionWriter {
             OldRows::Merged | OldRows::Published => sql.make_way(chunk.rows.iter(), limits)?,
             OldRows::None | OldRows::Emptied | OldRows::Dropped => Vec::new(),
         };
-        let statements = [removing.as_slice(), &sql.insert(chunk.rows.iter(), limits)?].concat();
+        let inserting = self.tables.get(chunk.table)?.insert(chunk.table, &chunk.rows, limits)?;
+        let statements = [removing.as_slice(), &inserting].concat();
         let next = self.progress.after_chunk(chunk)?;
         match self.try_commit(&statements, &[], next, 0).await {
             Ok(seq) => Ok(seq),

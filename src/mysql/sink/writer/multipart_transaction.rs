@@ -2,10 +2,11 @@
 //!
 //! Kept by `target`, fed by `applier`. While the server works at a part, the next one is made ready: one part is in flight at most. Rows go as
 //! row events where the server takes them. A part that does not fit is undone to where it began and goes as SQL, and when that does not fit
-//! either, row by row: the parts before it stay.
+//! either, `replay` isolates its conflicts: the parts before it stay.
 
 use std::sync::Arc;
 
+use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::apply::group::Group;
@@ -14,11 +15,12 @@ use crate::flow::join::joined;
 use crate::mysql::error::Error;
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::row_events::is_row_event;
-use crate::mysql::sink::writer::TransactionWriter;
+use crate::mysql::sink::target_tables::PREFER_SQL;
 use crate::mysql::sink::writer::commit_queue::CommitQueue;
 use crate::mysql::sink::writer::replay::{ReplayedRows, RowConflicts, SourceTransaction, is_of_a_row};
+use crate::mysql::sink::writer::{HEARTBEAT_EVERY, TransactionWriter};
 
-/// A large transaction on the writer's connection. It borrows a spare connection from the queue.
+/// A large transaction on the writer's connection. While that executes a part, a spare connection of the queue stands in for it.
 #[derive(Debug)]
 pub struct MultipartTransaction<'a> {
     state: &'a mut MultipartState,
@@ -31,15 +33,15 @@ pub struct MultipartTransaction<'a> {
 pub(crate) struct MultipartState {
     conflicts: RowConflicts,
     in_flight: Option<PartInFlight>,
-    /// Stands in for the writer's connection while that executes a part.
-    spare: Option<ApplySession>,
     is_begun: bool,
 }
+
+type PartTask = AbortOnDropHandle<(ApplySession, Result<(), GroupFailure>)>;
 
 /// A part the server works at.
 #[derive(Debug)]
 struct PartInFlight {
-    task: AbortOnDropHandle<(ApplySession, Result<(), GroupFailure>)>,
+    task: PartTask,
     part: Arc<Group>,
     has_events: bool,
 }
@@ -61,14 +63,14 @@ impl<'a> MultipartTransaction<'a> {
         let limits = self.writer.session().limits();
         let statements = self.writer.tables().statements(&part, 1, limits)?;
         self.complete().await?;
+        if let Err(error) = self.writer.check_cascades(&part).await {
+            return Err(self.writer.undo(GroupFailure::Other(error)).await);
+        }
         if !std::mem::replace(&mut self.state.is_begun, true) {
             let next = self.writer.committed().after(&part);
             self.writer.mark_front(&next).await?;
         }
-        let spare = match self.state.spare.take() {
-            Some(spare) => spare,
-            None => self.queue.connection(self.writer.owner()).await?,
-        };
+        let spare = self.queue.connection(self.writer.owner()).await?;
         let mut session = self.writer.replace_session(spare);
         let has_events = statements.iter().any(is_row_event);
         let task = tokio::spawn(async move {
@@ -91,9 +93,7 @@ impl<'a> MultipartTransaction<'a> {
         let Some(PartInFlight { task, part, has_events }) = self.state.in_flight.take() else {
             return Ok(());
         };
-        let (session, outcome) = joined(task.await);
-        self.state.spare = Some(self.writer.replace_session(session));
-        let outcome = match outcome {
+        let outcome = match self.join(task).await? {
             Ok(()) => self.writer.check_local_writes(&part).await,
             failed => failed,
         };
@@ -119,7 +119,6 @@ impl<'a> MultipartTransaction<'a> {
             position: &last.position,
         };
         let committed = self.writer.commit_decided(conflicts, transaction, next, last.commit_us).await;
-        self.end();
         match committed {
             Ok(seq) => Ok(seq),
             Err(error) => Err(self.writer.undo(GroupFailure::Other(error)).await),
@@ -128,35 +127,36 @@ impl<'a> MultipartTransaction<'a> {
 
     pub async fn abort(&mut self) -> Result<(), Error> {
         if let Some(PartInFlight { task, .. }) = self.state.in_flight.take() {
-            let (session, _) = joined(task.await);
-            self.state.spare = Some(self.writer.replace_session(session));
+            drop(self.join(task).await?);
         }
-        self.end();
         self.writer.session().rollback().await
     }
 
-    /// Completes a part that has been executed, and keeps the spare connection alive.
+    /// Completes a part that has been executed, so that its connection does not stay idle.
     pub(crate) async fn ping(&mut self) -> Result<(), Error> {
         if self.state.in_flight.as_ref().is_some_and(|part| part.task.is_finished()) {
             self.complete().await?;
         }
-        match &mut self.state.spare {
-            Some(spare) => spare.session().ping().await,
-            None => Ok(()),
-        }
+        Ok(())
     }
 
-    fn end(&mut self) {
-        if let Some(spare) = self.state.spare.take() {
-            self.queue.give_back(spare);
-        }
+    /// Waits for a part, with heartbeats meanwhile, and returns the writer's connection to the writer.
+    async fn join(&mut self, mut task: PartTask) -> Result<Result<(), GroupFailure>, Error> {
+        let (session, outcome) = loop {
+            tokio::select! {
+                ended = &mut task => break joined(ended),
+                () = sleep(HEARTBEAT_EVERY) => self.writer.keep_alive().await?,
+            }
+        };
+        self.queue.give_back(self.writer.replace_session(session));
+        Ok(outcome)
     }
 
     /// The server refused row events: it says what is wrong with the same rows as SQL.
     async fn apply_as_sql(&mut self, part: &Group) -> Result<(), Error> {
         self.writer.session().session().execute("ROLLBACK TO SAVEPOINT part").await?;
         let limits = self.writer.session().limits();
-        let statements = self.writer.tables().sql_statements(part, limits)?;
+        let statements = self.writer.tables().statements(part, PREFER_SQL, limits)?;
         match self.writer.session().execute(&statements).await {
             Ok(()) => {
                 self.writer.row_events_were_refused();

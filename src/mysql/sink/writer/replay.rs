@@ -1,13 +1,15 @@
-//! A group that does not fit, transaction by transaction and row by row.
+//! A group that does not fit, transaction by transaction, and in ever smaller batches until its conflicts are isolated.
 //!
 //! The part of `writer` for the time after a count was wrong or the server refused a row; what failed is rolled back already. What fits is
 //! committed, each source transaction by itself. What does not is decided by the policy: decision, record and progress are committed
 //! together, or, for a pause, only the record is and the job ends with the conflict as its error.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
+use crate::core::apply::concurrent::KeyChange;
 use crate::core::apply::conflict::{CONFLICTS_KEPT, Conflict, ConflictPolicy, OnConflict, PAIR_CONFLICTS_KEPT};
 use crate::core::apply::group::Group;
+use crate::core::apply::stride::Stride;
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
 use crate::core::row::change::Change;
@@ -16,10 +18,12 @@ use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::SchemaId;
 use crate::mysql::error::Error;
 use crate::mysql::sink::committed_progress::NextProgress;
-use crate::mysql::sink::conflicts::local_writes::key_changes;
+use crate::mysql::sink::conflicts::local_writes::{key_changes, lock_keys};
 use crate::mysql::sink::conflicts::row_conflict::{RowConflict, RowWriter};
 use crate::mysql::sink::ownership::conflict_store::{self, RecordedConflicts};
 use crate::mysql::sink::rows::apply_session::GroupFailure;
+use crate::mysql::sink::rows::statement::CheckedStatement;
+use crate::mysql::sink::target_tables::PREFER_SQL;
 use crate::mysql::sink::writer::{LOCK_TRIES, TransactionWriter};
 
 /// The conflicts of one transaction: all counted, the last ones kept.
@@ -57,7 +61,7 @@ impl RowConflicts {
     }
 }
 
-/// Changes that are written one by one.
+/// Changes among which there may be conflicts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReplayedRows<'a> {
     OfCopy(&'a [Change]),
@@ -110,7 +114,7 @@ impl TransactionWriter {
 
     async fn replay_one(&mut self, one: &Group, is_known_to_fail: bool) -> Result<(), Error> {
         if !is_known_to_fail {
-            let statements = self.tables.sql_statements(one, self.session.limits())?;
+            let statements = self.tables.statements(one, PREFER_SQL, self.session.limits())?;
             let next = self.progress.after(one);
             match self.try_commit_group(one, &statements, next).await {
                 Ok(_) => return Ok(()),
@@ -175,32 +179,75 @@ impl TransactionWriter {
         }
     }
 
-    /// Writes changes one by one inside the open transaction.
+    /// Writes changes inside the open transaction: conflicting ones by themselves, the others in batches.
     pub(super) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
-        match rows {
-            ReplayedRows::OfCopy(changes) => {
-                for change in changes {
-                    self.write_row(change, conflicts).await?;
-                }
-            }
-            ReplayedRows::OfStream(group) => {
-                self.lock_rows(group).await?;
-                for (part, change) in group.changes_in_order() {
+        let group = match rows {
+            ReplayedRows::OfCopy(changes) => return self.write_batches(&changes.iter().collect::<Vec<_>>(), conflicts).await,
+            ReplayedRows::OfStream(group) => group,
+        };
+        self.lock_rows(group).await?;
+        let mut run = Vec::new();
+        for (part, change) in group.changes_in_order() {
+            match &self.local_writes {
+                Some(local) if local.is_concurrent(part, change).await? => {
+                    self.write_batches(&std::mem::take(&mut run), conflicts).await?;
+                    self.keep_alive().await?;
                     self.resolve_row(part, change, conflicts).await?;
                 }
+                _ => run.push(change),
             }
+        }
+        self.write_batches(&run, conflicts).await
+    }
+
+    async fn write_batches(&mut self, changes: &[&Change], conflicts: &mut RowConflicts) -> Result<(), Error> {
+        let mut stride = Stride::over(0..changes.len());
+        while let Some(batch) = stride.batch() {
+            self.keep_alive().await?;
+            let is_clean = match &changes[batch] {
+                [change] => self.write_row(change, conflicts).await?,
+                batch => {
+                    let statements = self.tables.batch_statements(batch.iter().copied(), self.session.limits())?;
+                    self.try_batch(&statements).await?
+                }
+            };
+            if is_clean { stride.succeeded() } else { stride.failed() }
         }
         Ok(())
     }
 
+    /// Runs statements under a savepoint. Returns false if a row made them fail; they are rolled back then.
+    async fn try_batch(&mut self, statements: &[CheckedStatement]) -> Result<bool, Error> {
+        match self.session.execute_marked(Some("SAVEPOINT batch"), statements).await {
+            Ok(()) => Ok(true),
+            Err(failure) if is_of_a_row(&failure) => {
+                self.session.session().execute("ROLLBACK TO SAVEPOINT batch").await?;
+                Ok(false)
+            }
+            Err(failure) => Err(self.owner.explain(failure, statements).await),
+        }
+    }
+
     /// Keeps the target's own site from changing the rows of a group, and learns what it did to them until then.
     async fn lock_rows(&mut self, group: &Group) -> Result<(), Error> {
-        if self.is_paired {
-            for (_, change) in group.changes_in_order() {
-                for touched in key_changes(self.tables.folding(), change)? {
-                    self.row_writer(change.table())?.lock(&touched).await?;
-                }
+        let mut first_changes = BTreeMap::new();
+        for (_, change) in group.changes_in_order().filter(|_| self.is_paired) {
+            for touched in key_changes(self.tables.folding(), change)? {
+                first_changes.entry((change.table(), touched.key.clone())).or_insert(touched);
             }
+        }
+        let keys: Vec<(SchemaId, KeyChange)> = first_changes.into_iter().map(|((table, _), first)| (table, first)).collect();
+        let mut stride = Stride::over(0..keys.len());
+        while let Some(batch) = stride.batch() {
+            self.keep_alive().await?;
+            let is_as_expected = match &keys[batch] {
+                [(table, first)] => self.row_writer(*table)?.lock(*table, first).await?,
+                batch => {
+                    let statements = lock_keys(batch, &self.tables, self.session.limits())?;
+                    self.try_batch(&statements).await?
+                }
+            };
+            if is_as_expected { stride.succeeded() } else { stride.failed() }
         }
         let Some(local) = &mut self.local_writes else { return Ok(()) };
         local.catch_up(self.owner.control()).await
@@ -218,12 +265,14 @@ impl TransactionWriter {
             }
         }
         if keys.iter().all(|(resolved, _)| resolved.is_none()) {
-            return self.write_row(change, conflicts).await;
+            return self.write_row(change, conflicts).await.map(drop);
         }
         for (resolved, touched) in keys {
             match resolved {
                 Some(resolved) => conflicts.push(self.row_writer(table)?.put_resolved(table, &touched, resolved).await?),
-                None if touched.is_whole => self.write_row(&touched.to_change(table), conflicts).await?,
+                None if touched.is_whole => {
+                    self.write_row(&touched.to_change(table), conflicts).await?;
+                }
                 // Its other key pauses the job.
                 None => {}
             }
@@ -247,11 +296,13 @@ impl TransactionWriter {
         Ok(())
     }
 
-    async fn write_row(&mut self, change: &Change, conflicts: &mut RowConflicts) -> Result<(), Error> {
-        if let Some(conflict) = self.row_writer(change.table())?.apply_one(change).await? {
-            conflicts.push(conflict);
-        }
-        Ok(())
+    /// Returns whether the change was applied without a conflict.
+    async fn write_row(&mut self, change: &Change, conflicts: &mut RowConflicts) -> Result<bool, Error> {
+        let Some(conflict) = self.row_writer(change.table())?.apply_one(change).await? else {
+            return Ok(true);
+        };
+        conflicts.push(conflict);
+        Ok(false)
     }
 
     fn row_writer(&mut self, table: SchemaId) -> Result<RowWriter<'_>, Error> {
@@ -265,6 +316,7 @@ impl TransactionWriter {
         Ok(RowWriter {
             apply: &mut self.session,
             control: self.owner.control(),
+            table: self.tables.get(table)?,
             sql: &self.tables.get(table)?.sql,
             tables: self.tables.folding(),
             policy: ConflictPolicy { on_conflict, ..policy },

@@ -47,10 +47,28 @@ pub enum CanonicalError {
 /// The SELECT list that gives every column of the table in the form `RowEncoder` reads: all columns, then the types within each
 /// JSON column. The table is read under its own name.
 pub fn select_list(table: &TableSchema) -> String {
-    let json = table.columns.iter().filter(|column| column.kind == ColumnKind::Json);
-    let types = json.map(|column| types_of_any_size(&quote::column(&table.name, &column.name)));
-    let columns = table.columns.iter().map(select_expression);
-    columns.chain(types).collect::<Vec<_>>().join(", ")
+    let columns = || table.columns.iter().enumerate();
+    let unless_skipped = |at: usize, expression: String| {
+        if is_skipped(table, at) {
+            "NULL".to_owned()
+        } else {
+            expression
+        }
+    };
+    let json = columns().filter(|(_, column)| column.kind == ColumnKind::Json);
+    let types = json.map(|(at, column)| unless_skipped(at, types_of_any_size(&quote::column(&table.name, &column.name))));
+    let values = columns().map(|(at, column)| unless_skipped(at, select_expression(column)));
+    values.chain(types).collect::<Vec<_>>().join(", ")
+}
+
+/// A generated column that the job does not replicate is not read, because a virtual one may fail for some row. Rows of a keyless
+/// or filtered table are compared with those of the binlog, and need every column.
+fn is_skipped(table: &TableSchema, at: usize) -> bool {
+    let (Some(map), Some(key)) = (&table.map, &table.key) else {
+        return false;
+    };
+    let is_replicated = map.columns.is_empty() || map.columns.iter().any(|mapped| mapped.at == at);
+    table.columns[at].is_generated && !is_replicated && !key.columns.contains(&at) && map.filter.is_none()
 }
 
 /// The letters of a document's scalars as `text::parse` takes them: of a large one those of cells and of members by themselves, which

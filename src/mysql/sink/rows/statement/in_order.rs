@@ -28,14 +28,13 @@ impl TableSql {
         match change {
             Change::Insert { after, .. } => statements.push(self.insert_one(after)?),
             Change::Delete { before, .. } => statements.push(self.delete_one(before, &self.this_row(before, check)?)?),
-            Change::Update { before, after, .. } if self.has_json => {
+            Change::Update { before, after, .. } if self.may_look_unchanged(before, after)? => {
                 statements.push(self.delete_one(before, &self.this_row(before, check)?)?);
                 statements.push(self.insert_one(after)?);
             }
             Change::Update { before, after, .. } => {
                 if self.tuple(before, &self.written)? != self.tuple(after, &self.written)? {
-                    let (set, row) = (self.assignments(after)?, self.this_row(before, check)?);
-                    statements.push(self.update_one(before, &row, &set, self.has_empty_enum(after)?)?);
+                    statements.push(self.overwrite(before, after, check)?);
                 }
             }
             Change::Cascade(change) => self.cascading(change, check, statements)?,
@@ -91,10 +90,7 @@ impl TableSql {
     fn cascading(&self, change: &Change, check: RowCheck, statements: &mut Vec<CheckedStatement>) -> Result<(), Error> {
         let from = statements.len();
         match change {
-            Change::Update { before, after, .. } => {
-                let (set, row) = (self.assignments(after)?, self.this_row(before, check)?);
-                statements.push(self.update_one(before, &row, &set, self.has_empty_enum(after)?)?);
-            }
+            Change::Update { before, after, .. } => statements.push(self.overwrite(before, after, check)?),
             other => self.in_order(other, check, statements)?,
         }
         // Behind the first word, DELETE or UPDATE.
@@ -102,6 +98,25 @@ impl TableSql {
             .iter_mut()
             .for_each(|statement| statement.sql.insert_str(6, WITH_FOREIGN_KEYS));
         Ok(())
+    }
+
+    /// Sets every column of one row.
+    pub(crate) fn overwrite(&self, before: &Row, after: &Row, check: RowCheck) -> Result<CheckedStatement, Error> {
+        let (set, row) = (self.assignments(after)?, self.this_row(before, check)?);
+        self.update_one(before, &row, &set, self.has_empty_enum(after)?)
+    }
+
+    /// Returns the statement that compares a row with the before image of a change. `None` for an insert, and for a keyless table,
+    /// whose rows are found by their image anyway.
+    pub(crate) fn check_image(&self, change: &Change) -> Result<Option<CheckedStatement>, Error> {
+        let Some(before) = change.images().0.filter(|_| self.table.schema.key.is_some()) else {
+            return Ok(None);
+        };
+        let condition = match change.plain() {
+            Change::Partial { before, .. } => self.this_image(before, RowCheck::Image)?,
+            _ => self.this_row(before, RowCheck::Image)?,
+        };
+        Ok(Some(self.require(&[condition], "lock")))
     }
 
     fn insert_one(&self, after: &Row) -> Result<CheckedStatement, Error> {

@@ -1,0 +1,148 @@
+//! The time zone in which the target must compute stored generated columns to get the source's values.
+//!
+//! The server always computes such columns itself, and `DATE(created_at)` of a TIMESTAMP depends on the session's time zone, which
+//! the binlog does not record for rows. The row images hold the source's results, though. So `row_events` writes under the UTC offset
+//! that matched last and then compares; after a mismatch `row_conflict` searches for an offset that reproduces the row.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+
+use crate::core::apply::group::GroupTable;
+use crate::core::apply::net_effect::TableEffect;
+use crate::core::row::change::{Change, Row};
+use crate::core::table::definition::{definition_lines, quoted, speaking_of};
+use crate::mysql::error::Error;
+use crate::mysql::sink::rows::literal;
+use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits, TableSql};
+use crate::mysql::sink::tables::create::zoned_columns;
+
+/// The `operation` of a statement that leaves UTC, and of one that compares generated values.
+pub(crate) const SET_ZONE: &str = "change of time zone";
+pub(crate) const COMPARISON: &str = "comparison of generated columns";
+pub(crate) const BACK_TO_UTC: &str = "SET SESSION time_zone = '+00:00'";
+
+#[derive(Debug)]
+pub(crate) struct GeneratedZone {
+    /// The stored generated columns that depend on the time zone.
+    columns: Vec<usize>,
+    /// One of them is in a unique key, so a wrong offset may also show as a missing or duplicate row.
+    is_in_key: bool,
+    /// Minutes east of UTC.
+    offset: AtomicI32,
+    /// No offset reproduced some row, and values are no longer compared.
+    is_abandoned: AtomicBool,
+}
+
+impl GeneratedZone {
+    /// `None` if no stored column depends on the time zone, or the table has no key. Also if an indexed virtual column does: its
+    /// index entries can only be found in the zone in which they were written.
+    pub(crate) fn of(table: &GroupTable) -> Option<Self> {
+        let schema = &table.schema;
+        let lines = definition_lines(&schema.create_sql);
+        let is_listed = |name: &str, kind: &str| {
+            let mut keys = lines.iter().filter(|line| !line.starts_with("  `"));
+            keys.any(|line| line.contains(kind) && line.contains(&quoted(name)))
+        };
+        let (mut columns, mut is_in_key) = (Vec::new(), false);
+        for found in speaking_of(&schema.create_sql, &zoned_columns(&schema.columns)) {
+            let head = format!("  {} ", quoted(&found.name));
+            match lines.iter().find(|line| !found.is_check && line.starts_with(&head)) {
+                Some(line) if line.contains(") STORED") => {
+                    columns.extend(schema.columns.iter().position(|column| column.name == found.name));
+                    is_in_key |= is_listed(&found.name, "UNIQUE KEY ") || is_listed(&found.name, "PRIMARY KEY ");
+                }
+                Some(_) if is_listed(&found.name, "KEY ") => return None,
+                _ => {}
+            }
+        }
+        (schema.key.is_some() && !columns.is_empty()).then(|| Self {
+            columns,
+            is_in_key,
+            offset: AtomicI32::new(0),
+            is_abandoned: AtomicBool::new(false),
+        })
+    }
+
+    pub(crate) fn may_cause_conflicts(&self) -> bool {
+        self.is_in_key && !self.is_abandoned.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn offset(&self) -> i32 {
+        self.offset.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_offset(&self, minutes: i32) {
+        self.offset.store(minutes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::Relaxed);
+    }
+
+    /// The other offsets from -12:00 to +14:00: whole hours first, and the nearest first.
+    pub(crate) fn candidates(&self) -> Vec<i32> {
+        let now = self.offset();
+        let mut offsets: Vec<i32> = (-12 * 60..=14 * 60).step_by(15).filter(|offset| *offset != now).collect();
+        offsets.sort_by_key(|offset| (offset % 60 != 0, offset.abs_diff(now)));
+        offsets
+    }
+
+    /// The statements before and after a statement of row events; `None` in UTC.
+    pub(crate) fn frame(&self, table: &Arc<GroupTable>) -> Option<[CheckedStatement; 2]> {
+        let offset = Some(self.offset()).filter(|offset| *offset != 0)?;
+        let (sign, minutes) = (if offset < 0 { '-' } else { '+' }, offset.abs());
+        let statement = |sql: String, operation| CheckedStatement {
+            sql,
+            expected: 0,
+            table: Arc::clone(table),
+            operation,
+            key: None,
+        };
+        let set = format!("SET SESSION time_zone = '{sign}{:02}:{:02}'", minutes / 60, minutes % 60);
+        Some([statement(set, SET_ZONE), statement(BACK_TO_UTC.into(), "return to UTC")])
+    }
+
+    /// Returns statements whose count is wrong unless the rows that an effect leaves hold the source's generated values.
+    pub(crate) fn comparisons(
+        &self,
+        sql: &TableSql,
+        effect: &TableEffect,
+        limits: StatementLimits,
+    ) -> Result<Vec<CheckedStatement>, Error> {
+        if self.is_abandoned.load(Ordering::Relaxed) {
+            return Ok(Vec::new());
+        }
+        let mut rows: BTreeMap<String, &Row> = BTreeMap::new();
+        for row in effect.updates.iter().map(|(_, after)| after).chain(&effect.inserts) {
+            rows.insert(sql.key_condition(row)?, row);
+        }
+        for change in &effect.in_order {
+            let (before, after) = change.images();
+            if let Some(before) = before {
+                rows.remove(&sql.key_condition(before)?);
+            }
+            match (change, after) {
+                // It may change or delete rows of its own table.
+                (Change::Cascade(_), _) => rows.clear(),
+                (Change::Partial { .. }, _) | (_, None) => {}
+                (_, Some(after)) => drop(rows.insert(sql.key_condition(after)?, after)),
+            }
+        }
+        let mut conditions = Vec::new();
+        for (mut condition, row) in rows {
+            // NULL may stand for a value that a minimal image omits.
+            sql.each(row, &self.columns, "", &mut condition, |condition, at, raw| {
+                if raw.is_none() {
+                    return Ok(());
+                }
+                condition.push_str(" AND ");
+                literal::push_exact_match(condition, &sql.table().schema.columns[at], sql.quoted_column(at), raw)
+            })?;
+            conditions.push(condition);
+        }
+        let longest = conditions.iter().map(String::len).max().unwrap_or_default();
+        let at_once = (limits.bytes / (longest + 4)).clamp(1, limits.rows);
+        Ok(conditions.chunks(at_once).map(|some| sql.require(some, COMPARISON)).collect())
+    }
+}
