@@ -70,7 +70,7 @@ pub async fn check_source(question: &CheckQuestion, now_us: WallClock<'_>) -> Re
     source_details(&mut session, spec, &tables, &grants, &mut report.findings).await?;
     report
         .findings
-        .extend(source_values::check(&mut session, spec, &tables.generated).await?);
+        .extend(source_values::check(&mut session, &tables.generated).await?);
     report
         .findings
         .push(source_sizes::check_keyless(&mut session, spec, &tables).await?);
