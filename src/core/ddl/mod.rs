@@ -3,6 +3,7 @@
 pub mod ddl_plan;
 pub(crate) mod policy;
 pub mod rewrite;
+pub(crate) mod row_statement;
 pub mod scope;
 pub mod statement;
 pub(crate) mod table_history;

@@ -3,7 +3,7 @@
 //! Fed by the reader with the text of Query events. Conservative: what it cannot read and what names a replicated table or
 //! schema is refused; only statements that surely concern something else are skipped. No SQL parser: a tokenizer that
 //! knows quotes, comments, versioned comments and which words decide. A change of rows in statement format is judged by the
-//! schemas that the server says it wrote to: views, triggers and functions hide the table from the text.
+//! schemas that the server says it accessed; `row_statement` analyses those that accessed a replicated one.
 
 use std::collections::{HashMap, HashSet};
 
@@ -39,7 +39,7 @@ impl ReplicatedNames {
         Self { schemas }
     }
 
-    /// What a change of rows in statement format can do to the tables, when it wrote to these schemas; None: nobody knows.
+    /// What a change of rows in statement format can do to the tables, when it read or wrote these schemas; None: nobody knows.
     pub fn touched_by_rows(&self, updated_schemas: Option<&[String]>) -> Touch {
         let is_replicated = |schema: &String| self.schemas.contains_key(&schema.to_lowercase());
         match updated_schemas {

@@ -263,14 +263,17 @@ pub fn left_to_tools(exact: &[TableName], selection: &Selection, found: &[TableN
     let is_fit =
         |rule: &TableRule, name: &TableName| Matcher::of(&rule.which).is_ok_and(|matcher| matcher.captures(name).is_some());
     let is_left = |name: &&TableName| {
-        choose_one(exact, selection, name).is_none() && rules.iter().any(|rule| is_fit(rule, name) && !takes(rule, name))
+        is_of_online_tool(&name.table)
+            && choose_one(exact, selection, name).is_none()
+            && rules.iter().any(|rule| is_fit(rule, name) && !takes(rule, name))
     };
     found.iter().filter(is_left).cloned().collect()
 }
 
-/// Tables of an online schema change are taken only by their names.
+/// The tables of an online schema change and the table of pt-table-checksum are taken only by their names.
 fn takes(rule: &TableRule, name: &TableName) -> bool {
-    matches!(rule.which.table, Some(NamePattern::Exact(_))) || !is_of_online_tool(&name.table)
+    let is_checksums = name.schema == "percona" && name.table == "checksums";
+    matches!(rule.which.table, Some(NamePattern::Exact(_))) || !(is_checksums || is_of_online_tool(&name.table))
 }
 
 fn matcher(pattern: &TablePattern) -> Result<Matcher<'_>, Faults> {

@@ -21,6 +21,7 @@ use crate::core::stream::reader_event::ReaderEvent;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::details::DetailReader;
 use crate::mysql::source::binlog::event::{self, Damaged, FLAG_IGNORABLE, Query, Verb, kind};
+use crate::mysql::source::binlog::hidden_writes::{self, Doubt, OtherTables};
 use crate::mysql::source::binlog::origin_mark;
 use crate::mysql::source::binlog::prepared::PreparedTransactions;
 use crate::mysql::source::binlog::rows_event::{self, RowsError, TABLE_ID_NONE};
@@ -59,6 +60,8 @@ pub(crate) struct Assembler {
     skips: GtidSet,
     /// A statement that must be converted to UTF-8 before the next event is taken.
     unconverted: Option<Statement<'static>>,
+    /// A change in statement format that must be checked on the source before the next event is taken.
+    unchecked: Option<(Statement<'static>, OtherTables)>,
     /// The meta schema and the name of the job whose progress is reported; `None` if there is none.
     reverse_job: Option<(String, JobName)>,
     /// See `only_observe`.
@@ -82,6 +85,7 @@ impl Assembler {
             ready: VecDeque::new(),
             skips: GtidSet::default(),
             unconverted: None,
+            unchecked: None,
             reverse_job: None,
             is_observing: false,
             details: None,
@@ -134,6 +138,20 @@ impl Assembler {
         match self.unconverted.take() {
             Some(statement) => self.read_statement(&statement.converted(in_utf8)),
             None => Ok(None),
+        }
+    }
+
+    /// The tables and the end of the statement that waits for `take_checked`. `None` if none waits.
+    pub(crate) fn unchecked(&self) -> Option<(&OtherTables, BinlogPosition)> {
+        let (statement, tables) = self.unchecked.as_ref()?;
+        Some((tables, self.position(statement.end())))
+    }
+
+    /// Skips the statement that waited, unless there is a doubt.
+    pub(crate) fn take_checked(&mut self, doubt: Option<Doubt>) -> Assembled {
+        match (self.unchecked.take(), doubt) {
+            (Some((statement, _)), Some(doubt)) => Err(self.not_replicable(Touch::Rows, &doubt.fix(), &statement)),
+            _ => Ok(None),
         }
     }
 
@@ -392,7 +410,19 @@ impl Assembler {
                 reason: "it gives a replicated table another definition, in a way that is not understood".into(),
             }),
             Effect::Refused(_) if open.is_skipped => self.commit(end),
-            Effect::Refused(touch) => Err(self.not_replicable(touch, statement)),
+            Effect::Refused(Touch::Rows) if open.is_in_body => self.statement_rows(statement),
+            Effect::Refused(touch) => Err(self.not_replicable(touch, &Doubt::Text.fix(), statement)),
+        }
+    }
+
+    /// A change in statement format that accessed a schema of the job.
+    fn statement_rows(&mut self, statement: &Statement<'_>) -> Assembled {
+        match hidden_writes::judge(statement, &self.scope) {
+            Ok(tables) => {
+                self.unchecked = tables.map(|tables| (statement.clone().into_owned(), tables));
+                Ok(None)
+            }
+            Err(doubt) => Err(self.not_replicable(Touch::Rows, &doubt.fix(), statement)),
         }
     }
 
@@ -575,12 +605,10 @@ impl Assembler {
         }
     }
 
-    fn not_replicable(&self, touch: Touch, statement: &Statement<'_>) -> Error {
+    /// `rows_fix` is the advice for a change in statement format.
+    fn not_replicable(&self, touch: Touch, rows_fix: &str, statement: &Statement<'_>) -> Error {
         let (what, fix) = match touch {
-            Touch::Rows => (
-                "a change in statement format",
-                "set binlog_format = ROW for all sessions of the source, then copy the tables again",
-            ),
+            Touch::Rows => ("a change in statement format", rows_fix),
             Touch::Definition => (
                 "a definition change of a replicated table",
                 "this version cannot replicate it: change the target in the same way and copy the tables again with a new job",
@@ -704,7 +732,10 @@ mod tests {
             query("x", "DELETE FROM x.is_referred_to"),
         ];
         for event in refused {
-            let error = refusal(&[gtid(1), query("", "BEGIN"), event]);
+            let mut assembler = assembler();
+            last_of(&mut assembler, &[gtid(1), query("", "BEGIN"), event]);
+            assert!(assembler.unchecked().is_some(), "only the source can tell");
+            let error = assembler.take_checked(Some(Doubt::Text)).unwrap_err();
             assert!(error.to_string().contains("statement format"), "{error}");
             assert_eq!(error.disposition(), Disposition::Fatal);
         }

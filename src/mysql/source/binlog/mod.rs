@@ -10,6 +10,7 @@ pub(crate) mod extent;
 #[cfg(fuzzing)]
 pub mod fuzz_entry;
 pub mod heartbeat;
+pub(crate) mod hidden_writes;
 pub mod offline;
 pub(crate) mod origin_mark;
 pub(crate) mod partial_image;

@@ -25,6 +25,7 @@ use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::client_charset;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
 use crate::mysql::source::binlog::dump_feed::Delivered;
+use crate::mysql::source::binlog::hidden_writes::HiddenWrites;
 use crate::mysql::source::binlog::recording::Replayed;
 pub use crate::mysql::source::binlog::scope::Scope;
 use crate::mysql::source::binlog::system_zone;
@@ -75,6 +76,7 @@ pub struct BinlogReader {
     address: String,
     server_uuid: String,
     assembler: Assembler,
+    hidden_writes: HiddenWrites,
     /// A schema change whose time zone only the source can tell: the source is asked before the change is given.
     unzoned: Option<Box<Ddl>>,
     event_limit: Duration,
@@ -118,6 +120,7 @@ impl BinlogReader {
             input,
             database: database.clone(),
             assembler: Assembler::new(address.clone(), scope),
+            hidden_writes: HiddenWrites::default(),
             unzoned: None,
             address,
             server_uuid,
@@ -174,6 +177,7 @@ impl BinlogReader {
             if let Some(ddl) = self.settle_time_zone().await? {
                 return Ok(ReaderEvent::Ddl(ddl));
             }
+            self.check_statement().await?;
             let assembled = match self.assembler.unconverted() {
                 Some(statement) => match client_charset::in_utf8(&self.database, statement).await {
                     Ok(text) => self.assembler.take_converted(text),
@@ -199,6 +203,20 @@ impl BinlogReader {
                 }
             }
         }
+    }
+
+    /// Asks the source about the change in statement format that waits, if there is one.
+    async fn check_statement(&mut self) -> Result<(), Error> {
+        let Some((tables, position)) = self.assembler.unchecked() else {
+            return Ok(());
+        };
+        let doubt = self
+            .hidden_writes
+            .check(&self.database, &self.server_uuid, tables, &position)
+            .await;
+        let checked = doubt.and_then(|doubt| self.assembler.take_checked(doubt));
+        self.is_over |= checked.is_err();
+        checked.map(drop)
     }
 
     /// The schema change that waited for its time zone. `None` if none waits.

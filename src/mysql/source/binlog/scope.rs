@@ -212,7 +212,7 @@ impl Scope {
         table.is_some_and(|table| table.schema.key.is_none())
     }
 
-    fn choice(&self, name: &TableName) -> Option<Chosen> {
+    pub(crate) fn choice(&self, name: &TableName) -> Option<Chosen> {
         self.wanted.as_ref()?.choice(name)
     }
 
@@ -247,7 +247,7 @@ impl Scope {
         possible
     }
 
-    fn tables(&self) -> impl Iterator<Item = &Arc<ScopeTable>> {
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &Arc<ScopeTable>> {
         self.schemas.values().flat_map(HashMap::values)
     }
 

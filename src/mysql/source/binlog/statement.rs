@@ -11,6 +11,7 @@ use crate::core::ddl::scope::Touch;
 use crate::core::ddl::table_history::{TableEvent, TableHistory};
 use crate::core::redactable::Redactable;
 use crate::core::sql::client_charset::is_to_be_written_anew;
+use crate::core::sql::token::Reading;
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
@@ -23,7 +24,7 @@ use crate::mysql::source::binlog::scope::{Meaning, Scope};
 const UTF8MB4: u16 = 45;
 
 /// A statement with the session it ran in.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Statement<'a> {
     text: Cow<'a, [u8]>,
     /// Status variables of the event.
@@ -61,6 +62,10 @@ impl<'a> Statement<'a> {
     /// Number of the collation of the client's character set.
     pub(crate) fn client_collation(&self) -> u16 {
         self.session.reading().client_collation
+    }
+
+    pub(crate) fn reading(&self) -> Reading {
+        self.session.reading()
     }
 
     /// Offset in the binlog file at which its event ends.
