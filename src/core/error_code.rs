@@ -266,12 +266,12 @@ error_codes! {
     WaitingForTransaction = 2063,
     SourceFailover = 2064,
     UnfitStandby = 2065,
-    AmbiguousEnumLabel = 2066,
     KeyCollisionRisk = 2067,
     ConflictPolicyMismatch = 2068,
     UnresolvableConflicts = 2069,
     UnknownDatabaseGroup = 2070,
     CutoverFailed = 2071,
+    SourceEngine = 2076,
 
     // Secrets and server identity
     SecretMissing = 2082,

@@ -19,6 +19,7 @@ pub mod session;
 pub mod sink;
 pub mod source;
 pub mod stages;
+mod storage_engine;
 pub(crate) mod suggested_sql;
 mod tls;
 pub(crate) mod verify;

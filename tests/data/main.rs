@@ -10,11 +10,14 @@ mod ddl_mapped;
 mod ddl_online;
 mod ddl_settings;
 mod ddl_text;
+mod exact_definitions;
 mod fidelity;
 mod filters;
 mod load_data;
 mod random_schema;
 mod row_filter;
 mod row_writes;
+mod statement_format;
 #[path = "../support/mod.rs"]
 mod support;
+mod table_kinds;

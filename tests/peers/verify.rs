@@ -155,7 +155,7 @@ const KINDS: &[(&str, &str, &str, &str)] = &[
 ];
 
 #[test]
-fn a_label_that_the_server_cannot_show_is_warned_of_and_found_and_arrives_in_a_table_made_by_hand() {
+fn a_label_that_the_server_prints_as_a_question_mark_is_equal_on_the_target() {
     let mut bed = JobBed::new("labels", &[]);
     let create = |name: &str| {
         format!(
@@ -171,15 +171,10 @@ fn a_label_that_the_server_cannot_show_is_warned_of_and_found_and_arrives_in_a_t
     bed.on_target(&["CREATE DATABASE IF NOT EXISTS {}", &create("by_hand")]);
     bed.cluster.add("one", "dc1", &[]);
     let file = bed.file_of(&["by_job", "by_hand"]);
-    let findings = bed.cluster.any().json(&["check", &file]).unwrap().to_string();
-    assert!(findings.contains("PEER2066"), "{findings}");
     bed.cluster.any().json(&["submit", &file]).unwrap();
     bed.await_state("streaming");
-    let (code, report) = verify(&bed, &["--repair", "apply"]);
-    let mut found = named(&report);
-    found.sort();
-    assert_eq!(found, ["by_job: id=2 different 1", "by_job: id=3 different 1"]);
-    assert_ne!(code, 0, "no repair changes a label: {report:#}");
+    let (code, report) = verify(&bed, &[]);
+    assert_eq!((code, named(&report)), (0, vec![]), "{report:#}");
 }
 
 #[test]

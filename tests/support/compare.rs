@@ -1,6 +1,6 @@
 //! What "equal" means: the same multiset of rows, every column equal byte for byte, and the same definition.
 //!
-//! FLOAT and DOUBLE by their bits, ENUM and SET by number, JSON as a typed tree (its text and the type of each scalar),
+//! FLOAT and DOUBLE by their bits, ENUM and SET by number and label, JSON as a typed tree (its text and the type of each scalar),
 //! TIMESTAMP in UTC, invisible columns and generated invisible keys included; `SHOW CREATE TABLE` apart from AUTO_INCREMENT.
 
 use std::collections::HashMap;
@@ -42,7 +42,7 @@ async fn columns(conn: &mut Conn, schema: &str, table: &str) -> Vec<String> {
     let exact = |(name, kind): &(String, String)| {
         let name = format!("{}.{}", quoted(table), quoted(name));
         match kind.as_str() {
-            "enum" | "set" => vec![format!("CAST({name} AS UNSIGNED)")],
+            "enum" | "set" => vec![format!("CAST({name} AS UNSIGNED)"), name],
             "json" => {
                 let types = format!(
                     "IF(LENGTH({name}) > {TYPED_JSON_BYTES_MAX}, JSON_TYPE({name}), (SELECT GROUP_CONCAT(JSON_TYPE(v) ORDER BY n) \
@@ -130,16 +130,53 @@ pub async fn difference(source: &Server, target: &Server, schema: &str, table: &
     ))
 }
 
-/// `SHOW CREATE TABLE` without the counter of its rows.
+/// All labels of each ENUM and SET column whose printed type has a `?`, which may represent any character outside utf8mb3.
+async fn hidden_labels(conn: &mut Conn, schema: &str, table: &str) -> Vec<String> {
+    let query = format!(
+        "SELECT column_name, data_type = 'set', CHAR_LENGTH(column_type) FROM information_schema.columns WHERE table_schema = {} \
+         AND table_name = {} AND data_type IN ('enum', 'set') AND column_type LIKE '%?%' ORDER BY ordinal_position",
+        text(schema),
+        text(table)
+    );
+    let mut found = Vec::new();
+    for (column, is_set, most) in conn.query::<(String, bool, u64), _>(query).await.expect("columns") {
+        let values: Vec<String> = match is_set {
+            true => vec!["(~0)".into()],
+            false => (1..=most).map(|number| format!("({number})")).collect(),
+        };
+        let scratch = format!("{}.labels_of_test", quoted(schema));
+        let fill = format!(
+            "DROP TEMPORARY TABLE IF EXISTS {scratch}; CREATE TEMPORARY TABLE {scratch} SELECT {} AS c FROM {}.{} LIMIT 0; \
+             INSERT INTO {scratch} VALUES {}",
+            quoted(&column),
+            quoted(schema),
+            quoted(table),
+            values.join(", ")
+        );
+        let read = format!("SELECT GROUP_CONCAT(CONVERT(c USING utf8mb4) ORDER BY c + 0) FROM {scratch} WHERE c + 0 <> 0");
+        // The job may alter or drop the table meanwhile.
+        let labels: Option<Option<String>> = match conn.query_drop(fill).await {
+            Ok(()) => conn.query_first(read).await.unwrap_or(None),
+            Err(_) => None,
+        };
+        found.push(format!("\nlabels of {column}: {labels:?}"));
+    }
+    found
+}
+
+/// `SHOW CREATE TABLE` without the counter of its rows, and the labels that it hides.
 async fn definition(server: &Server, schema: &str, table: &str) -> String {
     let mut conn = session(server).await;
     let query = format!("SHOW CREATE TABLE {}.{}", quoted(schema), quoted(table));
     let found: Option<(Value, Value)> = conn.query_first(query).await.unwrap_or(None);
+    let labels = hidden_labels(&mut conn, schema, table).await;
     conn.disconnect().await.expect("disconnects");
     let Some((_, Value::Bytes(sql))) = found else {
         return "no table".into();
     };
-    let sql = String::from_utf8_lossy(&sql).into_owned();
+    // Literals of expressions have the bytes of their own character set.
+    let escaped = |chunk: std::str::Utf8Chunk<'_>| format!("{}{}", chunk.valid(), chunk.invalid().escape_ascii());
+    let sql: String = sql.utf8_chunks().map(escaped).chain(labels).collect();
     let Some((before, counter)) = sql.rsplit_once(" AUTO_INCREMENT=") else {
         return sql;
     };

@@ -24,6 +24,7 @@ pub const DEFINITION_PRIVILEGES: [&str; 5] = ["CREATE", "ALTER", "INDEX", "DROP"
 /// In place of the password, which is printed nowhere.
 const PASSWORD: &str = "'…'";
 const EVERYTHING: &str = "*.*";
+const LABELS_REASON: &str = "only to read ENUM and SET labels with an emoji or a question mark, on servers such as MySQL 8.0";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -115,9 +116,13 @@ fn source(spec: &JobSpec, rules: &[TableRule]) -> AccountGrants {
     let schemas = scopes(rules.iter().map(|rule| pattern_scope(&rule.which.schema)));
     if matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly) {
         for scope in &schemas {
-            let reason = "only for tables without a primary key and without a unique key of NOT NULL columns";
+            let reason =
+                "only for tables that are not InnoDB, or have neither a primary key nor a unique key of NOT NULL columns";
             account.grant(Sometimes, "LOCK TABLES", scope, reason);
         }
+    }
+    for scope in &schemas {
+        account.grant(Sometimes, "CREATE TEMPORARY TABLES", scope, LABELS_REASON);
     }
     let reason = "only where applications use XA transactions";
     account.grant(Sometimes, "XA_RECOVER_ADMIN", EVERYTHING, reason);
@@ -158,6 +163,9 @@ fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
     account.grant(Always, &tables, &schema_scope(meta_schema), "keeps the job's progress");
     let shadows = schema_scope(&shadow_schema(meta_schema));
     account.grant(Always, &tables, &shadows, "tries DDL on empty tables first");
+    for scope in scopes(rules.iter().map(target_scope).chain([shadows])) {
+        account.grant(Sometimes, "CREATE TEMPORARY TABLES", &scope, LABELS_REASON);
+    }
     // Older servers do not know the two: they read past a comment for later versions.
     let global = "USAGE /*!80014 , SESSION_VARIABLES_ADMIN */ /*!80018 , REPLICATION_APPLIER */";
     let reason = "runs DDL under the source's session settings, and writes rows as row events, which is faster";

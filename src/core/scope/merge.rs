@@ -116,12 +116,13 @@ pub(crate) fn may_clash(is_merged: bool, rows: &Rows, key: Option<&[String]>, ot
     !is_merged && !apart_by(rows, other).is_some_and(is_of_key)
 }
 
-/// Every two tables that would be one on the target without anybody saying so, compared without case: many servers fold it.
+/// Every two tables that would be one on the target without anybody saying so. Names that differ in case are different here: only the
+/// target knows whether it folds them, so preflight and the sink check that.
 /// Tables that are apart by a column are told which: it must be part of their key.
 pub(crate) fn clashes(chosen: &mut [Chosen]) -> Vec<Fault> {
     let mut together: HashMap<String, Vec<usize>> = HashMap::new();
     for (at, table) in chosen.iter().enumerate() {
-        together.entry(table.to.to_string().to_lowercase()).or_default().push(at);
+        together.entry(table.to.to_string()).or_default().push(at);
     }
     let ranges: Vec<_> = chosen.iter().map(|table| Rows::of_chosen(table).ranges()).collect();
     let mut faults = Vec::new();

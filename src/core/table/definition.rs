@@ -468,8 +468,9 @@ pub(crate) fn labels(column_type: &str) -> Vec<String> {
     labels
 }
 
-fn unescape(character: char) -> char {
+pub(crate) fn unescape(character: char) -> char {
     match character {
+        'Z' => '\u{1a}',
         '0' => '\0',
         'n' => '\n',
         'r' => '\r',
@@ -522,6 +523,65 @@ pub(crate) fn without_counter(body: &str) -> String {
     };
     let rest = counter.trim_start_matches(|digit: char| digit.is_ascii_digit());
     format!("{columns}{before}{rest}")
+}
+
+/// The storage engine that the definition names.
+pub(crate) fn engine(create_sql: &str) -> Option<&str> {
+    let (_, options) = split_definition(create_sql)?;
+    option_words(options)
+        .into_iter()
+        .find_map(|word| word.strip_prefix("ENGINE="))
+}
+
+/// Splits table options at the spaces outside quotes.
+fn option_words(options: &str) -> Vec<&str> {
+    let ends = outside_quotes(options).filter(|at| options[*at..].starts_with(' '));
+    let mut start = 0;
+    let word = |end: usize| &options[std::mem::replace(&mut start, end + 1)..end];
+    ends.chain([options.len()]).map(word).collect()
+}
+
+/// The definition as the target gets it: InnoDB, because rows must commit together with the job's progress; without the options of another
+/// engine that InnoDB refuses or interprets differently; and without a shared tablespace, which the target may lack.
+pub(crate) fn as_innodb(create_sql: &str) -> String {
+    const FOREIGN_OPTIONS: [&str; 2] = ["ROW_FORMAT=", "KEY_BLOCK_SIZE="];
+    let Some((lines, options)) = split_definition(create_sql) else {
+        return create_sql.to_owned();
+    };
+    let body = &create_sql[..create_sql.len() - options.len()];
+    let options = without_tablespace(options);
+    if engine(create_sql).is_none_or(|engine| engine == "InnoDB") {
+        return format!("{body}{options}");
+    }
+    let mut kept = Vec::new();
+    for word in option_words(&options) {
+        match word {
+            _ if word.starts_with("ENGINE=") => kept.push("ENGINE=InnoDB"),
+            // The second word of DATA DIRECTORY and INDEX DIRECTORY.
+            _ if word.starts_with("DIRECTORY=") => drop(kept.pop()),
+            _ if FOREIGN_OPTIONS.iter().any(|option| word.starts_with(option)) => {}
+            _ => kept.push(word),
+        }
+    }
+    let key = unindexed_counter(&lines).map_or_else(String::new, |column| format!(",\n  KEY ({column})"));
+    format!("{body}{key}{}", kept.join(" "))
+}
+
+fn without_tablespace(options: &str) -> String {
+    let rest = options.strip_prefix("\n) /*!50100 TABLESPACE ");
+    let shared = rest.filter(|rest| !rest.starts_with("`innodb_file_per_table`"));
+    let after = shared.and_then(|rest| rest[identifier_bytes(rest)?..].split_once(" */"));
+    after.map_or_else(|| options.to_owned(), |(_, after)| format!("\n){after}"))
+}
+
+/// The quoted name of an AUTO_INCREMENT column that no index begins with. MyISAM allows that and InnoDB does not.
+fn unindexed_counter<'a>(lines: &[&'a str]) -> Option<&'a str> {
+    let find = |line: &str, word: &str| outside_quotes(line).find(|at| line[*at..].starts_with(word));
+    let line: &'a str = lines.iter().find(|line| find(line, " AUTO_INCREMENT").is_some())?;
+    let line = line.trim_start();
+    let column = &line[..identifier_bytes(line)?];
+    let begins_with_it = |line: &&str| find(line, "(").is_some_and(|at| line[at + 1..].starts_with(column));
+    (!lines.iter().any(begins_with_it)).then_some(column)
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 pub(crate) mod definition;
 pub(crate) mod difference;
+pub(crate) mod exact_text;
 pub(crate) mod fit;
 pub(crate) mod foreign_charset;
 pub(crate) mod foreign_index;

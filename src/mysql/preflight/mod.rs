@@ -117,7 +117,6 @@ async fn source_essentials(
     findings.push(access::check_position(session, &grants).await);
     let tables = source_tables::check(session, spec, &grants, findings).await?;
     findings.push(source_tables::check_locks(&tables, &grants));
-    findings.extend(source_tables::check_labels(&tables));
     Ok((grants, tables))
 }
 

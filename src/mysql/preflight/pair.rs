@@ -223,14 +223,11 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
     let object = "lower_case_table_names of both";
     let (here, there) = (source.server.lower_case_table_names, target.lower_case_table_names);
     let same = |found: String| Finding::ok(ErrorCode::NameCaseMismatch, object, found);
-    if here == there {
-        return same(format!("both {here}"));
-    }
     let found = format!("{here} on the source, {there} on the target");
-    let mut folded: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut folded: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for table in &source.tables {
         let name = table.target.to_string();
-        folded.entry(name.to_lowercase()).or_default().push(name);
+        folded.entry(name.to_lowercase()).or_default().insert(name);
     }
     let clashing: Vec<String> = folded.values().filter(|names| names.len() > 1).flatten().cloned().collect();
     if there != 0 && !clashing.is_empty() {
@@ -242,6 +239,9 @@ fn check_names(source: &SourceFacts, target: &ServerFacts) -> Finding {
             "names that differ by more than their case",
             "give one of them another name on the target: `to` of the table",
         );
+    }
+    if here == there {
+        return same(format!("both {here}"));
     }
     let has_upper = folded.iter().any(|(lower, names)| names.iter().any(|name| name != lower));
     if !has_upper {

@@ -16,8 +16,8 @@ use crate::core::redactable::redactable;
 use crate::core::row::cascade::beyond_the_server;
 use crate::core::scope::selection::Chosen;
 use crate::core::scope::table_map::map_of;
-use crate::core::table::definition::without_counter;
-use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
+use crate::core::table::definition::{as_innodb, engine, without_counter};
+use crate::core::table::schema::{Column, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::{grant, refused, unseen};
@@ -75,7 +75,8 @@ pub(super) async fn check(
             findings.extend(unlogged_cascade(&schema));
             schema.cascades.clear();
         }
-        if is_placed(&schema.create_sql) {
+        findings.extend(other_engine(&schema));
+        if is_placed(&as_innodb(&schema.create_sql)) {
             tables.placed.push(schema.name.to_string());
         }
         match map_of(&schema, table, &spec.selection.skip) {
@@ -98,6 +99,24 @@ pub(super) async fn check(
     schemas.retain(|schema| schema.columns.iter().any(|column| column.is_generated));
     tables.generated = schemas;
     Ok(tables)
+}
+
+/// Returns the warning that a table has no consistent reads and no crash recovery; `None` for InnoDB.
+fn other_engine(table: &TableSchema) -> Option<Finding> {
+    let engine = engine(&table.create_sql).filter(|engine| *engine != "InnoDB")?;
+    Some(Finding::bad(
+        Severity::Warn,
+        ErrorCode::SourceEngine,
+        format!("table {} of the source", table.name),
+        format!(
+            "engine {engine}: writers wait while a chunk is read, and a crash or REPAIR TABLE can change rows without logging it"
+        ),
+        "InnoDB, which a MySQL target uses for this table in any case",
+        format!(
+            "run `peer verify` after the copy and after a crash of the source, or ALTER TABLE {} ENGINE = InnoDB",
+            quote::table(&table.name)
+        ),
+    ))
 }
 
 /// Returns the warning that some changes of a table reach no topic; `None` if the binlog has all of them.
@@ -173,7 +192,7 @@ async fn check_table(
     }
     let table = tables.pop();
     findings.push(match table.as_ref().and_then(|table| table.key.as_ref()) {
-        Some(key) => Finding::ok(ErrorCode::SourceTable, object, format!("InnoDB, key {}", key.index)),
+        Some(key) => Finding::ok(ErrorCode::SourceTable, object, format!("key {}", key.index)),
         None => keyless(name, table.as_ref().map_or(&[], |table| &table.columns), object),
     });
     Ok(table)
@@ -204,14 +223,7 @@ async fn meant(session: &mut Session, name: &TableName) -> Result<Option<TableNa
 fn keyless(name: &TableName, columns: &[Column], object: String) -> Finding {
     let fix = add_key(name, columns);
     let expected = "a primary key, or a unique key of NOT NULL columns: without one the copy is one piece and cannot be resumed";
-    Finding::bad(
-        Severity::Warn,
-        ErrorCode::SourceTable,
-        object,
-        "InnoDB, no key",
-        expected,
-        fix,
-    )
+    Finding::bad(Severity::Warn, ErrorCode::SourceTable, object, "no key", expected, fix)
 }
 
 /// A keyless table that changes during its copy is read behind a lock.
@@ -235,29 +247,6 @@ pub(super) fn check_locks(tables: &ReadableTables, grants: &Grants) -> Finding {
         "the right to lock a table without a key, should it change while it is copied",
         grant("LOCK TABLES", &grants.scope(&first.schema), grants),
     )
-}
-
-/// Warns of ENUM and SET labels that may not be what they seem: in every definition, the server shows a character outside utf8mb3 as `?`.
-pub(super) fn check_labels(tables: &ReadableTables) -> Option<Finding> {
-    let is_doubtful = |column: &&Column| match &column.kind {
-        ColumnKind::Enum { members } | ColumnKind::Set { members } => members.iter().any(|label| label.contains('?')),
-        _ => false,
-    };
-    let mut names = Vec::new();
-    for table in &tables.usable {
-        let columns = table.columns.iter().filter(is_doubtful);
-        names.extend(columns.map(|column| format!("{}.{}", table.target, column.name)));
-    }
-    (!names.is_empty()).then(|| {
-        Finding::bad(
-            Severity::Warn,
-            ErrorCode::AmbiguousEnumLabel,
-            "labels of ENUM and SET columns",
-            format!("a `?` in those of {}", list(&names)),
-            "labels that the server can show: it shows an emoji as `?`, and the target would get that",
-            "unless it is a real question mark, create the table on the target with its real labels before you submit the job",
-        )
-    })
 }
 
 /// Schemas of the job's tables, as a list for `IN (…)`; None: the job has none.

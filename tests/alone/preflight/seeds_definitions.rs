@@ -195,9 +195,7 @@ fn others(bed: &Bed) -> Vec<Seed> {
                 ],
             )
             .undone(On::Source, &["DROP TABLESPACE {s}_space"])
-            .undone(On::Target, &["DROP TABLESPACE {s}_space"])
-            .fails("Tablespace {s}_space doesn't exist")
-            .mended(On::Target),
+            .finds("made empty there"),
         vector("a VECTOR for a server that has none")
             .spec(move |spec| {
                 swapped(spec);

@@ -259,11 +259,16 @@ fn tables(bed: &Bed) -> Vec<Seed> {
         seed("what was not looked at", "PEER1828")
             .spec(table(bed, "nowhere"))
             .warns("1 of the job's tables"),
-        seed("an engine without transactions", "PEER1362")
+        seed("an engine without transactions", "PEER2076")
             .does(On::Source, &["CREATE TABLE {s}.old (id INT PRIMARY KEY) ENGINE=MyISAM"])
             .undone(On::Source, &["DROP TABLE {s}.old"])
             .spec(table(bed, "old"))
-            .fails("MyISAM")
+            .warns("MyISAM"),
+        seed("an engine without rows", "PEER1362")
+            .does(On::Source, &["CREATE TABLE {s}.hole (id INT PRIMARY KEY) ENGINE=BLACKHOLE"])
+            .undone(On::Source, &["DROP TABLE {s}.hole"])
+            .spec(table(bed, "hole"))
+            .fails("BLACKHOLE")
             .mended(On::Source),
         seed("a table without a key", "PEER1362")
             .does(On::Source, &["CREATE TABLE {s}.k (v INT)"])

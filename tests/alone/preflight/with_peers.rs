@@ -65,7 +65,7 @@ fn a_submit_refuses_what_fails_on_a_database_with_every_fault_and_takes_nothing(
     ]);
     bed.on_source(&[
         "ALTER TABLE {}.t ENGINE = InnoDB",
-        "CREATE TABLE {}.u (id INT) ENGINE = MyISAM",
+        "CREATE TABLE {}.u (id INT) ENGINE = BLACKHOLE",
     ]);
     let file = bed.file();
     let text = std::fs::read_to_string(&file).unwrap();
@@ -75,7 +75,14 @@ fn a_submit_refuses_what_fails_on_a_database_with_every_fault_and_takes_nothing(
     let output = peer.cli(&["submit", &file]);
     let talk = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{talk}");
-    for word in ["PEER1824", "rows in it", "PEER1362", "MyISAM", "RENAME TABLE", "ALTER TABLE"] {
+    for word in [
+        "PEER1824",
+        "rows in it",
+        "PEER1362",
+        "BLACKHOLE",
+        "RENAME TABLE",
+        "ALTER TABLE",
+    ] {
         assert!(talk.contains(word), "it does not say {word}: {talk}");
     }
     assert_eq!(peer.json(&["jobs"]).unwrap()["jobs"], serde_json::json!([]));
@@ -185,7 +192,7 @@ fn an_update_of_the_tables_of_a_job_that_never_ran_is_checked_like_a_new_one() {
     bed.cluster.add("one", "dc1", &[]);
     bed.submit();
     bed.on_source(&[
-        "CREATE TABLE {}.u (id INT) ENGINE = MyISAM",
+        "CREATE TABLE {}.u (id INT) ENGINE = BLACKHOLE",
         "CREATE TABLE {}.w (id INT PRIMARY KEY)",
     ]);
     bed.on_target(&[
@@ -205,7 +212,7 @@ fn an_update_of_the_tables_of_a_job_that_never_ran_is_checked_like_a_new_one() {
     };
     with(&["u", "w"]);
     let talk = refused(&bed, &["submit", &file, "--update"]);
-    for word in ["PEER1362", "MyISAM", "PEER1824", "rows in it"] {
+    for word in ["PEER1362", "BLACKHOLE", "PEER1824", "rows in it"] {
         assert!(talk.contains(word), "it does not say {word}: {talk}");
     }
     assert_eq!(bed.status()["version"], 1, "nothing was stored");

@@ -18,6 +18,7 @@ use crate::mysql::preflight::settings::global;
 use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::sink::tables::create::require_innodb;
 use crate::mysql::source::schema::inspect::{self, TABLES_AT_ONCE};
 use crate::mysql::suggested_sql::move_aside;
 
@@ -79,9 +80,10 @@ async fn check_table(
 ) -> Result<Finding, Error> {
     let name = &table.target;
     let object = format!("table {name} of the target");
-    let read = match known {
-        Some(schema) => Ok(vec![schema]),
-        None => inspect::tables(session, std::slice::from_ref(name)).await,
+    let read = match (require_innodb(session, name).await, known) {
+        (Err(error), _) => Err(error),
+        (Ok(()), Some(schema)) => Ok(vec![schema]),
+        (Ok(()), None) => inspect::tables(session, std::slice::from_ref(name)).await,
     };
     let schemas = match read {
         Ok(schemas) => schemas,

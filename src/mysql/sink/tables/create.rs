@@ -23,6 +23,7 @@ use crate::mysql::sink::tables::ddl_session;
 use crate::mysql::sink::tables::foreign_charsets;
 use crate::mysql::source::schema::inspect;
 use crate::mysql::source::schema::tables::table_exists;
+use crate::mysql::storage_engine::other_than_innodb;
 
 /// The account has no right to the schema as a whole.
 const SCHEMA_DENIED: u16 = 1044;
@@ -52,6 +53,7 @@ pub(crate) async fn ensure(
         make(session, table, there).await?;
         return Ok(true);
     }
+    require_innodb(session, name).await?;
     compare(session, table).await?;
     require_foreign_keys(session, table).await?;
     if content == Content::Empty {
@@ -131,10 +133,7 @@ async fn require_foreign_keys(session: &mut Session, table: &TableSchema) -> Res
         return Ok(());
     }
     let name = &table.name;
-    let found = session
-        .first::<(String, String)>(format!("SHOW CREATE TABLE {}", quote::table(name)))
-        .await?;
-    let (_, found) = found.unwrap_or_default();
+    let found = inspect::create_sql(session, name).await?.unwrap_or_default();
     let found = definition::cascading_keys(&found);
     let Some((constraint, key)) = definition::cascading_keys(&table.create_sql)
         .into_iter()
@@ -151,6 +150,19 @@ async fn require_foreign_keys(session: &mut Session, table: &TableSchema) -> Res
             quote::table(name),
             quote::identifier(constraint)
         ),
+    })
+}
+
+/// Refuses an existing table whose rows would not commit and roll back together with the job's progress.
+pub(crate) async fn require_innodb(session: &mut Session, name: &TableName) -> Result<(), Error> {
+    let Some(engine) = other_than_innodb(session, name).await? else {
+        return Ok(());
+    };
+    Err(Error::Unsuitable {
+        object: format!("table {name} of the target"),
+        found: format!("engine {engine}").into(),
+        expected: "engine InnoDB".into(),
+        fix: format!("ALTER TABLE {} ENGINE = InnoDB", quote::table(name)),
     })
 }
 
@@ -244,7 +256,7 @@ pub(crate) async fn set_collation(session: &mut Session, schema: &str, collation
     }
 }
 
-/// `SHOW CREATE TABLE` of the source under another name, without the counter of its rows.
+/// `SHOW CREATE TABLE` of the source under another name, as InnoDB, without the counter of its rows.
 pub(crate) fn create_statement(table: &TableSchema, name: &TableName) -> Result<String, Error> {
     let head = format!("CREATE TABLE {}", quote::identifier(&table.name.table));
     let Some(body) = table.create_sql.strip_prefix(&head) else {
@@ -259,7 +271,8 @@ pub(crate) fn create_statement(table: &TableSchema, name: &TableName) -> Result<
             fix: "this is a bug: report it with the definition".into(),
         });
     };
-    Ok(format!("CREATE TABLE {}{}", quote::table(name), without_counter(body)))
+    let sql = format!("CREATE TABLE {}{}", quote::table(name), without_counter(body));
+    Ok(definition::as_innodb(&sql))
 }
 
 async fn compare(session: &mut Session, table: &TableSchema) -> Result<(), Error> {

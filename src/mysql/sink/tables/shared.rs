@@ -14,6 +14,7 @@ use crate::mysql::meta_schema::TARGET_NAME;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
+use crate::mysql::source::schema::inspect;
 
 /// Another table of a source that goes into the same table of the target.
 #[derive(Debug)]
@@ -89,6 +90,10 @@ pub(crate) async fn others(
                 table: other,
             });
         }
+    }
+    let is_same = |writer: &SharedTableWriter| writer.table.on_target().name == table.on_target().name;
+    if !writers.iter().all(is_same) && !inspect::folds_names(session).await? {
+        writers.retain(is_same);
     }
     Ok(writers)
 }

@@ -23,6 +23,7 @@ use crate::mysql::source::chunks::canonical::{self, CanonicalError, RowEncoder, 
 use crate::mysql::source::chunks::key_range;
 use crate::mysql::source::chunks::waiting_users::{self, WaitingUsers};
 use crate::mysql::source::session;
+use crate::mysql::storage_engine::other_than_innodb;
 
 /// Longest wait of the server for its own past; a replica applies that much in a burst (docs/algorithms/copy.md).
 const WAIT_SECONDS: u64 = 10;
@@ -212,6 +213,9 @@ impl ChunkReader {
         let Some(key) = &table.key else {
             return self.read_keyless(table, bytes_max, false).await;
         };
+        if other_than_innodb(&mut self.session, &table.name).await?.is_some() {
+            self.await_logged_inserts(table).await?;
+        }
         let began = Instant::now();
         let rows = match self.select_range(table, key, range, bytes_max).await? {
             Selected::Rows(rows) => rows,
@@ -239,8 +243,8 @@ impl ChunkReader {
             return Ok(None);
         }
         let sql = format!("SHOW CREATE TABLE {}", quote::table(&table.name));
-        match self.session.first::<(String, String)>(sql).await {
-            Ok(found) => Ok(found.and_then(|(_, definition)| next_number(&definition))),
+        match self.session.first::<(Vec<u8>, Vec<u8>)>(sql).await {
+            Ok(found) => Ok(found.and_then(|(_, definition)| next_number(&String::from_utf8_lossy(&definition)))),
             Err(error) if error.is_connection_gone() => Err(error),
             Err(_) => Ok(None),
         }
@@ -251,6 +255,9 @@ impl ChunkReader {
     /// # Errors
     /// As `read`; also when the lock is refused. If others keep the table locked for long, the read is discarded.
     pub async fn read_keyless(&mut self, table: &TableSchema, bytes_max: u64, is_locked: bool) -> Result<ReadOutcome, Error> {
+        if other_than_innodb(&mut self.session, &table.name).await?.is_some() {
+            return self.read_without_view(table, bytes_max, is_locked).await;
+        }
         let began = Instant::now();
         let high_mark = if is_locked {
             let Some(high_mark) = self.begin_locked_view(table).await? else {
@@ -262,13 +269,7 @@ impl ChunkReader {
             self.high_mark().await?
         };
         self.session.execute(HOLDING).await?;
-        let sql = format!(
-            "SELECT {} FROM {} WHERE {}",
-            canonical::select_list(table),
-            quote::table(&table.name),
-            filter_sql(table)?
-        );
-        let rows = match self.select(table, sql, bytes_max).await? {
+        let rows = match self.select(table, whole_table(table)?, bytes_max).await? {
             Selected::Rows(rows) => rows,
             Selected::TooLarge => return Ok(ReadOutcome::TooLarge),
             Selected::Discarded | Selected::Ended => return Ok(ReadOutcome::Discarded),
@@ -286,6 +287,52 @@ impl ChunkReader {
             took: began.elapsed(),
             next_number: self.next_number(table).await?,
         }))
+    }
+
+    /// A keyless table whose engine has no consistent reads. The mark follows the rows, so any change up to it makes an unlocked read stale.
+    /// A locked read must finish before the lock expires.
+    async fn read_without_view(&mut self, table: &TableSchema, bytes_max: u64, is_locked: bool) -> Result<ReadOutcome, Error> {
+        let began = Instant::now();
+        let lock = if is_locked {
+            let Some(lock) = self.lock_out_writers(table).await? else {
+                return Ok(ReadOutcome::Discarded);
+            };
+            Some(lock)
+        } else {
+            self.await_logged_inserts(table).await?;
+            None
+        };
+        let rows = match self.select(table, whole_table(table)?, bytes_max).await? {
+            Selected::Rows(rows) => rows,
+            Selected::TooLarge => return Ok(ReadOutcome::TooLarge),
+            Selected::Discarded | Selected::Ended => return Ok(ReadOutcome::Discarded),
+        };
+        let (high_mark, is_locked) = match lock {
+            Some(lock) => {
+                let marked = self.begin_view_beside(lock.connection_id()).await?;
+                waiting_users::end(&mut self.session, lock.connection_id()).await?;
+                self.end_view().await?;
+                marked
+            }
+            None => (self.high_mark().await?, false),
+        };
+        Ok(ReadOutcome::Rows(ReadRows {
+            rows,
+            high_mark,
+            is_locked,
+            took: began.elapsed(),
+            next_number: self.next_number(table).await?,
+        }))
+    }
+
+    /// MyISAM shows the rows of a concurrent insert only when the statement releases its table lock, a moment after its GTID is executed.
+    /// A read lock waits for that moment, and so does a request for one that times out. Does nothing if the account may not lock the table.
+    async fn await_logged_inserts(&mut self, table: &TableSchema) -> Result<(), Error> {
+        let sql = format!("LOCK TABLES {} READ; UNLOCK TABLES", quote::table(&table.name));
+        match self.session.execute(sql).await {
+            Err(error) if error.is_lock_conflict() || error.is_missing_right() => Ok(()),
+            outcome => outcome.map(drop),
+        }
     }
 
     pub async fn begin_view(&mut self) -> Result<(), Error> {
@@ -396,6 +443,19 @@ impl ChunkReader {
     /// The session that holds the lock sleeps on the server and then unlocks the table, so a peer that is frozen meanwhile holds nobody up. As
     /// long as it sleeps it has the lock: that it still does after the view was opened proves that nothing was written in between.
     async fn begin_locked_view(&mut self, table: &TableSchema) -> Result<Option<BinlogPosition>, Error> {
+        let Some(lock) = self.lock_out_writers(table).await? else {
+            return Ok(None);
+        };
+        let (high_mark, is_locked) = self.begin_view_beside(lock.connection_id()).await?;
+        waiting_users::end(&mut self.session, lock.connection_id()).await?;
+        if is_locked {
+            return Ok(Some(high_mark));
+        }
+        self.end_view().await.map(|()| None)
+    }
+
+    /// Returns a session that holds a read lock on the table and sleeps until `LOCK_MS` have passed. `None` if the lock was not granted in time.
+    async fn lock_out_writers(&mut self, table: &TableSchema) -> Result<Option<Session>, Error> {
         let mut lock = session::connect(&self.spec).await?;
         self.check_same_server(&lock)?;
         lock.execute("SET SESSION max_execution_time = 0, @asked = SYSDATE(6)")
@@ -408,22 +468,12 @@ impl ChunkReader {
             quote::table(&table.name)
         );
         let locking = timeout(LOCK_WAIT, lock.conn().query_iter(sql)).await;
-        let locked = match locking.map(|locked| locked.map_err(|error| self.session.explain("LOCK TABLES", error))) {
-            Ok(Ok(answers)) => answers,
-            Ok(Err(error)) if error.is_lock_conflict() => return Ok(None),
-            Ok(Err(error)) => return Err(error),
-            Err(_) => {
-                waiting_users::end(&mut self.session, connection).await?;
-                return Ok(None);
-            }
-        };
-        let (high_mark, is_locked) = self.begin_view_beside(connection).await?;
-        waiting_users::end(&mut self.session, connection).await?;
-        drop(locked);
-        if is_locked {
-            return Ok(Some(high_mark));
+        match locking.map(|locked| locked.map(drop).map_err(|error| self.session.explain("LOCK TABLES", error))) {
+            Ok(Ok(())) => Ok(Some(lock)),
+            Ok(Err(error)) if error.is_lock_conflict() => Ok(None),
+            Ok(Err(error)) => Err(error),
+            Err(_) => waiting_users::end(&mut self.session, connection).await.map(|()| None),
         }
-        self.end_view().await.map(|()| None)
     }
 
     /// Opens a consistent view; returns the end of the binlog behind it, and whether that connection slept behind both. In one packet, so that
@@ -444,6 +494,16 @@ impl ChunkReader {
         let (mut end, sleeping) = self.session.within(limit, "the view of a locked table", asking).await?;
         Ok((position(&self.session, end.pop())?, sleeping == [1]))
     }
+}
+
+/// The query for all replicated rows of the table.
+fn whole_table(table: &TableSchema) -> Result<String, Error> {
+    Ok(format!(
+        "SELECT {} FROM {} WHERE {}",
+        canonical::select_list(table),
+        quote::table(&table.name),
+        filter_sql(table)?
+    ))
 }
 
 /// The rows, streamed; None as soon as they are too many.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use mysql_async::{Row, Value};
 
+use crate::core::format::charset::Charset;
 use crate::core::table::definition::{labels, literal_default};
 use crate::core::table::schema::{Column, ColumnKind, TableName};
 use crate::mysql::error::Error;
@@ -36,7 +37,7 @@ pub(crate) async fn read(
 ) -> Result<BTreeMap<usize, String>, Error> {
     let literal = |(at, column): (usize, &Column)| Some((at, value(column, literal_default(create_sql, &column.name)?)));
     let mut values: BTreeMap<usize, Value> = columns.iter().enumerate().filter_map(literal).collect();
-    convert(session, columns, &mut values).await?;
+    convert(session, columns, create_sql, &mut values).await?;
     ask_floats(session, name, columns, &mut values).await?;
     let mut defaults = BTreeMap::new();
     let text = |at: usize, value: &Value| {
@@ -61,13 +62,19 @@ pub(crate) async fn read(
 }
 
 /// Puts texts into the character sets of their columns, which only the server knows. Constants: it looks at no table.
-async fn convert(session: &mut Session, columns: &[Column], values: &mut BTreeMap<usize, Value>) -> Result<(), Error> {
+async fn convert(
+    session: &mut Session,
+    columns: &[Column],
+    create_sql: &str,
+    values: &mut BTreeMap<usize, Value>,
+) -> Result<(), Error> {
     let (mut places, mut list) = (Vec::new(), Vec::new());
     for (at, value) in &*values {
         let (Value::Bytes(text), Some(charset)) = (value, &columns[*at].charset) else {
             continue;
         };
-        let is_same = UTF8.contains(&charset.as_str()) || (text.is_ascii() && !WIDE.contains(&charset.as_str()));
+        let is_hex = literal_default(create_sql, &columns[*at].name).and_then(hex_bytes).is_some();
+        let is_same = is_hex || UTF8.contains(&charset.as_str()) || (text.is_ascii() && !WIDE.contains(&charset.as_str()));
         if !is_same && matches!(columns[*at].kind, ColumnKind::Char { .. } | ColumnKind::VarChar { .. }) {
             places.push(*at);
             list.push(format!(
@@ -117,19 +124,22 @@ async fn ask_floats(
 /// What a literal of the table's definition means; NULL, which no image takes for it, if that is not known exactly.
 fn value(column: &Column, literal: &str) -> Value {
     use ColumnKind as K;
-    let text = || labels(literal).pop().unwrap_or_default();
+    let text = || match hex_bytes(literal) {
+        Some(bytes) => match column.charset.as_deref().and_then(Charset::named) {
+            Some(charset) => charset.decode(&bytes).into_owned(),
+            None => String::from_utf8_lossy(&bytes).into_owned(),
+        },
+        None => labels(literal).pop().unwrap_or_default(),
+    };
     match &column.kind {
         K::Bit { bits } => {
             let digits = literal.trim_start_matches('b').trim_matches('\'');
             let bytes = u64::from_str_radix(digits, 2).unwrap_or_default().to_be_bytes();
             Value::Bytes(bytes[8 - usize::from(bits.div_ceil(8))..].to_vec())
         }
-        K::Binary { .. } | K::VarBinary { .. } => match literal.strip_prefix("0x") {
-            Some(digits) => HEXLOWER_PERMISSIVE
-                .decode(digits.as_bytes())
-                .map_or(Value::NULL, Value::Bytes),
-            None => Value::Bytes(text().into_bytes()),
-        },
+        K::Binary { .. } | K::VarBinary { .. } | K::Char { .. } | K::VarChar { .. } => {
+            Value::Bytes(hex_bytes(literal).unwrap_or_else(|| text().into_bytes()))
+        }
         K::Enum { members } => {
             let at = members.iter().position(|member| *member == text());
             at.map_or(Value::NULL, |at| Value::UInt(at as u64 + 1))
@@ -143,6 +153,11 @@ fn value(column: &Column, literal: &str) -> Value {
         K::Float if text().bytes().filter(u8::is_ascii_digit).count() >= FLOAT_DIGITS => Value::NULL,
         kind => typed(kind, text().into_bytes()),
     }
+}
+
+/// The server prints a default that utf8mb3 cannot hold as `0x…`, in the character set of the column.
+fn hex_bytes(literal: &str) -> Option<Vec<u8>> {
+    HEXLOWER_PERMISSIVE.decode(literal.strip_prefix("0x")?.as_bytes()).ok()
 }
 
 /// A value with the type of its column; one that cannot be read stays a text, which no image takes.

@@ -1,24 +1,37 @@
 //! Reads table definitions from a server: everything else is decoded and written by them.
 //!
 //! Fed by `mysql::stages::source_flow` and preflight with a session and exact names. Refuses what a copy cannot be right for: a missing
-//! table, a view, an engine without consistent reads, a type nobody knows. Does not read rows.
+//! table, a view, an engine without rows of its own, a type nobody knows. Does not read rows.
 
 use std::collections::BTreeMap;
 
 use mysql_async::prelude::FromValue;
 
 use crate::core::disposition::Disposition;
-use crate::core::table::definition::labels;
+use crate::core::table::definition;
+use crate::core::table::exact_text;
 use crate::core::table::schema::{Column, ColumnKind, RowKey, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::schema::cascades;
 use crate::mysql::source::schema::defaults;
+use crate::mysql::source::schema::labels;
 
 /// SHOW CREATE TABLE leaves out engine and character set in some modes of a server, and quotes as it is told.
 /// In UTC: a TIMESTAMP's default is shown in the time zone of the session.
 const PLAIN_DEFINITIONS: &str = "SET SESSION sql_mode = '', sql_quote_show_create = ON, time_zone = '+00:00'";
+/// Saves the session's settings. Unless results are binary, the server prints non-ASCII characters of expressions as `?`.
+const BEGIN_PRINTING: &str = "SET @peer_mode = @@SESSION.sql_mode, @peer_quote = @@SESSION.sql_quote_show_create, \
+     @peer_zone = @@SESSION.time_zone, @peer_client = @@SESSION.character_set_client, \
+     @peer_connection = @@SESSION.collation_connection, @peer_results = @@SESSION.character_set_results; \
+     SET NAMES utf8mb4; SET SESSION character_set_results = binary";
+const END_PRINTING: &str = "SET SESSION sql_mode = @peer_mode, sql_quote_show_create = @peer_quote, time_zone = @peer_zone, \
+     character_set_client = @peer_client, collation_connection = @peer_connection, character_set_results = @peer_results";
+/// Errors for an unknown schema and an unknown table.
+const NO_SUCH_TABLE: [u16; 2] = [1049, 1146];
+/// Engines whose rows are stored elsewhere or nowhere: the binary log does not describe what a SELECT returns.
+const WITHOUT_OWN_ROWS: [&str; 4] = ["BLACKHOLE", "FEDERATED", "MRG_MYISAM", "PERFORMANCE_SCHEMA"];
 /// Makes generated invisible primary keys appear like any other column; else their tables would look keyless.
 const SHOW_HIDDEN_KEYS: &str = "SET SESSION show_gipk_in_create_table_and_information_schema = ON";
 /// Row estimates as the engine has them now, not as they were up to a day ago.
@@ -32,10 +45,58 @@ pub const TABLES_AT_ONCE: usize = 100;
 /// The definitions of `names`, in that order.
 ///
 /// # Errors
-/// `Unsuitable` names the first table that is missing, not InnoDB, or has a column of an unknown type.
+/// `Unsuitable` names the first table that is missing, has no rows of its own, or has a column whose type or labels are unknown.
 pub async fn tables(session: &mut Session, names: &[TableName]) -> Result<Vec<TableSchema>, Error> {
     session.execute(PLAIN_DEFINITIONS).await?;
     show_hidden_keys(session).await?;
+    session.execute(BEGIN_PRINTING).await?;
+    let tables = read_tables(session, names).await;
+    end_printing(session, tables).await
+}
+
+/// `SHOW CREATE TABLE` with every character, as `tables` returns it. `None` if the table does not exist. The session keeps its settings.
+///
+/// # Errors
+/// The query failed, or the server does not reveal an ENUM or SET label.
+pub async fn create_sql(session: &mut Session, name: &TableName) -> Result<Option<String>, Error> {
+    session.execute(format!("{BEGIN_PRINTING}; {PLAIN_DEFINITIONS}")).await?;
+    let printing = async {
+        let sql = print(session, name).await?;
+        if !exact_text::may_hide_labels(&sql) {
+            return Ok(sql);
+        }
+        // A server that folds names answers in its own spelling.
+        let columns = columns_of(session, std::slice::from_ref(name)).await?.pop_first();
+        Ok(exact_text::with_labels(&sql, &columns.ok_or_else(|| missing(name))?.1))
+    };
+    let printed = printing.await;
+    match end_printing(session, printed).await {
+        Err(error) if error.server_code().is_some_and(|code| NO_SUCH_TABLE.contains(&code)) => Ok(None),
+        printed => printed.map(Some),
+    }
+}
+
+/// Restores the settings that `BEGIN_PRINTING` saved, and returns the outcome.
+async fn end_printing<T>(session: &mut Session, outcome: Result<T, Error>) -> Result<T, Error> {
+    if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
+        session.execute(END_PRINTING).await?;
+    }
+    outcome
+}
+
+/// The definition, exact except for ENUM and SET labels. Only after `BEGIN_PRINTING`.
+async fn print(session: &mut Session, name: &TableName) -> Result<String, Error> {
+    let sql = format!("SHOW CREATE TABLE {}", quote::table(name));
+    let (_, printed) = session.first::<(Vec<u8>, Vec<u8>)>(sql).await?.ok_or_else(|| missing(name))?;
+    exact_text::in_utf8(&printed).ok_or_else(|| session.unexpected(format!("a malformed definition of {name}"), "SQL in UTF-8"))
+}
+
+/// Whether the server ignores the case of table names.
+pub(crate) async fn folds_names(session: &mut Session) -> Result<bool, Error> {
+    Ok(session.first("SELECT @@lower_case_table_names <> 0").await?.unwrap_or(true))
+}
+
+async fn read_tables(session: &mut Session, names: &[TableName]) -> Result<Vec<TableSchema>, Error> {
     let mut tables = Vec::with_capacity(names.len());
     for some in names.chunks(TABLES_AT_ONCE) {
         let mut catalogue = Catalogue::read(session, some).await?;
@@ -167,10 +228,7 @@ async fn table(session: &mut Session, name: &TableName, catalogue: &mut Catalogu
     let indexes = catalogue.indexes.remove(name).unwrap_or_default();
     let key = choose_key(&indexes, &columns);
     let used = key.as_ref().map(|key| key.index.clone());
-    let create = session
-        .first::<(String, String)>(format!("SHOW CREATE TABLE {}", quote::table(name)))
-        .await?;
-    let (_, create_sql) = create.ok_or_else(|| missing(name))?;
+    let create_sql = exact_text::with_labels(&print(session, name).await?, &columns);
     let defaults = defaults::read(session, name, &columns, &create_sql).await?;
     let cascades = match create_sql.contains("FOREIGN KEY") {
         true => cascades::read(session, name).await?,
@@ -195,13 +253,16 @@ fn check_engine(name: &TableName, catalogue: &Catalogue) -> Result<(), Error> {
     };
     check_spelling(name, found)?;
     match engine {
-        Some(engine) if kind == "BASE TABLE" && engine.eq_ignore_ascii_case("InnoDB") => Ok(()),
-        Some(engine) if kind == "BASE TABLE" => Err(Error::Unsuitable {
+        Some(engine) if WITHOUT_OWN_ROWS.contains(&engine.to_uppercase().as_str()) => Err(Error::Unsuitable {
             object: name.to_string(),
-            found: format!("engine {engine}").into(),
-            expected: "engine InnoDB".into(),
-            fix: format!("ALTER TABLE {} ENGINE = InnoDB", quote::table(name)),
+            found: format!("engine {engine}, which stores no rows of its own").into(),
+            expected: "an engine that stores rows, such as InnoDB or MyISAM".into(),
+            fix: format!(
+                "ALTER TABLE {} ENGINE = InnoDB; -- or exclude the table from the job",
+                quote::table(name)
+            ),
         }),
+        Some(_) if kind == "BASE TABLE" => Ok(()),
         _ => Err(Error::Unsuitable {
             object: name.to_string(),
             found: kind.to_lowercase().into(),
@@ -228,7 +289,7 @@ fn missing(name: &TableName) -> Error {
     Error::Unsuitable {
         object: name.to_string(),
         found: "no such table on the source, or no privilege to see it".into(),
-        expected: "an InnoDB table".into(),
+        expected: "a base table".into(),
         fix: format!(
             "correct its name in the job, or GRANT SELECT ON {} to the source account",
             quote::table(name)
@@ -307,7 +368,8 @@ async fn columns_of(session: &mut Session, names: &[TableName]) -> Result<BTreeM
             schema: take(&mut row, 11),
             table: take(&mut row, 12),
         };
-        let column = column(&name, &mut row)?;
+        let mut column = column(&name, &mut row)?;
+        labels::recover(session, &name, &mut column).await?;
         columns.entry(name).or_default().push(column);
     }
     Ok(columns)
@@ -402,10 +464,10 @@ fn kind(described: &Described) -> Option<ColumnKind> {
         "geometry" | "point" | "linestring" | "polygon" | "multipoint" | "multilinestring" | "multipolygon"
         | "geomcollection" | "geometrycollection" => K::Geometry,
         "enum" => K::Enum {
-            members: labels(&described.column_type),
+            members: definition::labels(&described.column_type),
         },
         "set" => K::Set {
-            members: labels(&described.column_type),
+            members: definition::labels(&described.column_type),
         },
         _ => return None,
     })
@@ -436,32 +498,30 @@ async fn unique_indexes(session: &mut Session, names: &[TableName]) -> Result<BT
 }
 
 #[derive(Debug, Default)]
-pub struct UniqueIndexNames(BTreeMap<TableName, Vec<String>>);
+pub struct UniqueIndexNames {
+    by_table: BTreeMap<TableName, Vec<String>>,
+    is_folding: bool,
+}
 
 impl UniqueIndexNames {
     /// Those of one table. A server that folds names has it under any spelling.
     pub fn of(&self, name: &TableName) -> impl Iterator<Item = &String> {
         let fold = |name: &TableName| (name.schema.to_lowercase(), name.table.to_lowercase());
-        let spelled_otherwise = || {
-            self.0
-                .iter()
-                .find(|(found, _)| fold(found) == fold(name))
-                .map(|(_, names)| names)
-        };
-        self.0.get(name).or_else(spelled_otherwise).into_iter().flatten()
+        let is_it = |(found, _): &(&TableName, &Vec<String>)| self.is_folding && fold(found) == fold(name);
+        let spelled_otherwise = || self.by_table.iter().find(is_it).map(|(_, names)| names);
+        self.by_table.get(name).or_else(spelled_otherwise).into_iter().flatten()
     }
 }
 
 /// The unique indexes of these tables, the primary key among them.
 pub async fn unique_index_names(session: &mut Session, names: &[TableName]) -> Result<UniqueIndexNames, Error> {
-    let mut unique = UniqueIndexNames::default();
+    let mut by_table = BTreeMap::new();
     for some in names.chunks(TABLES_AT_ONCE) {
         let found = unique_indexes(session, some).await?.into_iter();
-        unique
-            .0
-            .extend(found.map(|(table, indexes)| (table, indexes.into_keys().collect())));
+        by_table.extend(found.map(|(table, indexes)| (table, indexes.into_keys().collect())));
     }
-    Ok(unique)
+    let is_folding = folds_names(session).await?;
+    Ok(UniqueIndexNames { by_table, is_folding })
 }
 
 /// PRIMARY, else the first by name of the unique keys of whole, NOT NULL, stored columns.
@@ -527,7 +587,10 @@ mod tests {
 
     #[test]
     fn labels_lose_their_quotes_and_escapes() {
-        assert_eq!(labels(r"enum('a','b''c','d,e','','f\\g')"), ["a", "b'c", "d,e", "", r"f\g"]);
+        assert_eq!(
+            definition::labels(r"enum('a','b''c','d,e','','f\\g')"),
+            ["a", "b'c", "d,e", "", r"f\g"]
+        );
     }
 
     #[test]

@@ -1,0 +1,165 @@
+//! Recovers ENUM and SET labels that the server prints with `?` in place of characters outside utf8mb3.
+//!
+//! Used by `inspect`. Only a value of the column shows its real label, so the server is made to produce such values: in a recursive CTE
+//! (works on 9.7, not on 8.0.33), else in a temporary table (needs a privilege), else from the table's rows (covers the labels in use).
+
+use std::collections::BTreeSet;
+
+use crate::core::table::exact_text::printed_label;
+use crate::core::table::schema::{Column, ColumnKind, TableName};
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+
+/// The character sets that have characters outside utf8mb3. In all others a `?` is a question mark.
+const SUPPLEMENTARY: [&str; 5] = ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"];
+/// Longest search for a row with a label: DDL on the table, and every statement queued after it, waits that long (P12).
+const SEARCH_MS: u32 = 500;
+
+/// Labels with their zero-based positions.
+type Found = Vec<(usize, String)>;
+
+/// The labels of one column, while some of them are in doubt.
+struct Recovery<'a> {
+    table: &'a TableName,
+    /// Quoted.
+    column: String,
+    is_set: bool,
+    members: &'a mut [String],
+    doubtful: BTreeSet<usize>,
+}
+
+/// Replaces the printed labels of the column by the real ones. Sends no query unless a label contains `?`.
+///
+/// # Errors
+/// `Unsuitable` if the server does not reveal a label.
+pub(super) async fn recover(session: &mut Session, table: &TableName, column: &mut Column) -> Result<(), Error> {
+    let is_set = matches!(column.kind, ColumnKind::Set { .. });
+    let (ColumnKind::Enum { members } | ColumnKind::Set { members }) = &mut column.kind else {
+        return Ok(());
+    };
+    let doubtful: BTreeSet<usize> = (0..members.len()).filter(|at| members[*at].contains('?')).collect();
+    if doubtful.is_empty() || !SUPPLEMENTARY.contains(&column.charset.as_deref().unwrap_or_default()) {
+        return Ok(());
+    }
+    let mut recovery = Recovery {
+        table,
+        column: quote::identifier(&column.name),
+        is_set,
+        members,
+        doubtful,
+    };
+    recovery.accept(recovery.ask_cte(session).await)?;
+    if !recovery.doubtful.is_empty() {
+        recovery.accept(recovery.ask_temporary_table(session).await)?;
+    }
+    while let Some(at) = recovery.doubtful.first().copied() {
+        recovery.accept(recovery.ask_rows(session, at).await)?;
+        if recovery.doubtful.contains(&at) {
+            return Err(Error::Unsuitable {
+                object: format!("column {table}.{} on {}", column.name, session.address()),
+                found: format!(
+                    "label {} with a `?` that may represent an emoji, and no row that shows the real label",
+                    at + 1
+                )
+                .into(),
+                expected: "labels that can be read exactly, which on this server takes a temporary table".into(),
+                fix: format!(
+                    "GRANT CREATE TEMPORARY TABLES ON {}.* to the job's account on that server",
+                    quote::identifier(&table.schema)
+                ),
+            });
+        }
+    }
+    Ok(())
+}
+
+impl Recovery<'_> {
+    /// Takes the labels that match the printed ones. A method that the server refuses yields none.
+    fn accept(&mut self, found: Result<Found, Error>) -> Result<(), Error> {
+        let found = match found {
+            Err(error) if error.server_code().is_some() && !error.is_connection_gone() && !error.is_lock_conflict() => Vec::new(),
+            found => found?,
+        };
+        for (at, label) in found {
+            if self.members.get(at) == Some(&printed_label(&label)) && self.doubtful.remove(&at) {
+                self.members[at] = label;
+            }
+        }
+        Ok(())
+    }
+
+    /// A query for the position `n` and the numeric value `v` of each doubtful label.
+    fn numbers(&self) -> String {
+        let value = |at: usize| {
+            if self.is_set {
+                format!("1 << {at}")
+            } else {
+                (at + 1).to_string()
+            }
+        };
+        let rows = self
+            .doubtful
+            .iter()
+            .map(|at| format!("SELECT {at} AS n, {} AS v", value(*at)));
+        rows.collect::<Vec<_>>().join(" UNION ALL ")
+    }
+
+    /// The CTE's column has the type of the table's column, so a number that is stored in it becomes a label.
+    async fn ask_cte(&self, session: &mut Session) -> Result<Found, Error> {
+        let sql = format!(
+            "WITH RECURSIVE x (n, label) AS (SELECT -1, t.{} FROM (SELECT 1) AS one LEFT JOIN {} AS t ON FALSE \
+             UNION ALL SELECT d.n, d.v FROM x, ({}) AS d WHERE x.n < 0) SELECT n, {} FROM x WHERE n >= 0",
+            self.column,
+            quote::table(self.table),
+            self.numbers(),
+            utf8_bytes("label")
+        );
+        session.rows(sql).await
+    }
+
+    /// A temporary table is allowed under `super_read_only`, and does not reach a binary log in row format.
+    async fn ask_temporary_table(&self, session: &mut Session) -> Result<Found, Error> {
+        let scratch = quote::qualified(&self.table.schema, "#peer_labels");
+        let create = format!(
+            "CREATE TEMPORARY TABLE {scratch} (n INT PRIMARY KEY) SELECT 0 AS n, {} AS label FROM {} LIMIT 0",
+            self.column,
+            quote::table(self.table)
+        );
+        session.execute(create).await?;
+        let reading = async {
+            let insert = format!("INSERT INTO {scratch} (n, label) {}", self.numbers());
+            session.execute(insert).await?;
+            session
+                .rows(format!("SELECT n, {} FROM {scratch}", utf8_bytes("label")))
+                .await
+        };
+        let found = reading.await;
+        if !found.as_ref().is_err_and(Error::is_connection_gone) {
+            session.execute(format!("DROP TEMPORARY TABLE {scratch}")).await?;
+        }
+        found
+    }
+
+    async fn ask_rows(&self, session: &mut Session, at: usize) -> Result<Found, Error> {
+        let column = &self.column;
+        let (label, condition) = if self.is_set {
+            let place = format!("BIT_COUNT({column} & (~0 >> {}))", 63_usize.saturating_sub(at));
+            let label = format!("SUBSTRING_INDEX(SUBSTRING_INDEX({column}, ',', {place}), ',', -1)");
+            (label, format!("{column} & (1 << {at})"))
+        } else {
+            (column.clone(), format!("{column} = {}", at + 1))
+        };
+        let sql = format!(
+            "SELECT /*+ MAX_EXECUTION_TIME({SEARCH_MS}) */ {at}, {} FROM {} WHERE {condition} LIMIT 1",
+            utf8_bytes(&label),
+            quote::table(self.table)
+        );
+        session.rows(sql).await
+    }
+}
+
+/// The text in UTF-8, whatever `character_set_results` is.
+fn utf8_bytes(expression: &str) -> String {
+    format!("CAST(CONVERT({expression} USING utf8mb4) AS BINARY)")
+}

@@ -1,0 +1,82 @@
+//! Definitions that are read from a server keep every character (R5).
+
+#![allow(clippy::unwrap_used)]
+
+use crate::support;
+
+use std::time::Duration;
+
+use peer::core::table::schema::{ColumnKind, TableName};
+use peer::mysql::session::Session;
+use peer::mysql::source::schema::inspect;
+use support::accounts;
+use support::job_bed::JobBed;
+use support::servers::servers;
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+#[test]
+fn p1_the_first_copy_keeps_every_character_of_a_definition() {
+    let mut bed = JobBed::new("exact", &[]);
+    bed.on_source(&[
+        "CREATE TABLE {}.t (id INT PRIMARY KEY AUTO_INCREMENT, n INT, mood VARCHAR(9) AS (IF(n > 0, '😀', '-')) STORED, \
+         e ENUM('a', '😀', 'it''s 👍', 'why?') NOT NULL DEFAULT '😀', s SET('x', '😀', '🐬?') DEFAULT 'x,🐬?', \
+         wide ENUM('é', '😀') CHARACTER SET utf16 DEFAULT '😀', d VARCHAR(9) DEFAULT '👍', u VARCHAR(9) CHARACTER SET utf16 DEFAULT 'a👍', \
+         big VARCHAR(9) AS (CONCAT(n, _latin1 x'67726fdf', _latin1 x'c39f')) STORED, x VARCHAR(9) DEFAULT (CONCAT('😀', 'é')), \
+         CHECK (d <> '😁'))",
+        "INSERT INTO {}.t (n, d) VALUES (1, '????')",
+    ]);
+    bed.cluster.add("one", "dc1", &[]);
+    bed.submit_tables(&["t"]);
+    bed.await_state("streaming");
+    bed.await_same_schema(LIMIT);
+    // A minimal image omits the columns that have their defaults.
+    let minimal = "SET SESSION binlog_row_image = MINIMAL; INSERT INTO {}.t (n) VALUES (2)";
+    bed.on_source(&[minimal]);
+    bed.await_same_schema(LIMIT);
+    bed.on_source(&["ALTER TABLE {}.t ADD f ENUM('🐬', '🐳') DEFAULT '🐳'", minimal]);
+    bed.await_same_schema(LIMIT);
+}
+
+#[test]
+fn a_read_only_account_gets_the_real_labels_or_an_error() {
+    let bed = JobBed::new("labels", &[]);
+    let (name, user) = (TableName::new(&bed.schema.base, "t"), "label_reader");
+    for server in [servers().source, servers().target] {
+        let password = accounts::PASSWORD.replace('\'', "''");
+        bed.run(
+            &server,
+            &[
+                "CREATE DATABASE IF NOT EXISTS {}",
+                "CREATE TABLE {}.t (e ENUM('a', '😀'), s SET('x', '👍', '🐬'), l ENUM('?') CHARACTER SET latin1)",
+                &format!("CREATE USER IF NOT EXISTS {user} IDENTIFIED BY '{password}'"),
+                &format!("GRANT SELECT ON {{}}.* TO {user}"),
+            ],
+        );
+        let mut session = bed
+            .runtime
+            .block_on(Session::connect(&accounts::endpoint(server, user)))
+            .unwrap();
+        let settings = "SELECT CONCAT_WS(' ', @@sql_mode, @@time_zone, @@character_set_results, @@collation_connection)";
+        let before = bed.runtime.block_on(session.first::<String>(settings)).unwrap();
+        let labels = "enum('a','😀')";
+        match bed.runtime.block_on(inspect::create_sql(&mut session, &name)) {
+            Ok(sql) => assert!(sql.unwrap().contains(labels)),
+            Err(error) => {
+                assert!(bed.runtime.block_on(server.is_before_9()), "{error}");
+                assert!(error.fix().to_string().contains("CREATE TEMPORARY TABLES"), "{error}");
+            }
+        }
+        bed.run(&server, &["INSERT INTO {}.t (e, s) VALUES (2, 7)"]);
+        bed.runtime.block_on(async {
+            let sql = inspect::create_sql(&mut session, &name).await.unwrap().unwrap();
+            assert!(sql.contains(labels) && sql.contains("set('x','👍','🐬')"), "{sql}");
+            let missing = TableName::new(&name.schema, "missing");
+            assert_eq!(inspect::create_sql(&mut session, &missing).await.unwrap(), None);
+            assert_eq!(session.first::<String>(settings).await.unwrap(), before);
+            let tables = inspect::tables(&mut session, std::slice::from_ref(&name)).await.unwrap();
+            let members = vec!["a".to_owned(), "😀".to_owned()];
+            assert_eq!(tables[0].columns[0].kind, ColumnKind::Enum { members });
+        });
+    }
+}
