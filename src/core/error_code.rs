@@ -237,7 +237,6 @@ error_codes! {
     ReplicaIdCollision = 1832,
     SourcePurgeBacklog = 1833,
     KeylessTableTooLarge = 1834,
-    BinlogRowMetadata = 1835,
     CascadesToKafka = 1836,
 
     // Checks of the cluster

@@ -13,14 +13,15 @@ use crate::core::format::record::{ChunkPlace, RecordSource, SchemaEvent};
 use crate::core::job::kafka_sink::{KafkaSink, LargeTransactionPolicy};
 use crate::core::job::status::LargeTransaction;
 use crate::core::kafka::split::ChangeCounts;
-use crate::core::kafka::table_changes::{after_ddl, after_scope_change, changes_keys, concerned_tables, copied_again};
+use crate::core::kafka::table_changes::{after_ddl, after_scope_change, changes_keys, concerned_tables};
+use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlResolution, DdlStep};
 use crate::core::stream::scope_change::ScopeChange;
-use crate::core::table::schema::{SchemaId, TableSchema};
+use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::flow::sink::meter::Committed;
 use crate::flow::sink::receiver::Arrived;
 use crate::flow::sink::{ApplyJob, ItemReceiver, SinkReporter, StreamEnd};
@@ -171,11 +172,13 @@ impl<'a> KafkaApplier<'a> {
                 executed,
                 source_uuid,
                 copy,
+                catalog,
             } if is_fresh => {
                 self.start(
                     Progress {
                         executed,
                         source_uuid,
+                        catalog,
                         ..Progress::default()
                     },
                     &copy,
@@ -373,10 +376,16 @@ impl<'a> KafkaApplier<'a> {
                 table: table.clone(),
             });
         }
-        if is_skipped && ddl.kind == DdlKind::CreateTable {
-            ddl.steps.clear();
+        if is_skipped
+            && ddl.kind == DdlKind::CreateTable
+            && let Some(DdlStep::Create { table, .. } | DdlStep::Replace { table, .. }) = ddl.steps.last()
+        {
+            let skipped = DdlStep::Catalog(CatalogChange::Skipped { table: table.clone() });
+            ddl.steps.pop();
+            ddl.steps.push(skipped);
         }
-        let next = after_ddl(self.owner.progress(), &ddl);
+        let (next, copied) = after_ddl(self.owner.progress(), &ddl, &self.job.spec.scope().wanted())
+            .map_err(|mut faults| KafkaError::Rules(faults.swap_remove(0)))?;
         let mut tables = next.tables.clone();
         let is_gone = |table: &&TableSchema| !next.tables.iter().any(|kept| kept.name == table.name);
         tables.extend(self.owner.progress().tables.iter().filter(is_gone).cloned());
@@ -387,15 +396,25 @@ impl<'a> KafkaApplier<'a> {
             written.retain(|topic, _| in_use.contains_key(topic));
         }
         self.publisher = Publisher::open(self.client, self.sink, &tables, &written).await?;
-        self.encode_schema_change(&ddl, &next, is_skipped)?;
-        self.group.gtids.add(&ddl.gtid);
-        (self.group.transactions, self.group.position) = (1, Some(ddl.position.clone()));
+        if !ddl.is_preparatory() {
+            self.encode_schema_change(&ddl, &next, copied, is_skipped)?;
+        }
+        if !ddl.has_rows() {
+            self.group.gtids.add(&ddl.gtid);
+            (self.group.transactions, self.group.position) = (1, Some(ddl.position.clone()));
+        }
         self.commit_tables(next).await?;
         info!(gtid = %ddl.gtid, "schema changed");
         Ok(())
     }
 
-    fn encode_schema_change(&mut self, ddl: &Ddl, next: &Progress, is_skipped: bool) -> Result<(), KafkaError> {
+    fn encode_schema_change(
+        &mut self,
+        ddl: &Ddl,
+        next: &Progress,
+        mut emptied: Vec<TableName>,
+        is_skipped: bool,
+    ) -> Result<(), KafkaError> {
         let (before, source) = (self.owner.progress(), RecordSource::of_schema_change(ddl, now_us()));
         let concerned = concerned_tables(ddl, before, next);
         let tables = Vec::from_iter(concerned.iter().map(|(before, after)| (before.as_ref(), after.as_ref())));
@@ -403,7 +422,11 @@ impl<'a> KafkaApplier<'a> {
             .iter()
             .find_map(|(before, after)| after.or(*before))
             .map(|table| &table.name.schema);
-        let database = of_table.or(ddl.schemas.keys().next()).unwrap_or(&ddl.session.default_schema);
+        let altered = ddl.steps.iter().find_map(|step| match step {
+            DdlStep::AlterSchema { schema, .. } => Some(schema),
+            _ => None,
+        });
+        let database = of_table.or(altered).unwrap_or(&ddl.session.default_schema);
         let event = SchemaEvent {
             sql: &String::from_utf8_lossy(&ddl.statement),
             database,
@@ -419,14 +442,13 @@ impl<'a> KafkaApplier<'a> {
             self.publisher
                 .encode(|encoder, out| encoder.schema_change(&event, &source, out))?;
         }
-        let mut emptied = copied_again(ddl, before, next);
         for table in &emptied {
             warn!(gtid = %ddl.gtid, %table, "a table is copied again; consumers get no deletes for rows that it no longer has");
         }
         if let ([DdlStep::Truncate { table }], false) = (&ddl.steps[..], is_skipped) {
-            emptied.push(table);
+            emptied.push(table.clone());
         }
-        for id in ids_of(&next.tables, |table| emptied.contains(&&table.name)) {
+        for id in ids_of(&next.tables, |table| emptied.contains(&table.name)) {
             self.publisher.encode(|encoder, out| encoder.truncate(id, &source, out))?;
         }
         Ok(())

@@ -49,14 +49,15 @@ pub enum KafkaError {
     #[error("it was not written within the transaction timeout of {}", show_time(*.limit))]
     TooLong { what: String, limit: Duration },
     /// The job stands before a schema change whose result the source no longer shows.
-    #[error(
-        "{table} was changed again before the job had read this, or the source has purged this binlog, so the columns of its next rows are not known"
-    )]
+    #[error("the statement that alters {table} is not understood, so the columns of its next rows are not known")]
     UnknownDefinition {
         /// The transaction of the schema change.
         gtid: String,
         table: TableName,
     },
+    /// A table was renamed, and the rule for its new name does not match its columns.
+    #[error("{0}")]
+    Rules(Fault),
     #[error("{0} came out of order")]
     OutOfOrder(&'static str),
 }
@@ -122,11 +123,12 @@ impl KafkaError {
             Self::UnknownDefinition { gtid, .. } => fault(
                 ErrorCode::KafkaDdlResultUnknown,
                 &format!("schema change {gtid}"),
-                "binlog_row_metadata = FULL on the source",
+                "an ALTER TABLE in the syntax of MySQL 8.0 to 9.7",
                 &format!(
-                    "SET PERSIST binlog_row_metadata = FULL prevents the next one; `peer skip JOB {gtid} --reason TEXT` and a restart copy the table again, and consumers miss the deletes in between"
+                    "report the statement; `peer skip JOB {gtid} --reason TEXT` and a restart copy the table again, and consumers miss the deletes in between"
                 ),
             ),
+            Self::Rules(fault) => fault.clone(),
             Self::OutOfOrder(_) => fault(ErrorCode::OutOfOrder, "stream of the job", "items in their order", BUG_ADVICE),
         }
     }

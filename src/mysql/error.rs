@@ -185,6 +185,14 @@ pub enum Error {
         /// What `on_ddl` calls it.
         kind: &'static str,
     },
+    /// A schema change of one shard contradicts another shard of the same table. Nothing of it is done.
+    #[error("{}", self.message())]
+    ShardsDisagree {
+        gtid: String,
+        statement: Redactable,
+        /// Names both shards.
+        reason: Redactable,
+    },
     /// An operator skipped a schema change without which the rows behind it cannot be applied. Nothing of it is done.
     #[error("{}", self.message())]
     NotSkippable {
@@ -343,6 +351,7 @@ impl Error {
             }
             Self::DdlFailed { gtid, statement, reason } => (gtid, statement, redactable!(": the target answered {}", reason)),
             Self::DdlWaits { gtid, statement, kind } => (gtid, statement, redactable!(", waits: `on_ddl` says pause for {kind}")),
+            Self::ShardsDisagree { gtid, statement, reason } => (gtid, statement, redactable!(", waits: {}", reason)),
             Self::NotSkippable { gtid, statement, reason } => (gtid, statement, redactable!(", cannot be skipped: {}", reason)),
             _ => return None,
         };
@@ -390,6 +399,7 @@ impl Error {
             | Self::DdlFailed { .. }
             | Self::DdlUnclear { .. }
             | Self::DdlWaits { .. }
+            | Self::ShardsDisagree { .. }
             | Self::NotSkippable { .. }
             | Self::BadRow { .. } => Disposition::Fatal,
         }
@@ -472,7 +482,7 @@ impl Error {
             Self::BrokenStream { .. } => ErrorCode::BrokenBinlogStream,
             Self::FencedOut { .. } => ErrorCode::FencedOut,
             Self::DdlFailed { .. } | Self::DdlUnclear { .. } => ErrorCode::DdlFailed,
-            Self::DdlWaits { .. } => ErrorCode::DdlPaused,
+            Self::DdlWaits { .. } | Self::ShardsDisagree { .. } => ErrorCode::DdlPaused,
             Self::NotSkippable { .. } => ErrorCode::DdlNotSkippable,
             Self::Waiting { .. } => ErrorCode::WaitingForTransaction,
             Self::Failover { .. } => ErrorCode::SourceFailover,
@@ -505,6 +515,7 @@ impl Error {
             | Self::DdlFailed { gtid, .. }
             | Self::DdlUnclear { gtid, .. }
             | Self::NotSkippable { gtid, .. }
+            | Self::ShardsDisagree { gtid, .. }
             | Self::DdlWaits { gtid, .. } => {
                 format!("transaction {gtid}")
             }

@@ -67,6 +67,9 @@ impl Error {
             Self::DdlWaits { .. } => {
                 "`peer resume` carries it out; or do by hand on the target what it asks and then `peer resume`, which finds it done".into()
             }
+            Self::ShardsDisagree { .. } => {
+                "on the target, give the column a type that holds the values of both shards, and correct the existing rows of the changed shard; then `peer resume` keeps that column as it is".into()
+            }
             Self::NotSkippable { .. } => {
                 "`peer restart JOB` carries it out all the same; or do by hand on the target what it asks, in any way that gives its tables the definition they have on the source, and then `peer restart JOB`, which finds it done".into()
             }

@@ -21,7 +21,7 @@ pub(super) fn column(message: &str) -> Option<&str> {
 }
 
 /// Errors about foreign keys and checks, such as 1826, 3780 and 3819.
-pub(super) fn constraint(message: &str) -> Option<&str> {
+pub(crate) fn constraint(message: &str) -> Option<&str> {
     first_quoted(message.split_once("constraint")?.1)
 }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::core::job::spec::Compression;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::origin::Origin;
@@ -34,6 +35,7 @@ enum Head {
         executed: String,
         source_uuid: String,
         copy: Vec<PlanHead>,
+        catalog: String,
     },
     Table {
         id: u32,
@@ -141,6 +143,10 @@ pub(super) fn ddl_json(ddl: &Ddl) -> String {
     serde_json::to_string(ddl).expect("a schema change has only text keys")
 }
 
+pub(super) fn catalog_json(catalog: &Catalog) -> String {
+    serde_json::to_string(catalog).expect("a catalog has only text and number keys")
+}
+
 pub(super) fn scope_json(change: &ScopeChange) -> String {
     serde_json::to_string(change).expect("a change of the job's tables has only text keys")
 }
@@ -192,7 +198,9 @@ fn head_of(item: &Item) -> Head {
             executed,
             source_uuid,
             copy,
+            catalog,
         } => Head::Start {
+            catalog: catalog_json(catalog),
             executed: executed.to_string(),
             source_uuid: source_uuid.clone(),
             copy: copy.iter().map(plan_head_of).collect(),
@@ -318,7 +326,9 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
             executed,
             source_uuid,
             copy,
+            catalog,
         } => Item::Start {
+            catalog: serde_json::from_str(&catalog).map_err(|error| malformed("a catalog", &error))?,
             executed: GtidSet::parse(&executed)
                 .map_err(|error| malformed("a GTID set", &error))?
                 .into(),
@@ -612,7 +622,10 @@ mod tests {
                 table: table().name,
                 by: Some(Box::new(by)),
             }],
-            schemas: [("schöp".to_owned(), "latin1_bin".to_owned())].into(),
+            executed_text: None,
+            schema_collation: Some("latin1_bin".into()),
+            has_unlogged_cascades: true,
+            ghost_rows: Some(7),
             indexes: Some(vec!["PRIMARY".into()]),
         }))
     }
@@ -627,6 +640,7 @@ mod tests {
             scope: JobScope::new(vec![table().name], Selection::default(), [("shop.o".to_owned(), 3)].into()),
             leaving: leaving.into_iter().map(|table| TableName::new("shop", table)).collect(),
             copied: vec![by],
+            collations: [("schöp".to_owned(), "latin1_bin".to_owned())].into(),
         }))
     }
 
@@ -641,7 +655,7 @@ mod tests {
             1 => (1..1000_u64, vec(plan(), 0..4)).prop_map(|(last, copy)| Item::Start {
                 executed: set(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")).into(),
                 source_uuid: "3e11fa47-71ca-11e1-9e33-c80aa9429562".into(),
-                copy,
+                copy, catalog: Catalog::new([("schöp".to_owned(), "latin1_bin".to_owned())].into()),
             }),
         ]
     }
@@ -691,8 +705,9 @@ mod tests {
             executed: Position::default(),
             source_uuid: "u".into(),
             copy: vec![plan(3, Some(200)), plan(4, None)],
+            catalog: Catalog::default(),
         };
-        let expected = [0, 1, 1, 1, 0, 0, 1, b'u', 2, 3, 1, 200, 4, 0];
+        let expected = [0, 1, 1, 1, 0, 0, 1, b'u', 2, 3, 1, 200, 4, 0, 2, b'{', b'}'];
         assert_eq!(encoded(&[start], Compression::Lz4), expected.as_slice());
     }
 

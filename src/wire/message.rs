@@ -25,6 +25,7 @@ use crate::core::job::status::{ErrorReport, PreparedWait};
 use crate::core::job::task_report::TaskReport;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::progress::Progress;
+use crate::core::stream::progress_edit::Resumption;
 use crate::core::table::schema::TableSchema;
 use crate::core::verify::question::{RowsAnswer, RowsQuestion};
 use crate::core::verify::report::{VerifyOrder, VerifyReport};
@@ -171,6 +172,8 @@ pub enum SinkToSource {
         /// What it replicates from now on.
         scope: Json<JobScope>,
     },
+    /// The schema change that halted the stream is committed.
+    Resume { resumption: Json<Resumption> },
 }
 
 /// From the source to the sink, between the batches.

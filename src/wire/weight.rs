@@ -5,7 +5,7 @@
 use crate::core::row::change::Change;
 use crate::core::stream::item::Item;
 use crate::core::stream::log_details::LogDetails;
-use crate::wire::batch::{ddl_json, scope_json};
+use crate::wire::batch::{catalog_json, ddl_json, scope_json};
 use crate::wire::frame::DATA_BYTES_MAX;
 
 /// Most bytes of an item beside its texts, keys and rows: all varints at their longest.
@@ -32,7 +32,8 @@ pub fn item_bytes(item: &Item) -> usize {
                 executed,
                 source_uuid,
                 copy,
-            } => executed.to_string().len() + source_uuid.len() + copy.len() * PLAN_BYTES,
+                catalog,
+            } => catalog_json(catalog).len() + executed.to_string().len() + source_uuid.len() + copy.len() * PLAN_BYTES,
             // Definition text dominates; names and types of columns are counted generously.
             Item::Table { table, .. } => schema_bytes(table),
             Item::Txn(part) => {

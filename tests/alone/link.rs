@@ -10,8 +10,7 @@ use peer::core::disposition::Disposition;
 use peer::core::error_code::ErrorCode;
 use peer::core::ids::NodeId;
 use peer::core::job::spec::{Compression, JobSpec, LinkSpec};
-use peer::core::job::status::ErrorReport;
-use peer::core::job::status::{Durable, SentTotals};
+use peer::core::job::status::{Durable, ErrorReport, SentTotals};
 use peer::core::row::change::{Change, Row};
 use peer::core::stream::gtid_set::{Gtid, GtidSet, SourceId};
 use peer::core::stream::item::{Item, TxnPart};
@@ -20,6 +19,7 @@ use peer::core::stream::position::BinlogPosition;
 use peer::core::table::schema::SchemaId;
 use peer::flow::byte_channel::{ByteReceiver, ByteSender, channel};
 use peer::flow::error::FlowError;
+use peer::flow::sink::SinkFeedback;
 use peer::flow::sink::meter::SinkMeter;
 use peer::flow::sink::receiver::{self, Arrived, ReceiverArgs};
 use peer::flow::sink::window_budget::WindowBudget;
@@ -114,6 +114,7 @@ async fn link(options: Options) -> Link {
         copy_held: watch::Sender::default(),
         minimal: watch::Sender::default(),
         next_scope: watch::Sender::default(),
+        resumption: watch::Sender::default(),
     };
     stages.spawn(sender::run(send, CancellationToken::new()));
     let receive = ReceiverArgs {
@@ -124,8 +125,11 @@ async fn link(options: Options) -> Link {
         meter: Arc::clone(&meter),
         window_bytes: options.window,
         growth: budget.share(),
-        consumed: consumed_rx,
-        minimal: watch::channel(Vec::new()).1,
+        feedback: SinkFeedback {
+            consumed: consumed_rx,
+            minimal: watch::channel(Vec::new()).1,
+            resumption: watch::channel(None).1,
+        },
         live: live_rx,
         scope: Default::default(),
     };

@@ -68,7 +68,10 @@ fn a_child_that_is_not_carried_as_it_is_or_without_its_parent_is_refused_by_name
     );
     bed.job.extra = "[filter]\nskip = [\"dml.delete\"]\n".into();
     let skipping = bed.cluster.any().json(&["submit", &bed.file()]).unwrap_err();
-    assert!(skipping.contains("the job does not carry the table as it is"), "{skipping}");
+    assert!(
+        skipping.contains("the job does not carry") && skipping.contains(".p as it is"),
+        "{skipping}"
+    );
     bed.job.extra = String::new();
     bed.job.name = "keyless".into();
     bed.job.start = "now";
@@ -131,7 +134,7 @@ fn await_same(bed: &JobBed, target: &Server, tables: &[&str]) {
 }
 
 #[test]
-fn between_two_engines_that_cascade_chains_and_trees_arrive_and_a_tree_that_moves_while_it_is_copied_stops() {
+fn between_two_engines_that_cascade_chains_and_trees_arrive_and_a_tree_that_moves_while_it_is_copied_is_complete() {
     const NATIVE: &[&str] = &["--innodb_native_foreign_keys=ON"];
     let mut bed = JobBed::with_source_flags("nativesource", &[], NATIVE);
     let target = servers::start("nativesink", NATIVE);
@@ -181,7 +184,8 @@ fn between_two_engines_that_cascade_chains_and_trees_arrive_and_a_tree_that_move
     bed.job.extra = "[link]\nrate = \"4 MB/s\"\n".into();
     submit_to(&bed, &target, &["wood"]);
     bed.await_status("rows are on the target", |status| status["copy"]["rows"].as_u64() > Some(0));
-    bed.on_source(&["DELETE FROM {}.wood WHERE id = 149000"]);
-    let failed = bed.await_state("failed");
-    assert!(failed.to_string().contains("a table that refers to itself"), "{failed:#}");
+    // A leaf that is not copied yet, and a branch that is.
+    bed.on_source(&["DELETE FROM {}.wood WHERE id = 149000", "DELETE FROM {}.wood WHERE id = 5"]);
+    bed.await_state("streaming");
+    await_same(&bed, &target, &["wood"]);
 }

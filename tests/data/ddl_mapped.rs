@@ -488,3 +488,38 @@ fn no_name_on_the_source_leads_into_a_schema_of_the_server_or_of_peer() {
         );
     }
 }
+
+#[test]
+fn p1_a_new_generated_column_that_the_target_cannot_compute_is_copied_as_a_plain_one() {
+    // MySQL 9.7 has no MD5().
+    let mut bed = JobBed::from_source("plainnew", &["t"], support::servers::start_series("8.0", "plainnew", &[]));
+    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    bed.job.extra = bed.filled("[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { plain_columns = [\"h\"] }\n");
+    bed.cluster.add("one", "dc1", &[]);
+    bed.submit_tables(&[]);
+    bed.await_state("streaming");
+    bed.on_source(&[
+        "ALTER TABLE {}.t ADD h BINARY(16) AS (UNHEX(MD5(v))) STORED",
+        "INSERT INTO {}.t (id, v) VALUES (2, 'b')",
+    ]);
+    let rows = "SELECT CONCAT(id, HEX(h)) FROM {}.t ORDER BY id";
+    await_rows(&bed, rows, rows);
+}
+
+#[test]
+fn a_table_that_moves_to_a_foreign_schema_stays_in_its_own_on_the_target() {
+    let create = "CREATE TABLE {}.t (id INT PRIMARY KEY)";
+    let bed = streaming("departs", &[create], "[[tables]]\nschema = \"{}\"\n");
+    bed.on_source(&[
+        "INSERT INTO {}.t VALUES (1)",
+        "CREATE DATABASE {}_away",
+        "RENAME TABLE {}.t TO {}_away.t",
+        "DROP DATABASE {}_away",
+        create,
+        "INSERT INTO {}.t VALUES (2)",
+    ]);
+    await_rows(&bed, "SELECT CONCAT(id) FROM {}.t", "SELECT CONCAT(id) FROM {}.t");
+    assert_eq!(bed.target_number("SELECT SUM(id) FROM {}.t_peer1"), 1);
+    let schemas = "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = '{}_away'";
+    assert_eq!(bed.target_number(schemas), 0);
+}

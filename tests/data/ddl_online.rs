@@ -1,16 +1,19 @@
-//! gh-ost and pt-online-schema-change, replayed: their statements in their order, in stream and in copy, while rows are written.
+//! The real pt-online-schema-change, and the exact statements of both tools, during the stream and during the copy.
 
 #![allow(clippy::unwrap_used)]
 
 use crate::support;
 
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use support::job_bed::JobBed;
-use support::servers::Server;
+use support::servers::{self, Server, servers};
+use support::wait::has_all;
+use tokio_util::sync::CancellationToken;
 
 /// For what takes some seconds on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -259,6 +262,164 @@ fn p1_the_online_tools_change_a_table_that_streams() {
     let bed = JobBed::streaming("online", &["t"]);
     fill(&bed);
     both_tools(&bed);
+    assert_eq!(rows_copied(&bed), 0, "the table is altered in place");
+}
+
+fn rows_copied(bed: &JobBed) -> u64 {
+    bed.target_number(&format!(
+        "SELECT CAST(SUM(rows_copied) AS UNSIGNED) FROM {}.copy",
+        bed.schema.meta
+    ))
+}
+
+/// Runs `work` while a reader of the target counts the rows of `t` that match `condition`. Returns the lowest count.
+fn lowest_count(bed: &JobBed, condition: &str, work: impl FnOnce()) -> u64 {
+    let (sql, is_over) = (
+        bed.filled(&format!("SELECT COUNT(*) FROM {{}}.t WHERE {condition}")),
+        CancellationToken::new(),
+    );
+    let _guard = is_over.clone().drop_guard();
+    let stop = is_over.clone();
+    let reader = bed.runtime.spawn(async move {
+        let (mut conn, mut lowest) = (servers().target.conn().await, u64::MAX);
+        while !stop.is_cancelled() {
+            lowest = lowest.min(conn.query_first(&sql).await.expect("the table is there").unwrap());
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        lowest
+    });
+    work();
+    is_over.cancel();
+    bed.runtime.block_on(reader).unwrap()
+}
+
+#[test]
+fn p2_a_new_unique_key_that_drops_rows_is_copied_next_to_the_live_table() {
+    let mut bed = JobBed::new("onlineunique", &["t"]);
+    fill(&bed);
+    bed.on_source(&["ALTER TABLE {}.t ADD u INT", "UPDATE {}.t SET u = id DIV 2"]);
+    bed.job.extra = "[source.snapshot]\nchunk_rows = 50\n".into();
+    bed.cluster.add("one", "dc1", &[]);
+    bed.submit();
+    bed.await_same_schema(LIMIT);
+    let lowest = lowest_count(&bed, "TRUE", || {
+        bed.on_source(&[
+            "create /* gh-ost */ table {}._t_gho like {}.t",
+            "alter /* gh-ost */ table {}._t_gho ADD UNIQUE (u)",
+            "insert /* gh-ost */ ignore into {}._t_gho select * from {}.t",
+            "rename /* gh-ost */ table {}.t to {}._t_del, {}._t_gho to {}.t",
+            "drop /* gh-ost */ table {}._t_del",
+        ]);
+        bed.await_same_schema(LIMIT);
+    });
+    assert!(lowest > u64::from(ROWS / 2), "a reader saw {lowest} rows");
+}
+
+#[test]
+fn p1_an_archive_keeps_its_rows_through_online_changes_and_a_resync() {
+    let mut bed = JobBed::new("onlinearchive", &["t"]);
+    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
+    bed.job.extra = "[filter]\nskip = [\"dml.delete\"]\n".into();
+    bed.cluster.add("one", "dc1", &[]);
+    bed.submit();
+    bed.await_state("streaming");
+    let change = |alter: &str, id: u32| {
+        bed.on_source(&[
+            "create /* gh-ost */ table {}._t_gho like {}.t",
+            &format!("alter /* gh-ost */ table {{}}._t_gho {alter}"),
+            "insert /* gh-ost */ ignore into {}._t_gho (id, v) select id, v from {}.t",
+            "rename /* gh-ost */ table {}.t to {}._t_del, {}._t_gho to {}.t",
+            "drop /* gh-ost */ table {}._t_del",
+            &format!("INSERT INTO {{}}.t (id, v) VALUES ({id}, 'n')"),
+        ]);
+    };
+    bed.on_source(&["DELETE FROM {}.t WHERE id = 1"]);
+    change("ADD a INT", 4);
+    change("ADD at TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP", 5);
+    bed.await_rows(servers().target, "1a,2b,3c,4n,5n");
+    bed.on_target(&["UPDATE {}.t SET v = 'damaged' WHERE id = 2"]);
+    bed.cluster
+        .any()
+        .json(&["resync", &bed.job.name, "--table", &bed.filled("{}.t"), "--yes"])
+        .unwrap();
+    bed.await_rows(servers().target, "1a,2b,3c,4n,5n");
+}
+
+/// Changes the parent `t` and its children until `stop`. Rows up to `stable` are only updated. Only parents without children are
+/// deleted, because the tool itself fails at the orphans that a cascade leaves between its swap and its rebuild of the keys.
+async fn write_family(server: Server, schema: String, stable: u32, stop: CancellationToken) {
+    let (mut conn, mut id) = (server.conn().await, stable);
+    while !stop.is_cancelled() {
+        id += 1;
+        for sql in [
+            format!("INSERT INTO {schema}.t (id, v) VALUES ({id}, 'new')"),
+            format!("INSERT IGNORE INTO {schema}.c1 VALUES ({id}, ({id} | 1) - 2)"),
+            format!("INSERT IGNORE INTO {schema}.c2 VALUES ({id}, ({id} | 1) - 2)"),
+            format!("UPDATE {schema}.t SET v = 'changed {id}' WHERE id = {}", id * 7 % stable + 1),
+            format!(
+                "DELETE FROM {schema}.t WHERE id = {} AND id > {stable} AND id % 2 = 0",
+                id - 3
+            ),
+        ] {
+            // The tool's triggers cause deadlocks. An application continues too.
+            match conn.query_drop(&sql).await {
+                Err(mysql_async::Error::Server(error)) if error.code == 1213 => {}
+                outcome => outcome.expect(&sql),
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(30)).await;
+    }
+}
+
+#[test]
+fn p2_the_real_pt_online_schema_change_alters_a_busy_parent_without_a_new_copy() {
+    const PARENT_ROWS: u32 = 200_000;
+    let mut bed = JobBed::from_source("ptosc", &[], servers::start_series("8.0", "ptosc", &[]));
+    let child = |name, action| {
+        format!("CREATE TABLE {{}}.{name} (id INT PRIMARY KEY, t INT, FOREIGN KEY (t) REFERENCES {{}}.t (id) ON DELETE {action})")
+    };
+    bed.on_source(&[
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(100))",
+        &child("c1", "CASCADE"),
+        &child("c2", "SET NULL"),
+        &format!("SET cte_max_recursion_depth = {PARENT_ROWS}"),
+        &format!("INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {PARENT_ROWS}) SELECT i, SHA2(i, 256) FROM n"),
+    ]);
+    bed.cluster.add("one", "dc1", &[]);
+    bed.submit_tables(&["t", "c1", "c2"]);
+    let link_bytes = || {
+        let executed = bed.runtime.block_on(bed.source.executed());
+        let status = bed.await_status("the target has everything", |status| {
+            status["state"] == "streaming" && has_all(status, &executed)
+        });
+        status["totals"]["bytes_raw"].as_u64().unwrap()
+    };
+    for alter in ["ADD a INT NOT NULL DEFAULT 7", "MODIFY v VARCHAR(300), ADD KEY (a)"] {
+        let (before, stop) = (link_bytes(), CancellationToken::new());
+        let last: u32 = bed.source_text(&bed.filled("SELECT MAX(id) FROM {}.t")).parse().unwrap();
+        let writer = bed
+            .runtime
+            .spawn(write_family(bed.source, bed.schema.base.clone(), last, stop.clone()));
+        let mut sent = 0;
+        let lowest = lowest_count(&bed, &format!("id <= {PARENT_ROWS}"), || {
+            let output = Command::new("pt-online-schema-change")
+                .args(["--execute", "--recursion-method=none", "--no-version-check", "--force"])
+                .args(["--alter-foreign-keys-method", "rebuild_constraints", "--alter", alter])
+                .arg(format!("h=127.0.0.1,P={},u=root,D={},t=t", bed.source.port, bed.schema.base))
+                .output()
+                .expect("percona-toolkit is installed");
+            assert!(output.status.success(), "{output:?}");
+            stop.cancel();
+            bed.runtime.block_on(writer).unwrap();
+            sent = link_bytes() - before;
+        });
+        let table_bytes = u64::from(PARENT_ROWS) * 68;
+        println!("{alter}: lowest count {lowest}, {sent} of {table_bytes} bytes sent");
+        assert_eq!(lowest, u64::from(PARENT_ROWS));
+        assert!(sent < table_bytes / 20, "{alter}: {sent} bytes crossed the link");
+        bed.on_source(&[&format!("DELETE FROM {{}}.t WHERE id > {PARENT_ROWS} AND id % 3 = 0")]);
+        bed.await_same_schema(LIMIT);
+    }
 }
 
 #[test]

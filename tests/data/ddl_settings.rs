@@ -201,3 +201,18 @@ fn p1_a_table_is_found_whatever_the_case_in_which_a_folding_source_was_given_its
     ]);
     bed.await_same_schema(LIMIT);
 }
+
+#[test]
+fn p11_a_check_that_depends_on_the_time_zone_is_enforced_until_it_rejects_a_row() {
+    let mut bed = JobBed::new("zonedcheck", &["t"]);
+    bed.cluster.add("one", "dc1", &[]);
+    bed.on_source(&["ALTER TABLE {}.t ADD at TIMESTAMP NULL, ADD CONSTRAINT late CHECK (at >= '2020-01-01')"]);
+    bed.submit();
+    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a', '2020-06-01')"]);
+    bed.await_same_schema(Duration::from_secs(60));
+    bed.on_source(&[
+        "SET time_zone = '+08:00'",
+        "INSERT INTO {}.t VALUES (2, 'b', '2020-01-01 01:00')",
+    ]);
+    bed.await_rows(support::servers::servers().target, "1a,2b");
+}

@@ -9,6 +9,7 @@ mod ddl_kills;
 mod ddl_mapped;
 mod ddl_online;
 mod ddl_settings;
+mod ddl_shards;
 mod ddl_text;
 mod exact_definitions;
 mod fidelity;

@@ -227,7 +227,7 @@ fn json_decimals_beyond_the_decimal_type_keep_their_digits() {
 
 /// The kinds of row event in the binlog of `server` for table `t`, without repetitions.
 fn logged_kinds(bed: &JobBed, server: Server) -> Vec<String> {
-    type Event = (String, u64, String, u64, u64, String);
+    type Event = (String, u64, String, u64, u64, Vec<u8>);
     bed.runtime.block_on(async {
         let (mut conn, mut kinds, mut is_ours) = (server.conn().await, Vec::new(), false);
         let files: Vec<(String, u64, String)> = conn.query("SHOW BINARY LOGS").await.unwrap();
@@ -235,7 +235,7 @@ fn logged_kinds(bed: &JobBed, server: Server) -> Vec<String> {
             let events: Vec<Event> = conn.query(format!("SHOW BINLOG EVENTS IN '{file}'")).await.unwrap();
             for (_, _, kind, _, _, info) in events {
                 match kind.as_str() {
-                    "Table_map" => is_ours = info.contains(&bed.filled("({}.t)")),
+                    "Table_map" => is_ours = String::from_utf8_lossy(&info).contains(&bed.filled("({}.t)")),
                     _ if is_ours && kind.ends_with("_rows") => kinds.push(kind),
                     _ => {}
                 }

@@ -4,25 +4,21 @@ use crate::bed::{KafkaBed, story};
 use crate::broker::Broker;
 use crate::support::servers::servers;
 
-/// The steps are in one test, since they need `binlog_row_metadata` of the whole server to be one thing after the other.
 #[test]
 fn kf13_rows_have_the_definition_of_their_time() {
     for server in [servers().source, servers().target] {
         let bed = KafkaBed::between("ddl", server, Broker::shared());
-        let usual = bed.source_text("SELECT @@binlog_row_metadata");
+        assert_eq!(bed.source_text("SELECT @@binlog_row_metadata"), "MINIMAL");
         bed.stream("debezium.truncates = true");
-        bed.on_source(&["SET GLOBAL binlog_row_metadata = FULL"]);
-        full_metadata_describes_a_table_that_is_gone(&bed);
-        bed.on_source(&["SET GLOBAL binlog_row_metadata = MINIMAL"]);
+        the_rows_of_a_dropped_table_are_published(&bed);
         if server == servers().source {
             usual_migrations_need_no_metadata(&bed);
             an_unknown_definition_waits_for_an_operator(&bed);
         }
-        bed.on_source(&[&format!("SET GLOBAL binlog_row_metadata = {usual}")]);
     }
 }
 
-fn full_metadata_describes_a_table_that_is_gone(bed: &KafkaBed) {
+fn the_rows_of_a_dropped_table_are_published(bed: &KafkaBed) {
     let create = "CREATE TABLE {}.kept (y YEAR, u TINYINT UNSIGNED, s SMALLINT, d DECIMAL(5,2), f FLOAT, b BIT(9), t TIME(3), p POINT, j JSON, \
         ve VECTOR(3), c CHAR(100), l VARCHAR(9) CHARSET latin1, bi BINARY(3), tx TEXT CHARSET gbk, bl BLOB, e ENUM('a','ä''x') CHARSET latin1, \
         st SET('r','ü'), ts TIMESTAMP(2) NULL, PRIMARY KEY (s, u))";
@@ -41,7 +37,7 @@ fn full_metadata_describes_a_table_that_is_gone(bed: &KafkaBed) {
         &insert.replace("kept", "gone"),
         "DROP TABLE {}.gone",
     ]);
-    bed.on_source(&["SET GLOBAL binlog_row_metadata = MINIMAL", &create, &insert]);
+    bed.on_source(&[&create, &insert]);
     let (kept, gone) = (bed.records("kept", 1), bed.records("gone", 1));
     assert_eq!((&gone[0].raw_key, story(&gone)), (&kept[0].raw_key, story(&kept)));
 }
@@ -60,12 +56,7 @@ fn usual_migrations_need_no_metadata(bed: &KafkaBed) {
         "INSERT INTO n VALUES (30, 3, 300)",
     ]);
     assert_eq!(story(&bed.records("m", 2)), [r#"c {"id":1}"#, r#"c {"a":20,"id":2}"#]);
-    bed.behind_its_back(&[
-        "USE {}",
-        "CREATE TABLE _n_gho (PRIMARY KEY (id)) SELECT id, b AS c FROM n",
-        "RENAME TABLE n TO _n_del, _n_gho TO n",
-        "DELETE FROM n",
-    ]);
+    bed.behind_its_back(&["USE {}", "ALTER TABLE n DROP a, RENAME COLUMN b TO c", "DELETE FROM n"]);
     assert_eq!(
         story(&bed.records("n", 4)),
         [
@@ -85,9 +76,8 @@ fn usual_migrations_need_no_metadata(bed: &KafkaBed) {
 
 fn an_unknown_definition_waits_for_an_operator(bed: &KafkaBed) {
     bed.behind_its_back(&[
-        "ALTER TABLE {}.t RENAME COLUMN v TO w",
+        "ALTER TABLE {}.t CHANGE v x ENUM('a', '中') CHARSET latin1",
         "INSERT INTO {}.t VALUES (1, 'a')",
-        "ALTER TABLE {}.t RENAME COLUMN w TO x",
     ]);
     let error = bed.await_failure("PEER1510");
     assert!(bed.read("{}.{}.t").is_empty());

@@ -55,6 +55,7 @@ impl Mirror {
                 schemas.clone(),
                 &plans,
                 JobScope::default(),
+                Default::default(),
             )
             .await
             .expect("started");
@@ -777,6 +778,7 @@ async fn a_target_table_with_rows_or_other_columns_is_refused_before_the_first_r
                 vec![bed.table()],
                 &[copy_plan(SchemaId(0))],
                 JobScope::default(),
+                Default::default(),
             )
             .await
         {
@@ -807,6 +809,7 @@ async fn a_target_table_with_rows_or_other_columns_is_refused_before_the_first_r
             vec![bed.table()],
             &[copy_plan(SchemaId(0))],
             JobScope::default(),
+            Default::default(),
         )
         .await
         .expect("an empty table of the same columns");

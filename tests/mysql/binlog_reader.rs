@@ -15,7 +15,7 @@ use peer::core::row::value::{DateTimeValue, Value};
 use peer::core::stream::gtid_set::{Gtid, GtidSet};
 use peer::core::stream::position::BinlogPosition;
 use peer::core::stream::reader_event::ReaderEvent;
-use peer::core::stream::schema_change::DdlStep;
+use peer::core::stream::schema_change::{DdlStep, RowEffect};
 use peer::core::table::schema::{ColumnKind, SchemaId, TableName, TableSchema};
 use peer::mysql::error::Error;
 use peer::mysql::session::Session;
@@ -662,7 +662,13 @@ async fn a_definition_change_of_the_table_is_an_event_and_one_elsewhere_is_passe
     assert_eq!(ddl.session.sql_mode & 4, 4, "ANSI_QUOTES");
     assert!(ddl.session.collations.is_some() && ddl.position.offset > 0);
     let table = TableName::new(&schema.base, "t");
-    assert_eq!(ddl.steps, [DdlStep::Execute { table }]);
+    assert_eq!(
+        ddl.steps,
+        [DdlStep::Execute {
+            table,
+            rows: RowEffect::Derived
+        }]
+    );
 }
 
 #[tokio::test]

@@ -54,6 +54,7 @@ impl Copying {
                 tables,
                 &[plan],
                 JobScope::default(),
+                Default::default(),
             )
             .await;
         started.expect("started");

@@ -11,6 +11,7 @@ mod copy_load;
 mod definitions;
 mod fence;
 mod groups_in_flight;
+mod interpreter;
 mod origins;
 mod sink_flow;
 mod snapshot_protocol;

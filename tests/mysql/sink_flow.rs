@@ -98,6 +98,7 @@ fn beginning(bed: &Bed) -> Vec<Item> {
             table: bed.table(),
         },
         Item::Start {
+            catalog: Default::default(),
             executed: gtids("1-10"),
             source_uuid: SOURCE_UUID.into(),
             copy: vec![CopyPlan {

@@ -10,8 +10,7 @@ use peer::core::disposition::Disposition;
 use peer::core::stream::gtid_set::GtidSet;
 use peer::flow::byte_channel::channel;
 use peer::flow::source::heartbeat::SourceHeartbeat;
-use peer::flow::source::sender::MinimalTables;
-use peer::flow::source::sender::Outgoing;
+use peer::flow::source::sender::{MinimalTables, Outgoing};
 use peer::flow::source::series::CopySeries;
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::heartbeat;
@@ -372,12 +371,12 @@ fn start_stage(
     let (out, outgoing) = channel(8 << 20, 1024);
     let tasks = ChunkTasks::new(source.clone(), reader.server_uuid().to_owned());
     let merging = merge_stage::run(MergeArgs {
-        lookahead: None,
+        catalog: Default::default(),
         unfinished: Default::default(),
         spec: job_spec(),
         source_uuid: reader.server_uuid().to_owned(),
         copy_from: None,
-        tables: Vec::new(),
+        tables: Default::default(),
         next_scope: watch::Sender::default().subscribe(),
         merger,
         projector: Projector::new(source.clone(), &[]).expect("no filters"),

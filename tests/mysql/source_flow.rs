@@ -332,7 +332,10 @@ async fn a_table_that_is_made_while_other_tables_are_looked_up_is_one_of_them() 
         .run(&[&format!("CREATE TABLE {}.b (id INT PRIMARY KEY)", schema.base)])
         .await;
     let merged = servers().source.executed().await;
-    let change = lookup.end(&merged.into()).await.expect("the source answers");
+    let change = lookup
+        .end(&merged.into(), &Default::default())
+        .await
+        .expect("the source answers");
     let copied: Vec<&str> = change.copied.iter().map(|by| by.table.name.table.as_str()).collect();
     assert_eq!(copied, ["b"]);
 }

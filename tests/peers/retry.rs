@@ -297,9 +297,10 @@ async fn a_table_that_the_account_may_not_read_for_a_while_is_waited_for_and_not
         .run(&[
             &format!("REVOKE ALL ON *.* FROM '{user}'@'%'"),
             &format!("GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO '{user}'@'%'"),
-            &format!("CREATE TABLE {base}.next (id INT PRIMARY KEY)"),
-            &format!("INSERT INTO {base}.next VALUES (7)"),
-            &format!("RENAME TABLE {base}.t TO {base}.old, {base}.next TO {base}.t"),
+            // No pattern matches this name, so the table has to be looked up when it enters the job.
+            &format!("CREATE TABLE {base}._next_new (id INT PRIMARY KEY)"),
+            &format!("INSERT INTO {base}._next_new VALUES (7)"),
+            &format!("RENAME TABLE {base}.t TO {base}.old, {base}._next_new TO {base}.t"),
         ])
         .await;
     await_status(asked, base, "command denied", |status| {

@@ -291,7 +291,7 @@ fn a_repair_leaves_a_table_alone_that_is_copied_again_meanwhile() {
             let view: Value = serde_json::from_slice(&shown.stdout).unwrap();
             (view["report"]["is_done"] == false).then_some(())
         });
-        bed.on_target(&["UPDATE {}_meta.copy SET state = 'copying', existing_rows = 'replace' WHERE table_name = 'b'"]);
+        bed.on_target(&["UPDATE {}_meta.copy SET state = 'copying', existing_rows = 'merge' WHERE table_name = 'b'"]);
         comparing.join().unwrap()
     });
     let left_out: Vec<bool> = tables(&report).map(|table| table["left_out"].is_string()).collect();

@@ -188,7 +188,9 @@ impl JsonLines {
                 executed,
                 source_uuid,
                 copy,
+                catalog,
             } => {
+                self.progress.catalog = catalog;
                 let row = |plan: &CopyPlan| CopyRow::begun(self.progress.tables[plan.table.0 as usize].name.clone(), None);
                 self.progress.copy = copy.iter().map(row).collect();
                 self.progress.source_uuid = source_uuid;
@@ -370,6 +372,7 @@ fn beginning() -> [Item; 3] {
         Item::Table { id, table: table() },
         Item::Start {
             executed: set(10).into(),
+            catalog: Default::default(),
             source_uuid: UUID.into(),
             copy: vec![CopyPlan {
                 table: id,

@@ -426,9 +426,10 @@ impl Drop for TestPeer {
     }
 }
 
-/// The binary under test; `PEER_TEST_BINARY` names another build of it.
+/// The binary under test; `PEER_TEST_BINARY` or `PEER_BINARY` names another build of it.
 pub fn binary_under_test() -> PathBuf {
-    std::env::var_os("PEER_TEST_BINARY").map_or_else(|| env!("CARGO_BIN_EXE_peer").into(), PathBuf::from)
+    let other = std::env::var_os("PEER_TEST_BINARY").or_else(|| std::env::var_os("PEER_BINARY"));
+    other.map_or_else(|| env!("CARGO_BIN_EXE_peer").into(), PathBuf::from)
 }
 
 /// A command that runs the binary under test, without the `PEER_` variables of the test's own environment.

@@ -11,6 +11,7 @@ use peer::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, Secret, TlsMode};
 use peer::core::ownership::fence::AcquireRequest;
 use peer::core::row::change::{Change, Row};
 use peer::core::scope::job_scope::JobScope;
+use peer::core::stream::catalog::Catalog;
 use peer::core::stream::gtid_set::{Gtid, GtidSet};
 use peer::core::stream::item::{CopyPlan, TxnPart};
 use peer::core::stream::origin::Origin;
@@ -93,7 +94,14 @@ impl Bed {
     pub async fn started_with(&self, owner: &str, table: TableSchema, copy: &[CopyPlan]) -> Target {
         let mut target = self.acquire(owner).await;
         let started = target
-            .start(&gtids("1-10"), SOURCE_UUID, vec![table], copy, JobScope::default())
+            .start(
+                &gtids("1-10"),
+                SOURCE_UUID,
+                vec![table],
+                copy,
+                JobScope::default(),
+                Catalog::default(),
+            )
             .await;
         started.expect("started");
         target

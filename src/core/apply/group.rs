@@ -3,7 +3,7 @@
 //! Fed by the applier of a sink. Decides when a group is full; what a group does to each table is
 //! folded by `core::apply::net_effect`. Knows no SQL.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use crate::core::apply::net_effect::{FoldError, NetEffect, TableEffect};
@@ -15,7 +15,7 @@ use crate::core::stream::item::TxnPart;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::table::definition::{definition_lines, quoted};
-use crate::core::table::schema::{SchemaId, TableSchema};
+use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 
 /// Rows in one group: bounds how long its locks are held; beyond some hundred rows a larger group gains little
 /// (measured: from 100 to 1000 rows it no longer pays).
@@ -77,6 +77,7 @@ pub struct GroupTables {
     all: HashMap<SchemaId, Arc<GroupTable>>,
     /// Those that are one table with a lower number: several of the source in one of the target.
     ones: HashMap<SchemaId, SchemaId>,
+    by_name: HashMap<TableName, BTreeSet<SchemaId>>,
     /// Those whose images that lack columns are folded: the target takes them as row events.
     folded: HashSet<SchemaId>,
 }
@@ -84,20 +85,49 @@ pub struct GroupTables {
 impl GroupTables {
     /// Names a table from now on.
     pub fn set(&mut self, id: SchemaId, schema: TableSchema) {
-        let is_one = |other: &GroupTable| {
-            other.schema.name == schema.name && other.schema.columns == schema.columns && other.schema.key == schema.key
-        };
-        let one = self
-            .all
-            .iter()
-            .filter(|(other, table)| **other < id && is_one(table))
-            .map(|(other, _)| *other)
-            .min();
-        match one {
-            Some(one) => self.ones.insert(id, one),
-            None => self.ones.remove(&id),
-        };
+        let is_replaced = self.remove(id);
+        let name = schema.name.clone();
+        self.by_name.entry(name.clone()).or_default().insert(id);
         self.all.insert(id, Arc::new(GroupTable::new(schema)));
+        self.link(&name, if is_replaced { SchemaId(0) } else { id });
+    }
+
+    /// Forgets the tables from number `len` on.
+    pub fn truncate(&mut self, len: usize) {
+        let gone: Vec<SchemaId> = self.all.keys().filter(|id| id.0 as usize >= len).copied().collect();
+        for id in gone {
+            self.remove(id);
+        }
+    }
+
+    fn remove(&mut self, id: SchemaId) -> bool {
+        let Some(old) = self.all.remove(&id) else { return false };
+        self.ones.remove(&id);
+        let name = &old.schema.name;
+        if self
+            .by_name
+            .get_mut(name)
+            .is_some_and(|ids| ids.remove(&id) && ids.is_empty())
+        {
+            self.by_name.remove(name);
+        }
+        self.link(name, id);
+        true
+    }
+
+    /// Updates `ones` for the tables of this name whose numbers are `from` or higher.
+    fn link(&mut self, name: &TableName, from: SchemaId) {
+        let Some(ids) = self.by_name.get(name) else { return };
+        for id in ids.range(from..) {
+            let schema = &self.all[id].schema;
+            let is_one = |other: &&SchemaId| {
+                self.all[*other].schema.columns == schema.columns && self.all[*other].schema.key == schema.key
+            };
+            match ids.range(..id).find(is_one) {
+                Some(one) => self.ones.insert(*id, *one),
+                None => self.ones.remove(id),
+            };
+        }
     }
 
     /// Of these tables, and no others, images that lack columns are folded from now on.
@@ -221,6 +251,11 @@ impl Grouper {
     /// Names a table for the parts that follow.
     pub fn set_table(&mut self, id: SchemaId, table: TableSchema) {
         self.tables.set(id, table);
+    }
+
+    /// Forgets the tables from number `len` on; between two groups.
+    pub fn truncate_tables(&mut self, len: usize) {
+        self.tables.truncate(len);
     }
 
     /// Of these tables, and no others, images that lack columns are folded from now on; between two groups.

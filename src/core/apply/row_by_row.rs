@@ -116,8 +116,7 @@ fn reason_of(change: &Change, first: &Change, table: &GroupTable) -> Option<Reas
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::apply::group::GroupLimits;
-    use crate::core::apply::group::Grouper;
+    use crate::core::apply::group::{GroupLimits, Grouper};
     use crate::core::apply::net_effect::tests::{row, table_with_key};
     use crate::core::row::image::PartialRow;
     use crate::core::stream::gtid_set::Gtid;

@@ -5,7 +5,7 @@
 //! to the copied ranges. Does not read anything, does not order keys of types that only the server can order.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use crate::core::copy::fold::RouteError;
 use crate::core::copy::table_copy::{CopyTable, DiscardReason, ReadRows};
@@ -35,14 +35,20 @@ pub struct KeyComparison {
 pub struct CopyState {
     tables: BTreeMap<SchemaId, CopyTable>,
     family: Family,
+    restarted: Vec<SchemaId>,
 }
 
 impl CopyState {
     /// The state a subscription starts from: `copy` is what the target has; a table without an entry is not copied, only followed.
     pub fn new(schemas: &[TableSchema], copy: &[CopyRow]) -> Self {
+        if copy.iter().all(|row| row.is_done) {
+            return Self::default();
+        }
+        let numbers: HashMap<&TableName, (SchemaId, &TableSchema)> =
+            (0..).map(SchemaId).zip(schemas).map(|table| (&table.1.name, table)).collect();
         let mut tables = BTreeMap::new();
         for row in copy {
-            let Some((number, schema)) = find(schemas, &row.table) else {
+            let Some(&(number, schema)) = numbers.get(&row.table) else {
                 continue;
             };
             let cursor = if schema.key.is_some() { row.cursor.clone() } else { None };
@@ -51,8 +57,17 @@ impl CopyState {
                 CopyTable::new(number, schema.clone(), cursor, row.is_done, row.since.clone()),
             );
         }
-        let family = Family::of(schemas);
-        Self { tables, family }
+        Self {
+            tables,
+            family: Family::of(schemas),
+            restarted: Vec::new(),
+        }
+    }
+
+    /// Returns the tables whose copy a cascade has restarted since the last call. The target must empty them before it applies any
+    /// change of the current transaction, and none of their changes in it may be sent.
+    pub fn take_restarted(&mut self) -> Vec<SchemaId> {
+        std::mem::take(&mut self.restarted)
     }
 
     /// The table waits until its parents are copied: a row of it must find on the target the row by which the engine changes it.
@@ -130,30 +145,48 @@ impl CopyState {
         Ok(kept)
     }
 
-    /// The engine of the target does the rest when the row is there as it was on the source. What is not, has no children on the target
-    /// as long as none is copied; open chunks of children are read again.
+    /// The target's engine repeats a cascade correctly unless the path to a copied row leads through a row that is not copied yet.
+    /// Children are copied after their parents, so that happens only in a cycle of foreign keys. The copies of the tables that such
+    /// a path reaches are restarted (docs/algorithms/copy.md#cascades).
     fn route_cascade(&mut self, change: Change, order: &impl BorderOrder) -> Result<Option<Change>, RouteError> {
         let parent = change.table();
-        let mut has_children = false;
-        for child in self.family.children(parent) {
-            has_children |= self.tables.get(&child).is_none_or(CopyTable::has_begun);
+        let is_incomplete = |id: &SchemaId| self.tables.get(id).is_some_and(|table| !table.is_done());
+        let mut stale = BTreeMap::new();
+        for gap in self.family.children(parent).chain([parent]).filter(is_incomplete) {
+            let is_closed = self.tables[&gap].has_its_ancestors() && self.family.is_only_own_cycle(gap);
+            let has_rows = |id: &SchemaId| self.tables.get(id).is_none_or(CopyTable::has_begun);
+            stale.extend(
+                self.family
+                    .children(gap)
+                    .filter(|child| !(is_closed && *child == gap))
+                    .filter(has_rows)
+                    .map(|child| (child, gap)),
+            );
+        }
+        for (id, gap) in stale {
+            if !self.tables.get_mut(&id).is_some_and(CopyTable::restart) {
+                return Err(RouteError::Cascade {
+                    table: self.tables[&gap].schema().name.clone(),
+                });
+            }
+            self.restarted.push(id);
         }
         let routed = match self.tables.get_mut(&parent) {
-            Some(table) if !table.is_done() => table.route(change.clone(), order)?,
-            Some(_) | None => Some(change.clone()),
+            Some(table) => table.route(change.clone(), order)?,
+            None => Some(change.clone()),
         };
         for child in self.family.children(parent) {
             if let Some(table) = self.tables.get_mut(&child) {
                 table.mark_unusable(DiscardReason::Cascaded);
             }
         }
-        match routed {
-            Some(same) if same == change => Ok(Some(Change::Cascade(Box::new(same)))),
-            other if !has_children => Ok(other),
-            _ => Err(RouteError::Cascade {
-                table: self.tables[&parent].schema().name.clone(),
-            }),
-        }
+        Ok(routed.map(|routed| {
+            if routed == change {
+                Change::Cascade(Box::new(routed))
+            } else {
+                routed
+            }
+        }))
     }
 
     pub fn commit(&mut self, end: &BinlogPosition) {
@@ -203,14 +236,6 @@ impl CopyState {
         }
         Ok(items)
     }
-}
-
-fn find<'a>(tables: &'a [TableSchema], name: &TableName) -> Option<(SchemaId, &'a TableSchema)> {
-    let at = tables.iter().position(|table| table.name == *name)?;
-    Some((
-        SchemaId(u32::try_from(at).expect("a job has fewer than 2^32 tables")),
-        &tables[at],
-    ))
 }
 
 /// `a` is at or after `b` in the binlog. File numbers compare as numbers: `binlog.1000000` comes after `binlog.999999`.

@@ -369,12 +369,14 @@ fn the_open_chunk_of_a_child_is_read_again_when_the_engine_may_have_changed_it()
 }
 
 #[test]
-fn a_parent_that_is_not_on_the_target_while_children_are_ends_the_copy() {
-    let mut copy = parent_and_child(Some(Some(5)), None);
-    let gone = copy.route(vec![cascade(delete(6, 1))], &InRust);
-    assert!(matches!(gone, Err(RouteError::Cascade { .. })), "{gone:?}");
-    let renumbered = copy.route(vec![cascade(update((4, 1), (8, 1)))], &InRust);
-    assert!(matches!(renumbered, Err(RouteError::Cascade { .. })), "{renumbered:?}");
+fn a_cascade_from_an_incomplete_parent_restarts_the_copy_of_its_child() {
+    for change in [delete(6, 1), update((4, 1), (8, 1))] {
+        let mut copy = parent_and_child(Some(Some(5)), Some(Some(5)));
+        copy.route(vec![cascade(change)], &InRust).unwrap();
+        assert_eq!(copy.take_restarted(), [CHILD]);
+        assert!(!copy.table(CHILD).unwrap().has_begun());
+    }
+    let mut copy = parent_and_child(Some(Some(5)), Some(None));
     let kept = copy.route(vec![cascade(delete(3, 1))], &InRust).unwrap();
     assert_eq!(kept, [cascade(delete(3, 1))]);
 }

@@ -10,8 +10,10 @@ use crate::core::copy::chunk_size::ChunkSize;
 use crate::core::copy::copy_state::{BorderOrder, is_at_or_after};
 use crate::core::copy::fold::{KeyFold, RouteError};
 use crate::core::copy::row_bag::{RowBag, pieces};
+use crate::core::row::cascade::self_references;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
+use crate::core::row::key::compare;
 use crate::core::row::key::key_of;
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::row::row_counter::{counted_column, next_number, number_of, with_next_number};
@@ -24,6 +26,9 @@ use crate::core::table::schema::{SchemaId, TableSchema};
 const CHUNK_HELD_MAX: u64 = 12 << 20;
 /// Bytes of rows of a keyless table (`KEYLESS_READ_MAX`) with the changes queued behind them.
 const KEYLESS_HELD_MAX: u64 = 96 << 20;
+
+/// How often cascades may restart the copy of a table before an operator must act.
+const RESTARTS_MAX: u32 = 40;
 
 /// Where a key stands in the copy of its table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +116,10 @@ pub struct CopyTable {
     retries: u32,
     /// A chunk had more bytes than it may.
     was_too_large: bool,
+    /// The columns by which a row refers to the key of another row of the table. `None` if a copied row may refer to a greater key.
+    backward_references: Option<Vec<Vec<usize>>>,
+    /// How often a cascade has restarted the copy.
+    restarts: u32,
 }
 
 impl CopyTable {
@@ -123,6 +132,8 @@ impl CopyTable {
         };
         let layout = RowLayout::new(&schema);
         Self {
+            backward_references: self_references(&schema).filter(|_| copied == Copied::Nothing),
+            restarts: 0,
             id,
             schema,
             layout,
@@ -159,6 +170,43 @@ impl CopyTable {
     /// Rows of it are on the target.
     pub fn has_begun(&self) -> bool {
         self.copied != Copied::Nothing
+    }
+
+    /// Whether every row that a copied row of the table refers to is copied too. That holds in a tree whose keys grow downwards.
+    pub fn has_its_ancestors(&self) -> bool {
+        self.backward_references.is_some()
+    }
+
+    /// Forgets what is copied. Returns false if that has happened too often.
+    pub fn restart(&mut self) -> bool {
+        self.restarts += 1;
+        (self.copied, self.backward_references) = (Copied::Nothing, self_references(&self.schema));
+        self.mark_unusable(DiscardReason::Cascaded);
+        self.restarts <= RESTARTS_MAX
+    }
+
+    /// Examines a row that goes to the target for a reference to a greater key.
+    fn note_references(&mut self, row: &Row) -> Result<(), RowError> {
+        let Some(references) = self.backward_references.as_ref().filter(|references| !references.is_empty()) else {
+            return Ok(());
+        };
+        let (own, mut values) = (self.key_needed(row)?, Vec::new());
+        self.layout.split(&row.0, &mut values)?;
+        let referenced = |columns: &Vec<usize>| {
+            columns
+                .iter()
+                .map(|at| values[*at].map(<[u8]>::to_vec))
+                .collect::<Option<_>>()
+                .map(Key)
+        };
+        if references
+            .iter()
+            .filter_map(referenced)
+            .any(|key| compare(&self.schema, &key, &own).is_gt())
+        {
+            self.backward_references = None;
+        }
+        Ok(())
     }
 
     /// How many rows the next chunk should have, if the job does not say it; or if it does and so many were too large.
@@ -323,6 +371,13 @@ impl CopyTable {
         if self.schema.key.is_none() {
             self.queue(change);
             return Ok(None);
+        }
+        match &change {
+            Change::Insert { after, .. } | Change::Update { after, .. } => self.note_references(after)?,
+            Change::Partial { after: Some(_), .. } => {
+                self.backward_references = self.backward_references.take().filter(Vec::is_empty)
+            }
+            _ => {}
         }
         match change {
             Change::Insert { table, after } => {
@@ -494,6 +549,9 @@ impl CopyTable {
                 pieces
             }
         };
+        for row in chunks.iter().flat_map(|chunk| &chunk.rows) {
+            self.note_references(row)?;
+        }
         self.copied = open.high.map_or(Copied::All, Copied::UpTo);
         self.retries = 0;
         let last = chunks.last().filter(|chunk| chunk.is_last);

@@ -1,13 +1,16 @@
-//! From a statement to what is to be done on the target, given which tables the job replicates.
+//! Turns a statement into the steps that it means for a job (docs/algorithms/ddl.md#steps).
 //!
-//! Fed by `mysql::source::binlog::assembler` with a statement that `core::ddl::statement` read; its steps travel in `core::stream::schema_change::Ddl`. Tables
-//! that come into the job from outside (made, renamed in, exchanged) are not followed back: they are looked up on the source and
-//! copied like any table at the start of a job. So the tables of gh-ost and pt-online-schema-change need not be shipped.
+//! `mysql::source::binlog::scope` calls it with a statement that `core::ddl::statement` read. Definitions come from the log. Only a
+//! table that enters the job from outside is looked up on the source and copied, like any table at the start of a job.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::core::ddl::statement::DdlStatement;
-use crate::core::stream::schema_change::DdlStep;
+use crate::core::ddl::interpreter;
+use crate::core::ddl::online_change;
+use crate::core::ddl::statement::{DdlStatement, TableBody};
+use crate::core::stream::catalog::{Catalog, CatalogChange};
+use crate::core::stream::schema_change::{DdlSession, DdlStep, RowEffect};
+use crate::core::table::reshape::name_after;
 use crate::core::table::schema::TableName;
 
 /// What a table name is to the job at the statement's transaction.
@@ -23,83 +26,143 @@ pub enum TableRole {
     Covered,
 }
 
-impl TableRole {
-    fn is_wanted(self) -> bool {
-        self != Self::Outside
+/// What is known about a statement and its surroundings at its position in the log.
+pub struct DdlPosition<'a> {
+    pub text: &'a [u8],
+    pub session: &'a DdlSession,
+    pub catalog: &'a Catalog,
+    pub role: &'a dyn Fn(&TableName) -> TableRole,
+    /// Whether a foreign key of a table of the job refers to this table.
+    pub is_parent: &'a dyn Fn(&TableName) -> bool,
+    /// Returns the tables that the job replicates from a schema; `None` if its rules cannot match that schema.
+    pub tables_in: &'a dyn Fn(&str) -> Option<Vec<TableName>>,
+}
+
+impl std::fmt::Debug for DdlPosition<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DdlPosition")
+            .field("session", self.session)
+            .finish_non_exhaustive()
     }
 }
 
-/// The steps; empty: the statement concerns nothing that is replicated.
-pub fn steps(statement: DdlStatement, known: &[TableName], standing: &impl Fn(&TableName) -> TableRole) -> Vec<DdlStep> {
+/// Returns the steps; none if the statement does not concern the job.
+pub fn steps(statement: DdlStatement, at: &DdlPosition<'_>) -> Vec<DdlStep> {
+    online_change::steps(&statement, at).unwrap_or_else(|| {
+        let mut steps = online_change::abandoned(&statement, at);
+        let is_dropped = |table: &TableName| steps.contains(&DdlStep::Drop { table: table.clone() });
+        let role = |table: &TableName| {
+            if is_dropped(table) {
+                TableRole::Missing
+            } else {
+                (at.role)(table)
+            }
+        };
+        let ordinary = table_steps(statement, at, &role);
+        steps.extend(ordinary);
+        steps
+    })
+}
+
+fn table_steps(statement: DdlStatement, at: &DdlPosition<'_>, role: &impl Fn(&TableName) -> TableRole) -> Vec<DdlStep> {
+    let known = |table: TableName| Some(table).filter(|table| role(table) == TableRole::Known);
+    let drop_known = |tables: Vec<TableName>| tables.into_iter().filter_map(known).map(|table| DdlStep::Drop { table });
     match statement {
-        // One that is known was there: IF NOT EXISTS did nothing.
-        DdlStatement::CreateTable(table) if standing(&table) == TableRole::Missing => vec![replace(table)],
-        DdlStatement::CreateTable(_) | DdlStatement::AlterDatabase(_) => Vec::new(),
-        DdlStatement::AlterTable { table, .. }
-        | DdlStatement::NumberRows { table, .. }
-        | DdlStatement::CreateIndex(table)
-        | DdlStatement::DropIndex(table) => only_known(table, standing, |table| DdlStep::Execute { table }),
-        DdlStatement::Truncate(table) => only_known(table, standing, |table| DdlStep::Truncate { table }),
-        DdlStatement::DropTable(tables) => {
-            let dropped = tables.into_iter().filter(|table| standing(table) == TableRole::Known);
-            dropped.map(|table| DdlStep::Drop { table }).collect()
+        // For a known table, IF NOT EXISTS did nothing.
+        DdlStatement::CreateTable { table, .. } if role(&table) != TableRole::Missing => Vec::new(),
+        DdlStatement::CreateTable {
+            table,
+            is_optional: true,
+            ..
+        } if at.catalog.is_skipped(&table) => vec![replace(table)],
+        DdlStatement::CreateTable { table, body, .. } => vec![create(table, body, role)],
+        DdlStatement::AlterTable {
+            table, rows, renamed, ..
+        } => {
+            let renaming = renamed.map(|to| rename(&[(table.clone(), to)], role, at.is_parent));
+            let execute = known(table).map(|table| DdlStep::Execute { table, rows });
+            execute.into_iter().chain(renaming.into_iter().flatten()).collect()
         }
-        DdlStatement::DropDatabase(schema) => {
-            let dropped = known.iter().filter(|table| is_of(table, &schema, standing));
-            dropped.cloned().map(|table| DdlStep::Drop { table }).collect()
+        DdlStatement::CreateIndex(table) | DdlStatement::DropIndex(table) => {
+            Vec::from_iter(known(table).map(|table| DdlStep::Execute {
+                table,
+                rows: RowEffect::Derived,
+            }))
         }
-        DdlStatement::ReplaceRows(tables) => {
-            let is_here = |table: &TableName| matches!(standing(table), TableRole::Known | TableRole::Missing);
-            tables.into_iter().filter(is_here).map(replace).collect()
-        }
-        DdlStatement::RenameTable(pairs) => rename(pairs, standing),
-        DdlStatement::AlterAndRename(from, to) => alter_and_rename(from, to, standing),
+        DdlStatement::ExchangePartition { table, with } => match (known(table), known(with)) {
+            (Some(table), Some(with)) => vec![DdlStep::Exchange { table, with }],
+            (table, with) => Vec::from_iter(table.or(with).map(|table| DdlStep::Recopy { table })),
+        },
+        DdlStatement::Truncate(table) => Vec::from_iter(known(table).map(|table| DdlStep::Truncate { table })),
+        DdlStatement::DropTable(tables) => drop_known(tables).collect(),
+        DdlStatement::RenameTable(pairs) => rename(&pairs, role, at.is_parent),
+        DdlStatement::DropDatabase(schema) => match (at.tables_in)(&schema) {
+            Some(tables) => drop_known(tables).chain([note_collation(schema, None)]).collect(),
+            None => Vec::new(),
+        },
+        DdlStatement::CreateDatabase {
+            schema,
+            is_optional: true,
+        } if at.catalog.collation(&schema).is_some() => Vec::new(),
+        DdlStatement::CreateDatabase { schema, .. } => Vec::from_iter(create_database(schema, at)),
+        DdlStatement::AlterDatabase(schema) => Vec::from_iter(alter_database(schema, at)),
+        DdlStatement::CreateTrigger { .. } | DdlStatement::DropTrigger(_) => Vec::new(),
     }
 }
 
-/// A known table of a schema, which is spelled as the statement has it: the server may fold it.
-fn is_of(table: &TableName, schema: &str, standing: &impl Fn(&TableName) -> TableRole) -> bool {
-    let spelled = TableName {
-        schema: schema.to_owned(),
-        table: table.table.clone(),
-    };
-    table.schema.to_lowercase() == schema.to_lowercase() && standing(&spelled) == TableRole::Known
+fn create(table: TableName, body: TableBody, role: &impl Fn(&TableName) -> TableRole) -> DdlStep {
+    let has_rows = body == TableBody::ColumnsAndRows;
+    match body {
+        TableBody::Columns | TableBody::ColumnsAndRows => DdlStep::Create {
+            table,
+            like: None,
+            has_rows,
+        },
+        TableBody::Like(model) if role(&model) == TableRole::Known => DdlStep::Create {
+            table,
+            like: Some(model),
+            has_rows,
+        },
+        TableBody::Like(_) | TableBody::Query => replace(table),
+    }
+}
+
+fn create_database(schema: String, at: &DdlPosition<'_>) -> Option<DdlStep> {
+    (at.tables_in)(&schema)?;
+    let of_server = || interpreter::collation_name(at.session.collations?[2]);
+    let collation = interpreter::database_collation(at.text, at.session).ok();
+    Some(note_collation(schema, collation.and_then(|named| named.or_else(of_server))))
+}
+
+fn alter_database(schema: String, at: &DdlPosition<'_>) -> Option<DdlStep> {
+    let has_tables = !(at.tables_in)(&schema)?.is_empty();
+    Some(match interpreter::database_collation(at.text, at.session).transpose()? {
+        Ok(collation) if has_tables => DdlStep::AlterSchema { schema, collation },
+        collation => note_collation(schema, collation.ok()),
+    })
+}
+
+fn note_collation(schema: String, collation: Option<String>) -> DdlStep {
+    DdlStep::Catalog(CatalogChange::Collation { schema, collation })
 }
 
 fn replace(table: TableName) -> DdlStep {
     DdlStep::Replace { table, by: None }
 }
 
-fn only_known(
-    table: TableName,
-    standing: &impl Fn(&TableName) -> TableRole,
-    step: impl FnOnce(TableName) -> DdlStep,
-) -> Vec<DdlStep> {
-    match standing(&table) {
-        TableRole::Known => vec![step(table)],
-        TableRole::Outside | TableRole::Missing | TableRole::Covered => Vec::new(),
-    }
-}
-
-/// A table that stays in the job comes as the source has it, one that leaves it only changes its name.
-fn alter_and_rename(from: TableName, to: TableName, standing: &impl Fn(&TableName) -> TableRole) -> Vec<DdlStep> {
-    if standing(&to) == TableRole::Outside {
-        return rename(vec![(from, to)], standing);
-    }
-    let gone = only_known(from, standing, |table| DdlStep::Drop { table });
-    let is_here = matches!(standing(&to), TableRole::Known | TableRole::Missing);
-    gone.into_iter().chain(is_here.then(|| replace(to))).collect()
-}
-
 /// Follows each known table through the pairs. A name of the job that ends with a table from outside is replaced; what it held goes.
-fn rename(pairs: Vec<(TableName, TableName)>, standing: &impl Fn(&TableName) -> TableRole) -> Vec<DdlStep> {
+fn rename(
+    pairs: &[(TableName, TableName)],
+    role: &impl Fn(&TableName) -> TableRole,
+    is_parent: &dyn Fn(&TableName) -> bool,
+) -> Vec<DdlStep> {
     // Name now → name before, of known tables; None: a table from outside.
     let mut now: BTreeMap<TableName, Option<TableName>> = BTreeMap::new();
     let mut moving: Vec<(TableName, TableName, TableName)> = Vec::new();
-    for (from, to) in pairs {
+    for (from, to) in pairs.iter().cloned() {
         let before = match now.remove(&from) {
             Some(before) => before,
-            None => (standing(&from) == TableRole::Known).then(|| from.clone()),
+            None => (role(&from) == TableRole::Known).then(|| from.clone()),
         };
         if let Some(before) = &before {
             moving.push((before.clone(), from.clone(), to.clone()));
@@ -113,7 +176,7 @@ fn rename(pairs: Vec<(TableName, TableName)>, standing: &impl Fn(&TableName) -> 
     let mut moved = Vec::new();
     let mut leaving = Vec::new();
     for (to, before) in now.iter().filter_map(|(to, before)| Some((to, before.as_ref()?))) {
-        match standing(to) {
+        match role(to) {
             _ if to == before => moved.push((before.clone(), Some(to.clone()))),
             TableRole::Known | TableRole::Missing => moved.push((before.clone(), Some(to.clone()))),
             // Its own name is taken by a table that replaces it, or the new name's rows are there already.
@@ -130,16 +193,30 @@ fn rename(pairs: Vec<(TableName, TableName)>, standing: &impl Fn(&TableName) -> 
     if !kept.is_empty() {
         steps.push(DdlStep::Rename { pairs: kept, moved });
     }
-    let is_replaced = |name: &TableName| is_foreign(name) && matches!(standing(name), TableRole::Known | TableRole::Missing);
+    let is_replaced = |name: &TableName| is_foreign(name) && matches!(role(name), TableRole::Known | TableRole::Missing);
+    let stays_on_target = |name: &&TableName| {
+        matches!(role(name), TableRole::Outside | TableRole::Covered) || (leaving.contains(name) && is_replaced(name))
+    };
+    let parents: BTreeSet<&TableName> = pairs
+        .iter()
+        .map(|(from, _)| from)
+        .filter(stays_on_target)
+        .filter(|name| is_parent(name))
+        .collect();
+    let repointed = parents.into_iter().map(|name| (name.clone(), name_after(name, pairs)));
+    let repointed: Vec<_> = repointed.filter(|(from, to)| from != to).collect();
     let gone = leaving.into_iter().filter(|name| !is_replaced(name));
     steps.extend(gone.map(|table| DdlStep::Drop { table }));
-    let replaced = now.keys().filter(|name| standing(name).is_wanted() && is_replaced(name));
+    let replaced = now.keys().filter(|name| is_replaced(name));
     steps.extend(replaced.cloned().map(replace));
+    steps.extend((!repointed.is_empty()).then_some(DdlStep::Repoint { pairs: repointed }));
     steps
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::core::stream::catalog::{GhostTable, OnlineTool};
+    use crate::core::table::schema::TableSchema;
     use proptest::prelude::*;
 
     use super::*;
@@ -149,7 +226,7 @@ mod tests {
     }
 
     /// a, b, c are known, m is missing, v is covered.
-    fn standing(table: &TableName) -> TableRole {
+    fn role(table: &TableName) -> TableRole {
         match (table.schema.as_str(), table.table.as_str()) {
             ("s", "a" | "b" | "c") => TableRole::Known,
             ("s", "m") => TableRole::Missing,
@@ -158,15 +235,38 @@ mod tests {
         }
     }
 
-    fn alter(table: TableName) -> DdlStatement {
-        DdlStatement::AlterTable {
-            table,
-            drops_column: false,
-        }
+    fn plan(statement: DdlStatement) -> Vec<DdlStep> {
+        plan_text("", statement, &Catalog::default())
     }
 
-    fn plan(statement: DdlStatement) -> Vec<DdlStep> {
-        steps(statement, &[name("a"), name("b"), name("c")], &standing)
+    fn plan_text(text: &str, statement: DdlStatement, catalog: &Catalog) -> Vec<DdlStep> {
+        let position = DdlPosition {
+            text: text.as_bytes(),
+            session: &DdlSession::default(),
+            catalog,
+            role: &role,
+            is_parent: &|table| table.table == "c",
+            tables_in: &|schema| (schema == "s").then(|| vec![name("a"), name("b"), name("c")]),
+        };
+        steps(statement, &position)
+    }
+
+    fn plan_sql(text: &str, catalog: &Catalog) -> Vec<DdlStep> {
+        let statement = crate::core::ddl::statement::read(text.as_bytes(), DdlSession::default().reading(), "s");
+        plan_text(text, statement.expect(text), catalog)
+    }
+
+    fn with_ghost(tool: Option<OnlineTool>, is_original_gone: bool) -> Catalog {
+        let mut catalog = Catalog::default();
+        catalog.add_ghost(GhostTable {
+            definition: TableSchema::new(name("_a_gho"), Vec::new(), 0),
+            original: name("a"),
+            tool,
+            touched_columns: Vec::new(),
+            is_outdated: false,
+            is_original_gone,
+        });
+        catalog
     }
 
     fn pairs(text: &[(&str, &str)]) -> Vec<(TableName, TableName)> {
@@ -175,34 +275,82 @@ mod tests {
 
     #[test]
     fn what_concerns_only_other_tables_is_nothing() {
-        let outside = || name("x");
-        for statement in [
-            DdlStatement::CreateTable(outside()),
-            DdlStatement::CreateTable(name("a")),
-            alter(outside()),
-            alter(name("v")),
-            DdlStatement::CreateIndex(name("m")),
-            DdlStatement::DropTable(vec![outside(), name("m"), name("v")]),
-            DdlStatement::Truncate(outside()),
-            DdlStatement::DropDatabase("t".into()),
-            DdlStatement::RenameTable(pairs(&[("x", "y"), ("y", "v")])),
-            DdlStatement::ReplaceRows(vec![outside(), name("v")]),
+        for text in [
+            "CREATE TABLE x (a INT)",
+            "CREATE TABLE IF NOT EXISTS a (a INT)",
+            "ALTER TABLE x ADD c INT, RENAME y",
+            "ALTER TABLE v ADD c INT",
+            "CREATE INDEX i ON m (a)",
+            "DROP TABLE x, m, v",
+            "TRUNCATE x",
+            "DROP DATABASE t",
+            "RENAME TABLE x TO y, y TO v",
+            "ALTER TABLE x EXCHANGE PARTITION p WITH TABLE v",
         ] {
-            assert_eq!(plan(statement.clone()), [], "{statement:?}");
+            assert_eq!(plan_sql(text, &Catalog::default()), [], "{text}");
         }
+    }
+
+    #[test]
+    fn a_new_table_is_looked_up_only_if_its_definition_is_not_in_the_log() {
+        let mut catalog = Catalog::default();
+        let create = |like| {
+            [DdlStep::Create {
+                table: name("m"),
+                like,
+                has_rows: false,
+            }]
+        };
+        assert_eq!(plan_sql("CREATE TABLE IF NOT EXISTS m (a INT)", &catalog), create(None));
+        assert_eq!(plan_sql("CREATE TABLE m LIKE a", &catalog), create(Some(name("a"))));
+        assert_eq!(plan_sql("CREATE TABLE m LIKE x", &catalog), [replace(name("m"))]);
+        catalog.add_skipped(&name("m"));
+        assert_eq!(
+            plan_sql("CREATE TABLE IF NOT EXISTS m (a INT)", &catalog),
+            [replace(name("m"))]
+        );
     }
 
     #[test]
     fn of_several_tables_only_those_of_the_job_go() {
         let dropped = plan(DdlStatement::DropTable(vec![name("x"), name("b"), name("a")]));
         assert_eq!(dropped, ["b", "a"].map(|table| DdlStep::Drop { table: name(table) }));
-        assert_eq!(plan(DdlStatement::DropDatabase("s".into())).len(), 3);
+        assert_eq!(plan(DdlStatement::DropDatabase("s".into())).len(), 4);
     }
 
     #[test]
-    fn the_swap_of_an_online_schema_change_replaces_the_table() {
-        let swap = pairs(&[("a", "_a_del"), ("_a_gho", "a")]);
-        assert_eq!(plan(DdlStatement::RenameTable(swap)), [replace(name("a"))]);
+    fn only_a_known_ghost_table_is_swapped_in_without_a_lookup() {
+        let text = "RENAME /* gh-ost */ TABLE a TO _a_del, _a_gho TO a";
+        let detach = DdlStep::Repoint {
+            pairs: pairs(&[("a", "_a_del")]),
+        };
+        let swap = DdlStep::Swap {
+            table: name("a"),
+            ghost: name("_a_gho"),
+        };
+        assert_eq!(plan_sql(text, &Catalog::default()), [replace(name("a"))]);
+        assert_eq!(plan_sql(text, &with_ghost(Some(OnlineTool::GhOst), false)), [detach, swap]);
+    }
+
+    #[test]
+    fn foreign_keys_follow_a_parent_that_is_replaced() {
+        let steps = plan_sql("RENAME TABLE c TO y, x TO c", &Catalog::default());
+        assert_eq!(
+            steps,
+            [
+                replace(name("c")),
+                DdlStep::Repoint {
+                    pairs: pairs(&[("c", "y")])
+                }
+            ]
+        );
+    }
+
+    #[test]
+    fn an_original_that_is_gone_is_dropped_when_its_ghost_table_is() {
+        let dropped = DdlStep::Catalog(CatalogChange::GhostDropped { ghost: name("_a_gho") });
+        let steps = plan_sql("DROP TABLE _a_gho", &with_ghost(Some(OnlineTool::GhOst), true));
+        assert_eq!(steps, [dropped, DdlStep::Drop { table: name("a") }]);
     }
 
     #[test]
@@ -223,16 +371,16 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_changes_its_form_and_its_name_comes_anew() {
-        let drop = DdlStep::Drop { table: name("a") };
-        assert_eq!(
-            plan(DdlStatement::AlterAndRename(name("a"), name("m"))),
-            [drop, replace(name("m"))]
+    fn a_table_that_is_altered_and_renamed_keeps_its_rows() {
+        let steps = plan_sql("ALTER TABLE a ADD c INT, RENAME m", &Catalog::default());
+        assert!(
+            matches!(&steps[..], [DdlStep::Execute { .. }, DdlStep::Rename { .. }]),
+            "{steps:?}"
         );
-        assert_eq!(plan(DdlStatement::AlterAndRename(name("x"), name("m"))), [replace(name("m"))]);
-        assert_eq!(plan(DdlStatement::AlterAndRename(name("x"), name("y"))), []);
-        let leaving = plan(DdlStatement::AlterAndRename(name("a"), name("y")));
-        assert!(matches!(&leaving[..], [DdlStep::Rename { .. }]), "{leaving:?}");
+        assert_eq!(
+            plan_sql("ALTER TABLE x ADD c INT, RENAME m", &Catalog::default()),
+            [replace(name("m"))]
+        );
     }
 
     #[test]
@@ -265,7 +413,7 @@ mod tests {
                 }
                 DdlStep::Drop { table } => assert!(held.remove(&table.table).is_some(), "{table} is there"),
                 DdlStep::Replace { table, .. } => drop(held.insert(table.table.clone(), "new".into())),
-                DdlStep::Execute { .. } | DdlStep::Truncate { .. } => {}
+                _ => {}
             }
         }
         held.retain(|name, _| ["a", "b", "c", "m"].contains(&name.as_str()));

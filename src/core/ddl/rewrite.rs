@@ -1,13 +1,14 @@
-//! The text of a statement turned to another table or made readable for other servers, and what it does to columns by name.
+//! Rewrites the text of a statement so that it does on another server, or on another table, what it did on the source.
 //!
-//! Used by `mysql::sink::ddl::mapped` for tables that are not on the target as they are on the source: the source's own text runs on
-//! an empty table of the same name in another schema, and tells which definition comes out. Which column of before a column of
-//! after is cannot be told from definitions alone: a column may go and another of its name come in one statement.
+//! Also reads which columns an `ALTER TABLE` drops or renames. Two definitions cannot show that, because one statement can drop a
+//! column and add another of the same name.
 
 use std::ops::Range;
 
 use crate::core::ddl::statement::clauses;
 use crate::core::sql::token::{FOREIGN, Reading, SqlToken, bytes_of_characters, characters, spanned};
+use crate::core::stream::schema_change::DdlSession;
+use crate::core::table::mapping::is_same;
 use crate::core::table::schema::TableName;
 
 /// Begins of clauses that move or empty partitions: rows go without a row event, or the definition stays.
@@ -40,6 +41,44 @@ pub const NEWLY_RESERVED: [&str; 10] = [
     "tablesample",
 ];
 
+/// Storage engines whose tables are created as InnoDB on the target.
+const OTHER_ENGINES: [&str; 6] = ["myisam", "memory", "heap", "archive", "csv", "rocksdb"];
+/// Storage engines whose rows are stored elsewhere or nowhere.
+const WITHOUT_OWN_ROWS: [&str; 4] = ["blackhole", "merge", "mrg_myisam", "federated"];
+
+/// First words of the clauses of `ALTER TABLE` that hold no table options.
+const CLAUSE_VERBS: [&str; 8] = ["add", "alter", "change", "convert", "drop", "modify", "order", "rename"];
+
+/// The storage engine that a statement names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Engine {
+    InnoDb,
+    /// Its tables are created as InnoDB.
+    Other,
+    /// Its tables cannot be replicated.
+    WithoutOwnRows,
+}
+
+/// The foreign keys that a server parses and then ignores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IgnoredKeys {
+    /// `REFERENCES` in a column definition, before MySQL 9.0.
+    Inline,
+    /// All, in a table that is not InnoDB. Their indexes are created.
+    All,
+}
+
+/// The role in which a statement names a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameRole {
+    /// The table that it creates or alters.
+    Subject,
+    /// After `REFERENCES`.
+    Parent,
+    /// After `LIKE` or `WITH TABLE`.
+    Other,
+}
+
 /// What an ALTER TABLE says about columns, in the source's names as written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ColumnChanges {
@@ -48,60 +87,162 @@ pub struct ColumnChanges {
     pub renamed: Vec<(String, String)>,
     /// It works on partitions by name.
     pub is_partition_work: bool,
+    /// It drops or truncates partitions.
+    pub removes_rows: bool,
 }
 
-/// The text about the table of the same name in `schema`; None: not surely understood.
-pub fn in_schema(text: &[u8], reading: Reading, schema: &str) -> Option<Vec<u8>> {
-    let read = Read::of(text, reading)?;
-    let first = read.name_at()?;
-    let schema = read.written(schema)?;
-    let (span, inserted) = if read.is_dot(first + 1) {
-        (read.tokens[first].1.clone(), schema)
-    } else {
-        let start = read.tokens[first].1.start;
-        (start..start, format!("{schema}."))
-    };
-    Some(read.with(span, &inserted))
+/// Returns the text with each table under the qualified name that `rename` returns; `None` if `rename` does, if the text is not
+/// understood, or if a new name cannot be written in the client's character set.
+pub fn relocated(
+    text: &[u8],
+    session: &DdlSession,
+    rename: &mut impl FnMut(TableName, NameRole) -> Option<TableName>,
+) -> Option<Vec<u8>> {
+    let read = Read::of(text, session.reading())?;
+    let mut edits = Vec::new();
+    for (span, name, role) in read.tables(&session.default_schema)? {
+        let new = rename(name, role)?;
+        edits.push((span, format!("{}.{}", read.written(&new.schema)?, read.written(&new.table)?)));
+    }
+    Some(read.edited(edits))
 }
 
-/// The text about this table; None: not surely understood, or the name cannot be written in the client's character set.
-pub fn about(text: &[u8], reading: Reading, table: &TableName) -> Option<Vec<u8>> {
-    let read = Read::of(text, reading)?;
-    let first = read.name_at()?;
-    let last = if read.is_dot(first + 1) { first + 2 } else { first };
-    let span = read.tokens[first].1.start..read.tokens.get(last)?.1.end;
-    let name = format!("{}.{}", read.written(&table.schema)?, read.written(&table.table)?);
-    Some(read.with(span, &name))
-}
-
-/// The text of ALTER TABLE, CREATE INDEX or DROP INDEX as any server reads it: names that are reserved words elsewhere are quoted, and
-/// tables are called what `spelled` says (a source that folds names may have been given them in capitals). What cannot be read stays.
+/// Returns the text as any server reads it: names that are reserved words elsewhere are quoted, and tables are called what
+/// `spelled` says (a source that folds names may have been given them in capitals). What cannot be read is unchanged.
 pub fn portable(text: &[u8], reading: Reading, default_schema: &str, spelled: &impl Fn(TableName) -> TableName) -> Vec<u8> {
     let Some(read) = Read::of(text, reading) else {
         return text.to_vec();
     };
-    let mut changes: Vec<(Range<usize>, String)> = Vec::new();
-    let is_parent = |at: usize| at > 0 && read.word(at - 1, "references");
-    let tables = read
-        .name_at()
-        .into_iter()
-        .chain((0..read.tokens.len()).filter(|at| is_parent(*at)));
-    for at in tables {
-        changes.extend(read.respelled(at, default_schema, spelled));
+    let mut edits: Vec<Edit> = Vec::new();
+    let renames = read.top_level_parts().iter().any(|part| read.word(part[0], "rename"));
+    for (span, name, role) in read.tables(default_schema).unwrap_or_default() {
+        let new = spelled(name.clone());
+        // The target renames the table in a statement of its own, so a parent's schema must not depend on the new name.
+        let is_due = new != name || (renames && role == NameRole::Parent);
+        if let (true, Some(schema), Some(table)) = (is_due, read.written(&new.schema), read.written(&new.table)) {
+            edits.push((span, format!("{schema}.{table}")));
+        }
     }
     for (token, span) in &read.tokens {
         let is_reserved = NEWLY_RESERVED.iter().any(|word| token.is_word(word));
-        if is_reserved && !changes.iter().any(|(changed, _)| changed == span) {
-            changes.push((span.clone(), format!("`{}`", &read.characters[span.clone()])));
+        if is_reserved && !edits.iter().any(|(edited, _)| edited.contains(&span.start)) {
+            edits.push((span.clone(), format!("`{}`", &read.characters[span.clone()])));
         }
     }
-    // From the end on: what stands before keeps its place.
-    changes.sort_by_key(|(span, _)| std::cmp::Reverse(span.start));
-    let mut written = text.to_vec();
-    for (span, name) in changes {
-        written.splice(read.bytes(span), name.into_bytes());
+    read.edited(edits)
+}
+
+/// Returns a `CREATE TABLE` or `ALTER TABLE` that does not depend on the schema's default collation, uses InnoDB and no general
+/// tablespace or directory, and neither renames the table nor starts a transaction. `collation` is that default on the source.
+pub fn self_contained(text: &[u8], reading: Reading, collation: Option<&str>) -> Vec<u8> {
+    let Some(read) = Read::of(text, reading).filter(|read| read.word(1, "table")) else {
+        return text.to_vec();
+    };
+    let mut edits = Vec::new();
+    let parts = read.top_level_parts();
+    let options = read.options();
+    for (at, value, name) in options.iter().filter_map(|at| read.option(*at)) {
+        if (read.word(at, "engine") && OTHER_ENGINES.contains(&name.as_str()))
+            || (read.word(at, "tablespace") && !name.starts_with("innodb_"))
+        {
+            edits.push((read.span(at, value), "ENGINE=InnoDB".to_owned()));
+        } else if read.word(at, "directory") && read.is_any(at - 1, &["data", "index"]) {
+            edits.push((read.span(at - 1, value), "ENGINE=InnoDB".to_owned()));
+        } else if read.word(at, "start") && name == "transaction" {
+            edits.push((read.span(at, value), String::new()));
+        }
     }
-    written
+    for part in &parts {
+        let (first, last) = (part[0], part[part.len() - 1]);
+        let default = part
+            .iter()
+            .find(|at| read.word(first, "convert") && read.word(**at, "default"));
+        if read.word(first, "rename") && !read.is_any(first + 1, &["column", "index", "key"]) {
+            let name = first + 1 + usize::from(read.is_any(first + 1, &["to", "as"]) || read.is_sign(first + 1, '='));
+            let end = if read.is_dot(name + 1) { name + 2 } else { name };
+            edits.push((read.span(first, end.min(last)), "LOCK=DEFAULT".to_owned()));
+        } else if let (Some(at), Some(collation)) = (default, collation) {
+            let charset = collation.split('_').next().unwrap_or(collation);
+            let collate = if *at == last {
+                format!(" COLLATE `{collation}`")
+            } else {
+                String::new()
+            };
+            edits.push((read.span(*at, *at), format!("`{charset}`{collate}")));
+        }
+    }
+    let has_charset = options
+        .iter()
+        .any(|at| read.is_any(*at, &["charset", "character", "char", "collate"]));
+    if let (Some(end), Some(collation), false) = (read.column_list_end(), collation, has_charset) {
+        edits.push((read.span(end, end), format!(") COLLATE=`{collation}` ")));
+    }
+    read.edited(edits)
+}
+
+/// Returns the engine that a `CREATE TABLE` or `ALTER TABLE` names.
+pub fn engine(text: &[u8], reading: Reading) -> Option<Engine> {
+    let read = Read::of(text, reading).filter(|read| read.word(1, "table"))?;
+    let (_, _, name) = read.option(read.options().into_iter().rfind(|at| read.word(*at, "engine"))?)?;
+    Some(match name.as_str() {
+        name if OTHER_ENGINES.contains(&name) => Engine::Other,
+        name if WITHOUT_OWN_ROWS.contains(&name) => Engine::WithoutOwnRows,
+        _ => Engine::InnoDb,
+    })
+}
+
+/// Returns the text without foreign keys that the source ignored, and that the target would enforce.
+pub fn without_ignored_keys(text: &[u8], reading: Reading, ignored: IgnoredKeys) -> Vec<u8> {
+    let Some(read) = Read::of(text, reading).filter(|read| read.word(1, "table")) else {
+        return text.to_vec();
+    };
+    let mut edits = Vec::new();
+    for at in (2..read.tokens.len()).filter(|at| read.is_references(*at)) {
+        let foreign = read.foreign_key_before(at);
+        if foreign.is_some() && ignored == IgnoredKeys::Inline {
+            continue;
+        }
+        edits.push((read.span(at, read.reference_end(at)), String::new()));
+        let Some(foreign) = foreign else { continue };
+        // The index is named after the constraint, if that has a name.
+        let open = foreign + if read.is_sign(foreign + 2, '(') { 2 } else { 3 };
+        edits.push(if read.word(foreign - 2, "constraint") {
+            let name = &read.characters[read.span(foreign - 1, foreign - 1)];
+            (read.span(foreign - 2, open - 1), format!("KEY {name}"))
+        } else {
+            let first = foreign - usize::from(read.word(foreign - 1, "constraint"));
+            (read.span(first, foreign), String::new())
+        });
+    }
+    read.edited(edits)
+}
+
+/// Returns the text with the generated columns of these names defined as plain ones; `None` if it defines none of them.
+pub fn with_plain_columns(text: &[u8], reading: Reading, columns: &[String]) -> Option<Vec<u8>> {
+    let read = Read::of(text, reading)?;
+    let (mut edits, mut starts) = (Vec::new(), vec![read.body_at()?]);
+    for at in starts[0]..read.tokens.len() {
+        match &read.tokens[at].0 {
+            SqlToken::Other('(') => starts.push(at + 1),
+            SqlToken::Other(')') => drop(starts.pop()),
+            SqlToken::Other(',') => *starts.last_mut()? = at + 1,
+            token if token.is_word("as") && read.is_sign(at + 1, '(') => {
+                let start = *starts.last()?;
+                let verb = usize::from(read.is_any(start, &["add", "modify", "change"]));
+                let name_at =
+                    start + verb + usize::from(read.word(start + verb, "column")) + usize::from(read.word(start, "change"));
+                let name = column_name(&read.tokens.get(name_at)?.0, reading);
+                if name.is_some_and(|name| columns.iter().any(|column| is_same(column, &name))) {
+                    let first = if read.word(at - 1, "always") { at - 2 } else { at };
+                    let last = read.closing(at + 1)?;
+                    let last = last + usize::from(read.is_any(last + 1, &["virtual", "stored"]));
+                    edits.push((read.span(first, last), String::new()));
+                }
+            }
+            _ => {}
+        }
+    }
+    (!edits.is_empty()).then(|| read.edited(edits))
 }
 
 /// What it does to columns; None: a name in it is not known.
@@ -111,14 +252,14 @@ pub fn column_changes(text: &[u8], reading: Reading) -> Option<ColumnChanges> {
     if !read.word(0, "alter") {
         return Some(changes);
     }
-    let first = read.name_at()?;
-    let from = first + if read.is_dot(first + 1) { 3 } else { 1 };
+    let from = read.body_at()?;
     let tokens: Vec<SqlToken> = read.tokens.get(from..)?.iter().map(|(token, _)| token.clone()).collect();
     for clause in clauses(&tokens) {
         let begins = |words: &[&str]| words.iter().enumerate().all(|(at, word)| is_word(clause, at, word));
         let name = |at: usize| column_name(clause.get(at)?, reading);
         let behind = |at: usize| at + usize::from(is_word(clause, at, "column"));
         changes.is_partition_work |= PARTITION_WORK.iter().any(|word| begins(&[word, "partition"]));
+        changes.removes_rows |= begins(&["drop", "partition"]) || begins(&["truncate", "partition"]);
         if begins(&["rename", "column"]) {
             changes.renamed.push((name(2)?, name(4)?));
         } else if begins(&["change"]) {
@@ -147,6 +288,9 @@ fn column_name(token: &SqlToken, reading: Reading) -> Option<String> {
     (!name.contains(FOREIGN)).then(|| name.clone())
 }
 
+/// A range of characters and its replacement.
+type Edit = (Range<usize>, String);
+
 struct Read<'a> {
     text: &'a [u8],
     characters: String,
@@ -170,14 +314,132 @@ impl<'a> Read<'a> {
         self.tokens.get(at).is_some_and(|(token, _)| token.is_word(word))
     }
 
-    fn is_dot(&self, at: usize) -> bool {
-        self.tokens.get(at).is_some_and(|(token, _)| *token == SqlToken::Other('.'))
+    fn is_any(&self, at: usize, words: &[&str]) -> bool {
+        words.iter().any(|word| self.word(at, word))
     }
 
-    /// Where the name of the table begins, in ALTER TABLE, CREATE INDEX and DROP INDEX.
+    fn is_sign(&self, at: usize, sign: char) -> bool {
+        self.tokens.get(at).is_some_and(|(token, _)| *token == SqlToken::Other(sign))
+    }
+
+    fn is_dot(&self, at: usize) -> bool {
+        self.is_sign(at, '.')
+    }
+
+    fn span(&self, first: usize, last: usize) -> Range<usize> {
+        self.tokens[first].1.start..self.tokens[last].1.end
+    }
+
+    /// Returns the parenthesis that closes the one at `open`.
+    fn closing(&self, open: usize) -> Option<usize> {
+        let mut depth = 0;
+        (open..self.tokens.len()).find(|at| {
+            depth += i32::from(self.is_sign(*at, '(')) - i32::from(self.is_sign(*at, ')'));
+            depth == 0
+        })
+    }
+
+    /// Returns the first token after the name of the table.
+    fn body_at(&self) -> Option<usize> {
+        let first = self.name_at()?;
+        Some(first + if self.is_dot(first + 1) { 3 } else { 1 })
+    }
+
+    /// Returns the parenthesis that closes the column list of `CREATE TABLE`.
+    fn column_list_end(&self) -> Option<usize> {
+        let open = self.body_at()?;
+        (self.word(0, "create") && self.is_sign(open, '(') && !self.word(open + 1, "like")).then(|| self.closing(open))?
+    }
+
+    /// Returns the tokens after the name of the table that are outside parentheses, split at commas. No part is empty.
+    fn top_level_parts(&self) -> Vec<Vec<usize>> {
+        let next = |at: &usize| {
+            if self.is_sign(*at, '(') {
+                self.closing(*at)
+            } else {
+                Some(at + 1)
+            }
+        };
+        let tokens: Vec<usize> = std::iter::successors(self.body_at(), next)
+            .take_while(|at| *at < self.tokens.len())
+            .collect();
+        let parts = tokens.split(|at| self.is_sign(*at, ',')).filter(|part| !part.is_empty());
+        parts.map(<[usize]>::to_vec).collect()
+    }
+
+    /// Returns the top-level tokens that can belong to table options.
+    fn options(&self) -> Vec<usize> {
+        let parts = self.top_level_parts().into_iter();
+        parts.filter(|part| !self.is_any(part[0], &CLAUSE_VERBS)).flatten().collect()
+    }
+
+    /// Reads `NAME [=] VALUE`. Returns the tokens of both, and the value in lower case.
+    fn option(&self, at: usize) -> Option<(usize, usize, String)> {
+        let value = at + 1 + usize::from(self.is_sign(at + 1, '='));
+        let text = &self.characters[self.tokens.get(value)?.1.clone()];
+        Some((at, value, text.trim_matches(['`', '\'', '"']).to_lowercase()))
+    }
+
+    /// After a dot, a reserved word is a name.
+    fn is_references(&self, at: usize) -> bool {
+        self.word(at, "references") && !self.is_dot(at - 1)
+    }
+
+    /// Returns the `FOREIGN` of `FOREIGN KEY [name] (columns)` if that precedes this `REFERENCES`.
+    fn foreign_key_before(&self, references: usize) -> Option<usize> {
+        let open = (0..references).rfind(|at| self.is_sign(*at, '(') && self.closing(*at) == Some(references - 1))?;
+        (open.saturating_sub(3)..open).find(|at| self.word(*at, "foreign") && self.word(at + 1, "key"))
+    }
+
+    /// Returns the last token of `REFERENCES table [(columns)] [MATCH …] [ON DELETE …] [ON UPDATE …]`.
+    fn reference_end(&self, references: usize) -> usize {
+        let mut end = references + if self.is_dot(references + 2) { 3 } else { 1 };
+        if self.is_sign(end + 1, '(') {
+            end = self.closing(end + 1).unwrap_or(end);
+        }
+        end += if self.word(end + 1, "match") { 2 } else { 0 };
+        while self.word(end + 1, "on") {
+            end += if self.is_any(end + 3, &["set", "no"]) { 4 } else { 3 };
+        }
+        end.min(self.tokens.len() - 1)
+    }
+
+    /// Returns the tables that the statement names, with their characters; `None` if a name cannot be read.
+    fn tables(&self, default_schema: &str) -> Option<Vec<(Range<usize>, TableName, NameRole)>> {
+        let table = |at: usize, schema: &str, role: NameRole| {
+            let name = |at: usize| column_name(&self.tokens.get(at)?.0, self.reading);
+            let (last, schema) = if self.is_dot(at + 1) {
+                (at + 2, name(at)?)
+            } else {
+                (at, schema.to_owned())
+            };
+            let name = TableName::new(schema, name(last)?);
+            Some((self.span(at, last), name, role))
+        };
+        let mut tables = vec![table(self.name_at()?, default_schema, NameRole::Subject)?];
+        let (body, mut own_schema) = (self.body_at()?, tables[0].1.schema.clone());
+        let is_rename = |at: &usize| self.word(*at, "rename") && !self.is_any(at + 1, &["column", "index", "key"]);
+        if let Some(at) = self.top_level_parts().iter().map(|part| part[0]).rfind(is_rename) {
+            let name = at + 1 + usize::from(self.is_any(at + 1, &["to", "as"]) || self.is_sign(at + 1, '='));
+            own_schema = table(name, default_schema, NameRole::Other)?.1.schema;
+        }
+        for at in body..self.tokens.len() {
+            let is_model = self.word(0, "create") && self.word(at, "like") && at <= body + 1;
+            if self.is_references(at) {
+                // An unqualified parent is in the schema that its child has afterwards, not in the default schema.
+                tables.push(table(at + 1, &own_schema, NameRole::Parent)?);
+            } else if is_model || (self.word(at - 1, "with") && self.word(at, "table")) {
+                tables.push(table(at + 1, default_schema, NameRole::Other)?);
+            }
+        }
+        Some(tables)
+    }
+
+    /// Where the name of the table begins, in CREATE TABLE, ALTER TABLE, CREATE INDEX and DROP INDEX.
     fn name_at(&self) -> Option<usize> {
-        if self.word(0, "alter") && self.word(1, "table") {
-            return (self.tokens.len() > 2).then_some(2);
+        if self.is_any(0, &["create", "alter"]) && self.word(1, "table") {
+            let at = if self.word(2, "if") { 5 } else { 2 };
+            return (self.tokens.len() > at).then_some(at);
         }
         let kind = ["unique", "fulltext", "spatial"].iter().any(|word| self.word(1, word));
         let index = 1 + usize::from(kind);
@@ -187,34 +449,6 @@ impl<'a> Read<'a> {
         (is_index && self.word(on, "on") && self.tokens.len() > on + 1).then_some(on + 1)
     }
 
-    /// The parts of a table's name that `spelled` writes otherwise; the name begins at this token.
-    fn respelled(
-        &self,
-        at: usize,
-        default_schema: &str,
-        spelled: &impl Fn(TableName) -> TableName,
-    ) -> Vec<(Range<usize>, String)> {
-        let name = |at: usize| column_name(&self.tokens.get(at)?.0, self.reading);
-        let schema_at = self.is_dot(at + 1).then_some(at);
-        let table_at = if schema_at.is_some() { at + 2 } else { at };
-        let Some(table) = name(table_at) else { return Vec::new() };
-        let schema = schema_at.map_or_else(|| Some(default_schema.to_owned()), name);
-        let Some(schema) = schema else { return Vec::new() };
-        let found = spelled(TableName {
-            schema: schema.clone(),
-            table: table.clone(),
-        });
-        let change = |at: Option<usize>, old: &str, new: &str| {
-            let at = at.filter(|_| old != new)?;
-            Some((self.tokens[at].1.clone(), self.written(new)?))
-        };
-        let schema = change(schema_at, &schema, &found.schema);
-        schema
-            .into_iter()
-            .chain(change(Some(table_at), &table, &found.table))
-            .collect()
-    }
-
     /// A name in the client's character set, where that is known here.
     fn written(&self, name: &str) -> Option<String> {
         let quoted = format!("`{}`", name.replace('`', "``"));
@@ -222,10 +456,14 @@ impl<'a> Read<'a> {
         is_same.then_some(quoted)
     }
 
-    /// The text with other bytes in place of these of its characters.
-    fn with(&self, span: Range<usize>, written: &str) -> Vec<u8> {
-        let bytes = self.bytes(span);
-        [&self.text[..bytes.start], written.as_bytes(), &self.text[bytes.end..]].concat()
+    /// Applies edits that do not overlap.
+    fn edited(&self, mut edits: Vec<Edit>) -> Vec<u8> {
+        edits.sort_by_key(|(span, _)| std::cmp::Reverse(span.start));
+        let mut text = self.text.to_vec();
+        for (span, replacement) in edits {
+            text.splice(self.bytes(span), replacement.into_bytes());
+        }
+        text
     }
 
     /// Where these characters stand in the text.
@@ -238,6 +476,22 @@ impl<'a> Read<'a> {
 mod tests {
     use super::*;
 
+    #[test]
+    fn foreign_keys_that_the_source_ignored_are_removed() {
+        let text = "CREATE TABLE c (a INT REFERENCES d.references (id) ON DELETE SET NULL, b DECIMAL(5) REFERENCES p, \
+            CONSTRAINT f FOREIGN KEY i (a) REFERENCES p (id) MATCH FULL ON UPDATE CASCADE, FOREIGN KEY (b) REFERENCES p (id))";
+        let without = |ignored| {
+            let text = without_ignored_keys(text.as_bytes(), DdlSession::default().reading(), ignored);
+            Vec::from_iter(String::from_utf8(text).unwrap().split_whitespace()).join(" ")
+        };
+        let (columns, keys) = (
+            "CREATE TABLE c (a INT , b DECIMAL(5) , ",
+            &text[text.find("CONSTRAINT").unwrap()..],
+        );
+        assert_eq!(without(IgnoredKeys::Inline), format!("{columns}{keys}"));
+        assert_eq!(without(IgnoredKeys::All), format!("{columns}KEY f (a) , KEY (b) )"));
+    }
+
     const PLAIN: Reading = Reading {
         sql_mode: 0,
         client_collation: 255,
@@ -248,26 +502,33 @@ mod tests {
     };
 
     fn moved(text: &str) -> Option<String> {
-        in_schema(text.as_bytes(), PLAIN, "sh`ape").map(|bytes| String::from_utf8(bytes).unwrap())
+        let session = DdlSession {
+            default_schema: "d".into(),
+            ..DdlSession::default()
+        };
+        let text = relocated(text.as_bytes(), &session, &mut |name, _| {
+            Some(TableName::new("sh`ape", name.table))
+        });
+        text.map(|bytes| String::from_utf8(bytes).unwrap())
     }
 
     #[test]
-    fn only_the_schema_of_the_table_is_another() {
+    fn only_the_name_of_the_table_changes() {
         for (text, expected) in [
-            ("ALTER TABLE t ADD t INT", "ALTER TABLE `sh``ape`.t ADD t INT"),
+            ("ALTER TABLE t ADD t INT", "ALTER TABLE `sh``ape`.`t` ADD t INT"),
             ("ALTER TABLE é.`t x` ADD c INT", "ALTER TABLE `sh``ape`.`t x` ADD c INT"),
             (
                 "/* a.t */ alter table s . t DROP c",
-                "/* a.t */ alter table `sh``ape` . t DROP c",
+                "/* a.t */ alter table `sh``ape`.`t` DROP c",
             ),
             (
                 "CREATE UNIQUE INDEX i USING BTREE ON t (a)",
-                "CREATE UNIQUE INDEX i USING BTREE ON `sh``ape`.t (a)",
+                "CREATE UNIQUE INDEX i USING BTREE ON `sh``ape`.`t` (a)",
             ),
-            ("DROP INDEX i ON s.t", "DROP INDEX i ON `sh``ape`.t"),
+            ("DROP INDEX i ON s.t", "DROP INDEX i ON `sh``ape`.`t`"),
             (
                 "ALTER TABLE /*!50000 s.t */ FORCE",
-                "ALTER TABLE /*!50000 `sh``ape`.t */ FORCE",
+                "ALTER TABLE /*!50000 `sh``ape`.`t` */ FORCE",
             ),
         ] {
             assert_eq!(moved(text).as_deref(), Some(expected));
@@ -278,14 +539,68 @@ mod tests {
 
     #[test]
     fn bytes_of_another_character_set_stay_as_they_are() {
-        let text = b"ALTER TABLE s.t COMMENT '\xb0\x5c', ADD `\xb0\x60` INT";
-        let expected = b"ALTER TABLE `x`.t COMMENT '\xb0\x5c', ADD `\xb0\x60` INT";
-        assert_eq!(in_schema(text, GBK, "x").as_deref(), Some(&expected[..]));
         let name = |table: &str| TableName::new("x", table);
         let behind = b"/* \xb0\x5c */ ALTER TABLE s.t FORCE";
         let expected = b"/* \xb0\x5c */ ALTER TABLE `x`.`u` FORCE";
-        assert_eq!(about(behind, GBK, &name("u")).as_deref(), Some(&expected[..]));
-        assert_eq!(about(behind, GBK, &name("é")), None, "not written in GBK here");
+        let session = DdlSession {
+            collations: Some([28; 3]),
+            ..DdlSession::default()
+        };
+        let about = |table: &str| relocated(behind, &session, &mut |_, _| Some(name(table)));
+        assert_eq!(about("u").as_deref(), Some(&expected[..]));
+        assert_eq!(about("é"), None, "not written in GBK here");
+    }
+
+    #[test]
+    fn an_unqualified_parent_is_in_the_schema_of_its_child() {
+        let session = DdlSession {
+            default_schema: "d".into(),
+            ..DdlSession::default()
+        };
+        let text = b"CREATE TABLE IF NOT EXISTS s.c (p INT, FOREIGN KEY (p) REFERENCES p (id), CHECK (p LIKE 1))";
+        let found = relocated(text, &session, &mut |name, _| {
+            Some(TableName::new(format!("{}2", name.schema), name.table))
+        });
+        let expected = "CREATE TABLE IF NOT EXISTS `s2`.`c` (p INT, FOREIGN KEY (p) REFERENCES `s2`.`p` (id), CHECK (p LIKE 1))";
+        assert_eq!(String::from_utf8(found.unwrap()).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_self_contained_statement_depends_on_nothing_but_its_table() {
+        for (text, expected) in [
+            (
+                "CREATE TABLE t (a TEXT CHARSET gbk)ENGINE MyISAM",
+                "CREATE TABLE t (a TEXT CHARSET gbk) COLLATE=`latin1_bin` ENGINE=InnoDB",
+            ),
+            (
+                "CREATE TABLE t (engine INT) CHARSET=gbk START TRANSACTION",
+                "CREATE TABLE t (engine INT) CHARSET=gbk ",
+            ),
+            ("CREATE TABLE t (LIKE u)", "CREATE TABLE t (LIKE u)"),
+            (
+                "ALTER TABLE t CHANGE engine memory INT, TABLESPACE big",
+                "ALTER TABLE t CHANGE engine memory INT, ENGINE=InnoDB",
+            ),
+            (
+                "ALTER TABLE t RENAME TO s.u, RENAME KEY a TO b",
+                "ALTER TABLE t LOCK=DEFAULT, RENAME KEY a TO b",
+            ),
+            (
+                "ALTER TABLE t CONVERT TO CHARSET DEFAULT",
+                "ALTER TABLE t CONVERT TO CHARSET `latin1` COLLATE `latin1_bin`",
+            ),
+        ] {
+            let found = self_contained(text.as_bytes(), PLAIN, Some("latin1_bin"));
+            assert_eq!(String::from_utf8(found).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn a_plain_column_loses_its_expression() {
+        let text = b"ALTER TABLE t ADD h BINARY(16) GENERATED ALWAYS AS (UNHEX(MD5(u))) STORED NOT NULL, ADD g INT AS (1)";
+        let found = with_plain_columns(text, PLAIN, &["H".to_owned()]).unwrap();
+        assert_eq!(found, b"ALTER TABLE t ADD h BINARY(16)  NOT NULL, ADD g INT AS (1)");
+        assert_eq!(with_plain_columns(text, PLAIN, &["u".to_owned()]), None);
     }
 
     #[test]
@@ -311,10 +626,10 @@ mod tests {
         for (text, expected) in [
             (
                 "ALTER TABLE SHOP.Orders ADD Note INT, ADD FOREIGN KEY (A) REFERENCES `Customers` (Id)",
-                "ALTER TABLE `shop`.`orders` ADD Note INT, ADD FOREIGN KEY (A) REFERENCES `customers` (Id)",
+                "ALTER TABLE `shop`.`orders` ADD Note INT, ADD FOREIGN KEY (A) REFERENCES `shop`.`customers` (Id)",
             ),
-            ("CREATE INDEX I ON ORDERS (A)", "CREATE INDEX I ON `orders` (A)"),
-            ("DROP INDEX I ON shop.LIBRARY", "DROP INDEX I ON shop.`library`"),
+            ("CREATE INDEX I ON ORDERS (A)", "CREATE INDEX I ON `shop`.`orders` (A)"),
+            ("DROP INDEX I ON shop.LIBRARY", "DROP INDEX I ON `shop`.`library`"),
             ("ALTER TABLE orders FORCE", "ALTER TABLE orders FORCE"),
         ] {
             let found = portable(text.as_bytes(), PLAIN, "shop", &folded);

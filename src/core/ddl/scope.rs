@@ -156,7 +156,9 @@ impl Class {
         let is_temporary = words.contains(&"temporary");
         for (at, word) in words.iter().enumerate().skip(1) {
             match *word {
-                "table" | "tables" if is_temporary => return Self::Harmless,
+                // A temporary table is logged only in statement format. If it hides a replicated table, later statements about
+                // either of them look alike.
+                "table" | "tables" if is_temporary && words[0] != "create" => return Self::Harmless,
                 "table" if words[0] == "create" => {
                     let name_at = if words.get(at + 1) == Some(&"if") { at + 4 } else { at + 1 };
                     return Self::CreateTable(name_at.min(tokens.len()));
@@ -246,7 +248,7 @@ mod tests {
             "CREATE DEFINER=`root`@`%` VIEW shop.v AS SELECT * FROM shop.orders",
             "CREATE DEFINER=`root`@`%` TRIGGER shop.tr BEFORE INSERT ON shop.orders FOR EACH ROW SET NEW.a = 1",
             "DROP /*!40005 TEMPORARY */ TABLE IF EXISTS `shop`.`orders`",
-            "CREATE TEMPORARY TABLE shop.orders (a INT)",
+            "CREATE TEMPORARY TABLE shop.draft LIKE shop.orders",
             "/* shop.orders */ DROP TABLE other.x",
             "INSERT INTO other.x VALUES ('shop.orders')",
         ] {

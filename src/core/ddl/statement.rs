@@ -6,7 +6,7 @@
 
 use crate::core::sql::token::{FOREIGN, Reading, SqlToken, characters, tokens};
 use crate::core::sql::versioned_comment::depends_on_version;
-use crate::core::stream::schema_change::DdlKind;
+use crate::core::stream::schema_change::{DdlKind, RowEffect};
 use crate::core::table::schema::TableName;
 
 /// Functions that another server and another session answer otherwise. Time zones by name are among them: `SYSTEM` is the host's.
@@ -24,77 +24,106 @@ const SESSION_FUNCTIONS: [&str; 8] = [
 /// A statement and its tables, as written: case is not folded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DdlStatement {
-    CreateTable(TableName),
-    /// ALTER TABLE that gives the same rows another form.
+    CreateTable {
+        table: TableName,
+        body: TableBody,
+        /// `IF NOT EXISTS`: the server logs the statement even if it did nothing.
+        is_optional: bool,
+    },
     AlterTable {
         table: TableName,
         drops_column: bool,
+        rows: RowEffect,
+        /// The new name, if the statement also renames the table.
+        renamed: Option<TableName>,
     },
-    /// ALTER TABLE that makes a column that is there AUTO_INCREMENT: rows in which it is 0 or NULL are numbered in the order of the
-    /// clustered index. A table without a key has none that two servers share: then this is `ReplaceRows`, else `AlterTable`.
-    NumberRows {
+    ExchangePartition {
         table: TableName,
-        drops_column: bool,
+        with: TableName,
     },
-    /// ALTER TABLE whose outcome is not a function of the table's rows: partitions exchanged with another table, numbers given in
-    /// the order of the disk. These tables have other rows then.
-    ReplaceRows(Vec<TableName>),
     CreateIndex(TableName),
     DropIndex(TableName),
     DropTable(Vec<TableName>),
     /// RENAME TABLE, or ALTER TABLE … RENAME and nothing else: from, to, one after the other.
     RenameTable(Vec<(TableName, TableName)>),
-    /// ALTER TABLE that gives the rows another form and the table another name: from, to.
-    AlterAndRename(TableName, TableName),
     Truncate(TableName),
     DropDatabase(String),
     AlterDatabase(String),
+    CreateDatabase {
+        schema: String,
+        is_optional: bool,
+    },
+    /// An `AFTER INSERT` trigger; no other trigger is read.
+    CreateTrigger {
+        name: String,
+        table: TableName,
+    },
+    DropTrigger(String),
+}
+
+/// Where `CREATE TABLE` takes the definition from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TableBody {
+    Columns,
+    /// `CREATE TABLE … SELECT` in row format: the server logs the columns, and the rows follow in the same transaction.
+    ColumnsAndRows,
+    Like(TableName),
+    /// `CREATE TABLE … SELECT` in statement format: the log has neither the columns nor the rows.
+    Query,
 }
 
 impl DdlStatement {
     /// Its kind, as `on_ddl` names it.
     pub fn kind(&self) -> DdlKind {
         match self {
-            Self::CreateTable(_) => DdlKind::CreateTable,
-            Self::AlterTable { drops_column: true, .. } | Self::NumberRows { drops_column: true, .. } => DdlKind::DropColumn,
-            Self::AlterTable { .. } | Self::NumberRows { .. } | Self::ReplaceRows(_) | Self::AlterDatabase(_) => {
-                DdlKind::AlterTable
-            }
+            Self::CreateTable { .. } => DdlKind::CreateTable,
+            Self::AlterTable { drops_column: true, .. } => DdlKind::DropColumn,
+            Self::RenameTable(_) | Self::AlterTable { renamed: Some(_), .. } => DdlKind::RenameTable,
+            Self::AlterTable { .. }
+            | Self::ExchangePartition { .. }
+            | Self::AlterDatabase(_)
+            | Self::CreateDatabase { .. }
+            | Self::CreateTrigger { .. }
+            | Self::DropTrigger(_) => DdlKind::AlterTable,
             Self::CreateIndex(_) => DdlKind::CreateIndex,
             Self::DropIndex(_) => DdlKind::DropIndex,
             Self::DropTable(_) => DdlKind::DropTable,
-            Self::RenameTable(_) | Self::AlterAndRename(..) => DdlKind::RenameTable,
             Self::Truncate(_) => DdlKind::Truncate,
             Self::DropDatabase(_) => DdlKind::DropDatabase,
         }
     }
 
-    /// The same with every name of a table as `spelled` gives it.
-    #[must_use]
-    pub fn with_names(self, spelled: &impl Fn(TableName) -> TableName) -> Self {
-        let all = |tables: Vec<TableName>| tables.into_iter().map(spelled).collect();
+    /// Returns every table that the statement names.
+    pub fn tables_mut(&mut self) -> Vec<&mut TableName> {
         match self {
-            Self::CreateTable(table) => Self::CreateTable(spelled(table)),
-            Self::AlterTable { table, drops_column } => Self::AlterTable {
-                table: spelled(table),
-                drops_column,
-            },
-            Self::NumberRows { table, drops_column } => Self::NumberRows {
-                table: spelled(table),
-                drops_column,
-            },
-            Self::ReplaceRows(tables) => Self::ReplaceRows(all(tables)),
-            Self::CreateIndex(table) => Self::CreateIndex(spelled(table)),
-            Self::DropIndex(table) => Self::DropIndex(spelled(table)),
-            Self::DropTable(tables) => Self::DropTable(all(tables)),
-            Self::RenameTable(pairs) => {
-                let both = |(from, to)| (spelled(from), spelled(to));
-                Self::RenameTable(pairs.into_iter().map(both).collect())
+            Self::CreateTable {
+                table,
+                body: TableBody::Like(other),
+                ..
             }
-            Self::AlterAndRename(from, to) => Self::AlterAndRename(spelled(from), spelled(to)),
-            Self::Truncate(table) => Self::Truncate(spelled(table)),
-            Self::DropDatabase(schema) => Self::DropDatabase(schema),
-            Self::AlterDatabase(schema) => Self::AlterDatabase(schema),
+            | Self::AlterTable {
+                table,
+                renamed: Some(other),
+                ..
+            }
+            | Self::ExchangePartition { table, with: other } => vec![table, other],
+            Self::CreateTable { table, .. }
+            | Self::AlterTable { table, .. }
+            | Self::CreateIndex(table)
+            | Self::DropIndex(table)
+            | Self::Truncate(table)
+            | Self::CreateTrigger { table, .. } => vec![table],
+            Self::DropTable(tables) => tables.iter_mut().collect(),
+            Self::RenameTable(pairs) => pairs.iter_mut().flat_map(|(from, to)| [from, to]).collect(),
+            Self::DropDatabase(_) | Self::AlterDatabase(_) | Self::CreateDatabase { .. } | Self::DropTrigger(_) => Vec::new(),
+        }
+    }
+
+    /// Returns the database that the statement creates, alters or drops.
+    pub fn database_mut(&mut self) -> Option<&mut String> {
+        match self {
+            Self::DropDatabase(schema) | Self::AlterDatabase(schema) | Self::CreateDatabase { schema, .. } => Some(schema),
+            _ => None,
         }
     }
 }
@@ -123,17 +152,9 @@ pub fn read(text: &[u8], reading: Reading, default_schema: &str) -> Option<DdlSt
         _ => None,
     }?;
     // Behind these nothing may follow but words without a meaning; more would be something unknown.
-    let is_open = matches!(
+    let is_open = !matches!(
         statement,
-        DdlStatement::CreateTable(_)
-            | DdlStatement::AlterTable { .. }
-            | DdlStatement::NumberRows { .. }
-            | DdlStatement::ReplaceRows(_)
-            | DdlStatement::CreateIndex(_)
-            | DdlStatement::DropIndex(_)
-            | DdlStatement::RenameTable(_)
-            | DdlStatement::AlterAndRename(..)
-            | DdlStatement::AlterDatabase(_)
+        DdlStatement::DropTable(_) | DdlStatement::Truncate(_) | DdlStatement::DropDatabase(_)
     );
     (is_open || cursor.tokens.is_empty()).then_some(statement)
 }
@@ -177,11 +198,13 @@ impl<'a> Cursor<'a> {
     }
 
     /// `IF EXISTS`, `IF NOT EXISTS`, or nothing.
-    fn skip_if(&mut self) {
-        if self.skip("if") {
+    fn skip_if(&mut self) -> bool {
+        let has_condition = self.skip("if");
+        if has_condition {
             self.skip("not");
             self.skip("exists");
         }
+        has_condition
     }
 
     fn name(&mut self) -> Option<String> {
@@ -227,11 +250,59 @@ impl<'a> Cursor<'a> {
 
     fn create(&mut self) -> Option<DdlStatement> {
         if self.skip("table") {
-            self.skip_if();
-            return Some(DdlStatement::CreateTable(self.table()?));
+            let is_optional = self.skip_if();
+            let (table, body) = (self.table()?, self.table_body()?);
+            return Some(DdlStatement::CreateTable {
+                table,
+                body,
+                is_optional,
+            });
+        }
+        if self.skip_any(&["database", "schema"]) {
+            let is_optional = self.skip_if();
+            return Some(DdlStatement::CreateDatabase {
+                schema: self.name()?,
+                is_optional,
+            });
+        }
+        if self.skip("definer") {
+            return self.trigger();
         }
         self.skip_any(&["unique", "fulltext", "spatial"]);
         Some(DdlStatement::CreateIndex(self.table_of_index()?))
+    }
+
+    fn table_body(&mut self) -> Option<TableBody> {
+        if ["select", "table"].iter().any(|word| self.holds(word)) {
+            return Some(TableBody::Query);
+        }
+        let has_parenthesis = self.skip_sign('(');
+        if self.skip("like") {
+            return Some(TableBody::Like(self.table()?));
+        }
+        Some(match self.tokens {
+            _ if !has_parenthesis => TableBody::Query,
+            [.., start, transaction] if start.is_word("start") && transaction.is_word("transaction") => TableBody::ColumnsAndRows,
+            _ => TableBody::Columns,
+        })
+    }
+
+    /// `= user@host TRIGGER name AFTER INSERT ON table`. The server logs every trigger with its definer.
+    fn trigger(&mut self) -> Option<DdlStatement> {
+        self.tokens = self.tokens.get(4..)?;
+        if !self.skip("trigger") {
+            return None;
+        }
+        self.skip_if();
+        let name = self.last_name()?;
+        let table = (self.skip("after") && self.skip("insert") && self.skip("on")).then(|| self.table())??;
+        Some(DdlStatement::CreateTrigger { name, table })
+    }
+
+    /// Takes `[schema.]name`, and returns the name.
+    fn last_name(&mut self) -> Option<String> {
+        let first = self.name()?;
+        if self.skip_sign('.') { self.name() } else { Some(first) }
     }
 
     /// `INDEX name [USING type] ON table`.
@@ -259,6 +330,10 @@ impl<'a> Cursor<'a> {
         if self.skip_any(&["database", "schema"]) {
             self.skip_if();
             return Some(DdlStatement::DropDatabase(self.name()?));
+        }
+        if self.skip("trigger") {
+            self.skip_if();
+            return Some(DdlStatement::DropTrigger(self.last_name()?));
         }
         Some(DdlStatement::DropIndex(self.table_of_index()?))
     }
@@ -290,8 +365,8 @@ impl<'a> Cursor<'a> {
         }
         let table = self.table()?;
         let clauses = clauses(self.tokens);
-        let is_alone = clauses.len() == 1;
-        let (mut replaced, mut renamed, mut drops_column, mut numbers_rows) = (Vec::new(), None, false, false);
+        let mut is_alone = clauses.len() == 1;
+        let (mut rows, mut renamed, mut drops_column) = (RowEffect::Derived, None, false);
         for clause in clauses {
             let mut clause = Cursor {
                 tokens: clause,
@@ -302,37 +377,41 @@ impl<'a> Cursor<'a> {
                 return None;
             } else if clause.skip("rename") {
                 if !clause.skip_any(&["column", "index", "key"]) {
-                    renamed = Some(clause.new_name()?);
+                    renamed = Some(clause.new_name()?).filter(|name| *name != table);
+                    is_alone &= clause.tokens.is_empty();
                 }
             } else if clause.skip("exchange") {
-                replaced.extend([table.clone(), clause.exchanged()?]);
-            } else if clause.depends_on_server() {
-                replaced.push(table.clone());
-            } else if clause.skip_any(&["modify", "change"]) {
-                numbers_rows |= clause.holds("auto_increment");
+                return Some(DdlStatement::ExchangePartition {
+                    table,
+                    with: clause.exchanged()?,
+                });
             } else if clause.skip("drop") {
                 // Anything but a column is named by its kind, a column may be.
                 drops_column |= !clause.skip_any(&["index", "key", "primary", "foreign", "check", "constraint", "partition"]);
+            } else {
+                rows = rows.max(clause.row_effect());
             }
         }
         Some(match renamed {
             Some(to) if is_alone => DdlStatement::RenameTable(vec![(table, to)]),
-            Some(to) if replaced.is_empty() => DdlStatement::AlterAndRename(table, to),
-            Some(_) => return None,
-            None if replaced.is_empty() && numbers_rows => DdlStatement::NumberRows { table, drops_column },
-            None if replaced.is_empty() => DdlStatement::AlterTable { table, drops_column },
-            None => {
-                replaced.dedup();
-                DdlStatement::ReplaceRows(replaced)
-            }
+            renamed => DdlStatement::AlterTable {
+                table,
+                drops_column,
+                rows,
+                renamed,
+            },
         })
     }
 
-    /// Numbers given to the rows that are there follow the order on the disk; `CONVERT TO CHARACTER SET DEFAULT` asks the schema; and a new
-    /// column's default may ask who and where the session is.
-    fn depends_on_server(&self) -> bool {
+    fn row_effect(&self) -> RowEffect {
         let begins = |word: &str| self.tokens.first().is_some_and(|token| token.is_word(word));
-        begins("add") && (self.holds("auto_increment") || self.asks_the_session()) || begins("convert") && self.holds("default")
+        let is_counter = self.holds("auto_increment") || self.holds("serial");
+        match () {
+            () if begins("add") && self.asks_the_session() => RowEffect::Unpredictable,
+            () if begins("add") && is_counter => RowEffect::Numbered,
+            () if (begins("modify") || begins("change")) && is_counter => RowEffect::Renumbered,
+            () => RowEffect::Derived,
+        }
     }
 
     fn asks_the_session(&self) -> bool {
@@ -350,7 +429,8 @@ impl<'a> Cursor<'a> {
             self.skip_sign('=');
         }
         let name = self.table()?;
-        self.tokens.is_empty().then_some(name)
+        let may_follow = |token: &SqlToken| token.is_word("partition") || token.is_word("remove");
+        self.tokens.first().is_none_or(may_follow).then_some(name)
     }
 
     /// `PARTITION p WITH TABLE t …`.
@@ -393,9 +473,23 @@ mod tests {
     }
 
     fn alter(table: TableName) -> DdlStatement {
+        altered(table, RowEffect::Derived, None)
+    }
+
+    fn altered(table: TableName, rows: RowEffect, renamed: Option<TableName>) -> DdlStatement {
         DdlStatement::AlterTable {
             table,
             drops_column: false,
+            rows,
+            renamed,
+        }
+    }
+
+    fn create(table: TableName, body: TableBody, is_optional: bool) -> DdlStatement {
+        DdlStatement::CreateTable {
+            table,
+            body,
+            is_optional,
         }
     }
 
@@ -416,11 +510,14 @@ mod tests {
         let t = || table("shop.t");
         let u = || table("crm.U");
         for (text, expected) in [
-            ("CREATE TABLE t (a INT)", DdlStatement::CreateTable(t())),
-            ("create table if not exists crm.`U` LIKE t", DdlStatement::CreateTable(u())),
+            ("CREATE TABLE t (a INT)", create(t(), TableBody::Columns, false)),
+            (
+                "create table if not exists crm.`U` LIKE t",
+                create(u(), TableBody::Like(t()), true),
+            ),
             (
                 "CREATE TABLE `crm` . `U` (a INT) START TRANSACTION",
-                DdlStatement::CreateTable(u()),
+                create(u(), TableBody::ColumnsAndRows, false),
             ),
             (
                 "ALTER TABLE t ADD c INT, DROP INDEX d, DROP PRIMARY KEY, DROP CHECK c, DROP PARTITION p",
@@ -437,33 +534,45 @@ mod tests {
             ("ALTER TABLE t RENAME crm.U", DdlStatement::RenameTable(vec![(t(), u())])),
             (
                 "ALTER TABLE t ADD c INT, RENAME TO crm.U",
-                DdlStatement::AlterAndRename(t(), u()),
+                altered(t(), RowEffect::Derived, Some(u())),
             ),
             (
                 "ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY",
-                DdlStatement::ReplaceRows(vec![t()]),
+                altered(t(), RowEffect::Numbered, None),
             ),
             (
                 "ALTER TABLE t ADD who BIGINT DEFAULT (CONNECTION_ID())",
-                DdlStatement::ReplaceRows(vec![t()]),
+                altered(t(), RowEffect::Unpredictable, None),
             ),
-            (
-                "ALTER TABLE t ADD INDEX who (user(10))",
-                DdlStatement::AlterTable {
-                    table: t(),
-                    drops_column: false,
-                },
-            ),
+            ("ALTER TABLE t ADD INDEX who (user(10))", alter(t())),
             (
                 "ALTER TABLE t MODIFY id INT AUTO_INCREMENT, ADD PRIMARY KEY (id), DROP c",
-                DdlStatement::NumberRows {
+                DdlStatement::AlterTable {
                     table: t(),
                     drops_column: true,
+                    rows: RowEffect::Renumbered,
+                    renamed: None,
+                },
+            ),
+            ("CREATE TABLE t (a INT) SELECT 1 AS a", create(t(), TableBody::Query, false)),
+            (
+                "CREATE DATABASE IF NOT EXISTS crm",
+                DdlStatement::CreateDatabase {
+                    schema: "crm".into(),
+                    is_optional: true,
                 },
             ),
             (
+                "CREATE DEFINER=`root`@`%` TRIGGER `shop`.`g` AFTER INSERT ON t FOR EACH ROW DO 1",
+                DdlStatement::CreateTrigger {
+                    name: "g".into(),
+                    table: t(),
+                },
+            ),
+            ("DROP TRIGGER IF EXISTS `shop`.`g`", DdlStatement::DropTrigger("g".into())),
+            (
                 "ALTER TABLE t EXCHANGE PARTITION p WITH TABLE crm.U WITHOUT VALIDATION",
-                DdlStatement::ReplaceRows(vec![t(), u()]),
+                DdlStatement::ExchangePartition { table: t(), with: u() },
             ),
             (
                 "CREATE UNIQUE INDEX i USING BTREE ON crm.U (a)",
@@ -510,7 +619,6 @@ mod tests {
         for text in [
             "CREATE TEMPORARY TABLE t (a INT)",
             "DROP TEMPORARY TABLE t",
-            "ALTER TABLE t EXCHANGE PARTITION p WITH TABLE u, RENAME TO v",
             "ALTER TABLE t DISCARD TABLESPACE",
             "ALTER TABLE t IMPORT PARTITION p TABLESPACE",
             "ALTER TABLE t /*!90100 ADD c INT */",
@@ -553,7 +661,7 @@ mod tests {
         assert_eq!(read_as(text, 0, 255), Some(alter(table("shop.t"))));
         assert_eq!(
             read_as(text, NO_ESCAPES, 255),
-            Some(DdlStatement::AlterAndRename(table("shop.t"), table("shop.u")))
+            Some(altered(table("shop.t"), RowEffect::Derived, Some(table("shop.u"))))
         );
     }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::job::record::{Extra, canonical_json};
+use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep};
 use crate::core::table::schema::TableSchema;
@@ -60,7 +61,9 @@ pub fn ddl_without_effect(ddl: &Ddl, known: &[TableSchema]) -> Result<Ddl, Strin
     for step in &ddl.steps {
         match step {
             DdlStep::Execute { .. } if matches!(ddl.kind, DdlKind::CreateIndex | DdlKind::DropIndex) => {}
-            DdlStep::Execute { table } => return Err(format!("the rows of {table} behind it have another form")),
+            DdlStep::Execute { table, .. } | DdlStep::Swap { table, .. } => {
+                return Err(format!("the rows of {table} behind it have another form"));
+            }
             DdlStep::Rename { pairs, .. } => {
                 let names: Vec<String> = pairs.iter().map(|(from, _)| from.to_string()).collect();
                 return Err(format!("the rows behind it come under other names than {}", names.join(", ")));
@@ -68,9 +71,18 @@ pub fn ddl_without_effect(ddl: &Ddl, known: &[TableSchema]) -> Result<Ddl, Strin
             DdlStep::Replace { table, .. } if known.iter().any(|known| known.name == *table) => {
                 return Err(format!("{table} is another table behind it"));
             }
-            // A table that was to come into the job: its rows are not asked for.
-            DdlStep::Replace { .. } => {}
-            DdlStep::Drop { .. } | DdlStep::Truncate { .. } => left.steps.push(step.clone()),
+            DdlStep::Recopy { table } | DdlStep::Exchange { table, .. } => {
+                return Err(format!("{table} has other rows after it"));
+            }
+            DdlStep::Create { table, .. } | DdlStep::Replace { table, .. } => {
+                left.steps
+                    .push(DdlStep::Catalog(CatalogChange::Skipped { table: table.clone() }));
+            }
+            DdlStep::Drop { .. }
+            | DdlStep::Truncate { .. }
+            | DdlStep::Repoint { .. }
+            | DdlStep::AlterSchema { .. }
+            | DdlStep::Catalog(_) => left.steps.push(step.clone()),
         }
     }
     Ok(left)
@@ -78,6 +90,7 @@ pub fn ddl_without_effect(ddl: &Ddl, known: &[TableSchema]) -> Result<Ddl, Strin
 
 #[cfg(test)]
 mod tests {
+    use crate::core::stream::schema_change::RowEffect;
     use proptest::prelude::*;
 
     use super::*;
@@ -95,7 +108,12 @@ mod tests {
     fn what_gives_rows_another_form_cannot_be_skipped() {
         let (known, name) = (table_with_key(), table_with_key().name);
         let known = [known];
-        let execute = || vec![DdlStep::Execute { table: name.clone() }];
+        let execute = || {
+            vec![DdlStep::Execute {
+                table: name.clone(),
+                rows: RowEffect::Derived,
+            }]
+        };
         assert!(ddl_without_effect(&ddl(DdlKind::AlterTable, execute()), &known).is_err());
         assert!(ddl_without_effect(&ddl(DdlKind::CreateIndex, execute()), &known).is_ok());
         let renamed = DdlStep::Rename {
@@ -111,7 +129,7 @@ mod tests {
         };
         assert!(ddl_without_effect(&ddl(DdlKind::RenameTable, replace()), &known).is_err());
         let new = ddl_without_effect(&ddl(DdlKind::CreateTable, replace()), &[]).expect("nothing is lost");
-        assert!(new.steps.is_empty(), "{new:?}");
+        assert_eq!(new.steps, [DdlStep::Catalog(CatalogChange::Skipped { table: name.clone() })]);
         let dropped = vec![DdlStep::Drop { table: name.clone() }];
         let left = ddl_without_effect(&ddl(DdlKind::DropTable, dropped.clone()), &known);
         assert_eq!(left.expect("leaves the job").steps, dropped);

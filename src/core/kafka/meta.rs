@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::ids::{Epoch, Seq};
 use crate::core::kafka::fence::FenceRecord;
 use crate::core::scope::job_scope::JobScope;
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
@@ -57,6 +58,8 @@ struct TablesValue {
     tables: Vec<TableName>,
     copied: Vec<TableName>,
     scope: Option<Box<JobScope>>,
+    #[serde(default)]
+    catalog: Catalog,
 }
 
 impl From<BTreeMap<String, Bytes>> for MetaContent {
@@ -107,6 +110,7 @@ impl MetaContent {
                 .map(|name| self.value(&key_of("copy", name)))
                 .collect::<Result<_, _>>()?,
             scope: names.scope,
+            catalog: names.catalog,
             unfinished: gtids_of(&stored.split),
             ..Progress::default()
         };
@@ -133,6 +137,7 @@ impl MetaContent {
             tables: progress.tables.iter().map(|table| table.name.clone()).collect(),
             copied: progress.copy.iter().map(|row| row.table.clone()).collect(),
             scope: progress.scope.clone(),
+            catalog: progress.catalog.clone(),
         };
         for (topic, first) in self.partitions() {
             partitions.entry(topic).and_modify(|count| *count = first);

@@ -3,79 +3,116 @@
 //! Asked by `kafka::applier`. The difference to a MySQL target is that nothing can be emptied: a table that is copied again keeps sending all
 //! its changes, so that consumers miss no delete (docs/algorithms/kafka.md#copy).
 
-use crate::core::scope::job_scope::JobScope;
-use crate::core::scope::selection::choose_one;
-use crate::core::scope::table_map::map_of;
+use crate::core::ddl::online_change::doubt;
+use crate::core::ddl::outcome::DdlOutcome;
+use crate::core::fault::Fault;
+use crate::core::scope::wanted::Wanted;
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
-use crate::core::stream::schema_change::{Ddl, DdlKind, DdlOutcome, DdlResolution, DdlStep, has_other_key, progress_after};
+use crate::core::stream::schema_change::{Ddl, DdlResolution, DdlStep, Replacement, RowEffect, has_other_key};
 use crate::core::stream::scope_change::ScopeChange;
+use crate::core::table::reshape;
 use crate::core::table::schema::{TableName, TableSchema};
 
-pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl) -> Progress {
-    let tables = match &ddl.resolution {
-        Some(DdlResolution::Known(tables)) => tables.clone(),
-        _ => Vec::new(),
-    };
-    let outcome = DdlOutcome {
-        needs_no_copy: ddl.kind == DdlKind::CreateTable && !tables.is_empty(),
-        tables,
-        emptied: Vec::new(),
-    };
-    let mut after = progress_after(before.clone(), ddl, &outcome);
-    for name in copied_again(ddl, before, &after) {
-        let (since, estimate) = copy_of(&after, name)
-            .map(|row| (row.since.clone(), row.rows_estimate))
-            .unwrap_or_default();
-        let row = CopyRow {
-            since,
-            old_rows: old_rows(table_of(&after, name)),
-            ..CopyRow::begun(name.clone(), estimate)
-        };
-        after.copy.retain(|row| row.table != *name);
-        after.copy.push(row);
+/// Returns the progress after a schema change, and the tables whose rows consumers get again.
+///
+/// # Errors
+/// The rule for the new name of a table does not match its columns.
+pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl, wanted: &Wanted) -> Result<(Progress, Vec<TableName>), Vec<Fault>> {
+    let mut outcome = DdlOutcome::begin(before, ddl, wanted);
+    let mut copied = Vec::new();
+    for step in &ddl.steps {
+        for name in apply(step, ddl, &mut outcome, before, wanted)? {
+            outcome.copy_again(&name, old_rows(outcome.table(&name)));
+            copied.push(name);
+        }
+        // The table may have been altered, and so be due for a copy, in an earlier step of the same statement.
+        if let DdlStep::Rename { pairs, .. } = step
+            && matches!(ddl.steps[0], DdlStep::Execute { .. })
+        {
+            copied.iter_mut().for_each(|name| *name = reshape::name_after(name, pairs));
+        }
     }
-    after
+    let mut after = before.clone();
+    outcome.finish(before).apply(&mut after);
+    if !ddl.has_rows() {
+        after.executed.add(&ddl.gtid);
+        after.position.clone_from(&ddl.position);
+    }
+    Ok((after, copied))
 }
 
-/// Returns the tables whose copy begins anew with a schema change: those that take the place of another, and those that are half copied and get
-/// another key or another topic.
-pub(crate) fn copied_again<'a>(ddl: &'a Ddl, before: &Progress, after: &Progress) -> Vec<&'a TableName> {
-    let is_half_copied = |name| copy_of(before, name).is_some_and(|row| !row.is_done && row.cursor.is_some());
-    let both = |name| table_of(before, name).zip(table_of(after, name));
-    let of_step = |step: &'a DdlStep| match step {
-        DdlStep::Replace { table, .. } if both(table).is_some() => vec![table],
-        DdlStep::Execute { table } if is_half_copied(table) && both(table).is_some_and(|(old, new)| has_other_key(old, new)) => {
-            vec![table]
-        }
-        DdlStep::Rename { moved, .. } => moved
-            .iter()
-            .filter_map(|(from, to)| {
-                to.as_ref()
-                    .filter(|to| *to != from && (both(to).is_some() || is_half_copied(from)))
-            })
-            .collect(),
-        _ => Vec::new(),
+/// Applies one step, and returns the tables to copy again: those with other rows, and half-copied ones with another key or topic.
+fn apply(
+    step: &DdlStep,
+    ddl: &Ddl,
+    outcome: &mut DdlOutcome,
+    before: &Progress,
+    wanted: &Wanted,
+) -> Result<Vec<TableName>, Vec<Fault>> {
+    let defined = match &ddl.resolution {
+        Some(DdlResolution::Known(table)) => table.as_deref().cloned(),
+        _ => None,
     };
-    ddl.steps.iter().flat_map(of_step).collect()
+    let is_half_copied = |name| copy_of(before, name).is_some_and(|row| !row.is_done && row.cursor.is_some());
+    let mut copied = Vec::new();
+    match (step, defined) {
+        (DdlStep::Create { .. }, Some(table)) => outcome.put(table),
+        (DdlStep::Execute { table: name, .. } | DdlStep::Swap { table: name, .. }, Some(new)) => {
+            let has_other_rows = outcome.table(name).is_some_and(|old| {
+                let is_unknown = match step {
+                    DdlStep::Swap { ghost, .. } => outcome
+                        .catalog()
+                        .ghost(ghost)
+                        .is_none_or(|ghost| doubt(ghost, old, &new).is_some()),
+                    DdlStep::Execute {
+                        rows: RowEffect::Renumbered,
+                        ..
+                    } => old.key.is_none(),
+                    step => !matches!(
+                        step,
+                        DdlStep::Execute {
+                            rows: RowEffect::Derived,
+                            ..
+                        }
+                    ),
+                };
+                is_unknown || (is_half_copied(name) && has_other_key(old, &new))
+            });
+            copied.extend(has_other_rows.then(|| name.clone()));
+            outcome.outdate_ghosts(name);
+            outcome.put(new);
+            if let DdlStep::Swap { ghost, .. } = step {
+                outcome.forget_ghost(ghost);
+            }
+        }
+        (DdlStep::Exchange { .. } | DdlStep::Recopy { .. }, _) => copied.extend(step.tables().into_iter().cloned()),
+        (DdlStep::Rename { pairs, moved }, _) => {
+            outcome.rename(pairs, moved, wanted)?;
+            let is_due = |from, to: &TableName| to != from && (table_of(before, to).is_some() || is_half_copied(from));
+            copied.extend(moved.iter().filter_map(|(from, to)| to.clone().filter(|to| is_due(from, to))));
+        }
+        (DdlStep::Replace { table, by: Some(by) }, _) => {
+            copied.extend(outcome.table(table).map(|_| table.clone()));
+            outcome.replace(by, OldRows::None);
+        }
+        (DdlStep::Drop { table }, _) => outcome.remove(table),
+        (DdlStep::Replace { table, by: None }, _) => outcome.remove_vanished(table),
+        (DdlStep::Truncate { table }, _) => outcome.outdate_ghosts(table),
+        (DdlStep::AlterSchema { schema, collation }, _) => outcome.set_collation(schema, collation),
+        (DdlStep::Catalog(change), defined) => outcome.note(change, ddl, defined),
+        (DdlStep::Repoint { .. }, _) | (DdlStep::Create { .. } | DdlStep::Execute { .. } | DdlStep::Swap { .. }, None) => {}
+    }
+    Ok(copied)
 }
 
 /// Returns the progress after the job got other tables, or the order to copy some again.
 pub(crate) fn after_scope_change(before: &Progress, change: &ScopeChange) -> Progress {
-    let (mut change, mut copy) = (change.clone(), Vec::new());
-    for by in &mut change.copied {
-        let (name, known) = (by.table.name.clone(), table_of(before, &by.table.name));
-        // The source looked the table up at its present, and the job would leave out all changes up to there. So a table keeps the definition
-        // that it has here, unless the new rules do not fit that.
-        if let Some(kept) = known.and_then(|known| under_rules(known, &change.scope)) {
-            (by.table, by.since) = (kept, copy_of(before, &name).map(|row| row.since.clone()).unwrap_or_default());
-        }
-        copy.push(CopyRow {
-            since: by.since.clone(),
-            old_rows: old_rows(known),
-            ..CopyRow::begun(name, by.rows_estimate)
-        });
-    }
-    change.progress_after(before.clone(), copy)
+    let begun = |by: &Replacement| CopyRow {
+        since: by.since.clone(),
+        old_rows: old_rows(table_of(before, &by.table.name)),
+        ..CopyRow::begun(by.table.name.clone(), by.rows_estimate)
+    };
+    change.progress_after(before.clone(), change.copied.iter().map(begun).collect())
 }
 
 /// Whether the records of a row have another key after a schema change than before it.
@@ -89,10 +126,14 @@ pub(crate) fn concerned_tables(
     before: &Progress,
     after: &Progress,
 ) -> Vec<(Option<TableSchema>, Option<TableSchema>)> {
+    let is_renamed = ddl.steps.iter().any(|step| matches!(step, DdlStep::Rename { .. }));
     let names = ddl.steps.iter().flat_map(|step| match step {
         DdlStep::Rename { moved, .. } => moved.iter().map(|(from, to)| (from, to.as_ref())).collect(),
         DdlStep::Drop { table } => vec![(table, None)],
-        DdlStep::Execute { table } | DdlStep::Truncate { table } | DdlStep::Replace { table, .. } => vec![(table, Some(table))],
+        DdlStep::Create { table, .. } => vec![(table, Some(table))],
+        DdlStep::Execute { .. } if is_renamed => Vec::new(),
+        DdlStep::Repoint { .. } | DdlStep::Catalog(_) => Vec::new(),
+        step => step.tables().into_iter().map(|table| (table, Some(table))).collect(),
     });
     let shown = |progress, name| table_of(progress, name).map(|table| table.on_target().into_owned());
     let tables = names.map(|(from, to)| (shown(before, from), to.and_then(|to| shown(after, to))));
@@ -106,16 +147,6 @@ fn old_rows(known: Option<&TableSchema>) -> OldRows {
     } else {
         OldRows::None
     }
-}
-
-/// Returns the table with the mapping of this scope; `None` if its rules do not fit the table.
-fn under_rules(table: &TableSchema, scope: &JobScope) -> Option<TableSchema> {
-    let chosen = choose_one(scope.tables(), scope.selection(), &table.name)?;
-    let map = map_of(table, &chosen, &scope.selection().skip).ok()?;
-    Some(TableSchema {
-        map: map.map(Box::new),
-        ..table.clone()
-    })
 }
 
 fn table_of<'a>(progress: &'a Progress, name: &TableName) -> Option<&'a TableSchema> {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::core::row::change::Change;
 use crate::core::row::image::PartialRow;
+use crate::core::row::key::KeyOrder;
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::table::definition::{cascading_keys, listed_columns};
 use crate::core::table::schema::{Cascade, SchemaId, TableName, TableSchema};
@@ -24,9 +25,10 @@ impl Family {
     pub(crate) fn of(tables: &[TableSchema]) -> Self {
         let id = |at: usize| SchemaId(u32::try_from(at).expect("a job has fewer than 2^32 tables"));
         let mut children: BTreeMap<SchemaId, BTreeSet<SchemaId>> = BTreeMap::new();
+        let places: HashMap<&TableName, usize> = tables.iter().enumerate().map(|(at, table)| (&table.name, at)).collect();
         for (child, table) in tables.iter().enumerate() {
             for cascade in &table.cascades {
-                if let Some(parent) = tables.iter().position(|table| table.name == cascade.parent) {
+                if let Some(&parent) = places.get(&cascade.parent) {
                     children.entry(id(parent)).or_default().insert(id(child));
                 }
             }
@@ -56,6 +58,12 @@ impl Family {
     /// The tables whose rows may change when rows of this one do, at any distance.
     pub(crate) fn children(&self, parent: SchemaId) -> impl Iterator<Item = SchemaId> {
         self.children.get(&parent).into_iter().flatten().copied()
+    }
+
+    /// Whether no other table is both a parent and a child of this one.
+    pub(crate) fn is_only_own_cycle(&self, table: SchemaId) -> bool {
+        self.children(table)
+            .all(|child| child == table || self.children(child).all(|other| other != table))
     }
 
     /// The tables that must be copied before this one: its parents, but for those that are its children too.
@@ -149,6 +157,29 @@ fn unreached<'a>(
         }
         unreached(children, &rules.child.name, &next, steps + 1)
     })
+}
+
+/// Returns the columns of each cascading foreign key by which a table refers to its own key; `None` if such a key refers to other
+/// columns, or if only the server can order the values.
+pub(crate) fn self_references(table: &TableSchema) -> Option<Vec<Vec<usize>>> {
+    let keys = cascading_keys(&table.create_sql);
+    let columns_of = |cascade: &Cascade| {
+        let is_to_key = cascade.columns.iter().map(|name| name.to_lowercase()).eq(table.key_names());
+        let (_, text) = keys
+            .iter()
+            .find(|(name, _)| *name == cascade.constraint)
+            .filter(|_| is_to_key && KeyOrder::of(table) == KeyOrder::Rust)?;
+        listed_columns(text)
+            .iter()
+            .map(|name| table.columns.iter().position(|column| column.name == *name))
+            .collect()
+    };
+    table
+        .cascades
+        .iter()
+        .filter(|cascade| cascade.parent == table.name)
+        .map(columns_of)
+        .collect()
 }
 
 /// The columns of `parent` that `others` refer to, by ordinal; None: nothing cascades from it.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::scope::selection::{Chosen, Selection, choose_one};
+use crate::core::scope::wanted::Wanted;
 use crate::core::stable_hash::hash64;
 use crate::core::table::schema::TableName;
 
@@ -59,6 +60,13 @@ impl JobScope {
     /// The rules for all others.
     pub fn selection(&self) -> &Selection {
         &self.selection
+    }
+
+    pub fn wanted(&self) -> Wanted {
+        Wanted {
+            exact: self.tables.clone(),
+            selection: self.selection.clone(),
+        }
     }
 
     /// Orders to copy tables again.

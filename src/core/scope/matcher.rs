@@ -68,6 +68,10 @@ impl<'p> Matcher<'p> {
         }
     }
 
+    pub(crate) fn matches_schema(&self, schema: &str) -> bool {
+        self.schema.is_match(schema)
+    }
+
     pub(crate) fn captures<'a>(&self, name: &'a TableName) -> Option<Groups<'a>> {
         let is_match = self.schema.is_match(&name.schema) && self.table.as_ref().is_none_or(|table| table.is_match(&name.table));
         let schema = self.schema.captures(&name.schema);

@@ -11,6 +11,12 @@ pub(crate) fn is_of_online_tool(table: &str) -> bool {
         .is_some_and(|base| !base.trim_start_matches('_').is_empty())
 }
 
+/// Returns the tables that a ghost table of this name may replace, the most likely first; none if it is no such name.
+pub(crate) fn originals(ghost: &str) -> impl Iterator<Item = &str> {
+    let prefixed = ghost.strip_suffix("_gho").or_else(|| ghost.strip_suffix("_new"));
+    std::iter::successors(prefixed, |name| name.strip_prefix('_')).skip(1)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

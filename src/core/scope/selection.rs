@@ -192,12 +192,21 @@ pub fn too_many_patterns(count: usize) -> Fault {
     )
 }
 
+/// Whether a rule that selects no table is an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EmptyRules {
+    /// Before a job is submitted, when it is probably a typing error.
+    Refused,
+    /// In a running job, whose tables may have been dropped or renamed.
+    Accepted,
+}
+
 /// Chooses among the tables a server has. Exact tables are taken as they are named, there or not: whoever reads their
 /// definitions says what is wrong with them.
 ///
 /// # Errors
 /// A pattern that takes no table, an excluded exact table, or two tables of one name on the target.
-pub fn choose(exact: &[TableName], selection: &Selection, found: &[TableName]) -> Result<Vec<Chosen>, Faults> {
+pub fn choose(exact: &[TableName], selection: &Selection, found: &[TableName], empty: EmptyRules) -> Result<Vec<Chosen>, Faults> {
     let rules = rules_of(exact, selection);
     let excludes: Vec<Matcher<'_>> = selection.excludes.iter().map(matcher).collect::<Result<_, _>>()?;
     let is_excluded = |name: &TableName| excludes.iter().any(|exclude| exclude.captures(name).is_some());
@@ -226,7 +235,7 @@ pub fn choose(exact: &[TableName], selection: &Selection, found: &[TableName]) -
                 apart: Vec::new(),
             });
         }
-        if !is_of_use {
+        if !is_of_use && empty == EmptyRules::Refused {
             faults.push(Fault::new(
                 ErrorCode::NoTableSelected,
                 format!("tables {}", rule.which),
@@ -355,7 +364,7 @@ mod tests {
             excludes: excludes.iter().map(|text| pattern(text)).collect(),
             skip: Vec::new(),
         };
-        let chosen = choose(&[], &selection, &found).map_err(|faults| faults.to_string())?;
+        let chosen = choose(&[], &selection, &found, EmptyRules::Refused).map_err(|faults| faults.to_string())?;
         Ok(chosen.iter().map(|table| format!("{} -> {}", table.name, table.to)).collect())
     }
 
@@ -439,7 +448,7 @@ mod tests {
                 rules,
                 ..Selection::default()
             };
-            let chosen = choose(&[], &selection, &found).expect("chooses");
+            let chosen = choose(&[], &selection, &found, EmptyRules::Refused).expect("chooses");
             let chosen: Vec<String> = chosen.iter().map(|table| table.name.to_string()).collect();
             let left: Vec<String> = left_to_tools(&[], &selection, &found)
                 .iter()

@@ -6,15 +6,17 @@ use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::filter::row_filter::RowFilter;
 use crate::core::scope::selection::{Chosen, TableRule};
-use crate::core::table::mapping::{MappedColumn, RowKind, TableMap, definition, is_same};
-use crate::core::table::schema::TableSchema;
+use crate::core::scope::wanted::Wanted;
+use crate::core::table::foreign_key;
+use crate::core::table::mapping::{MappedColumn, TableMap, definition, is_same};
+use crate::core::table::schema::{TableName, TableSchema};
 
 /// The way of a table; None: it goes as it is.
 ///
 /// # Errors
 /// Every column that is missing, needed, or would have the name of another.
-pub(crate) fn map_of(table: &TableSchema, chosen: &Chosen, skip: &[RowKind]) -> Result<Option<TableMap>, Vec<Fault>> {
-    map_without(table, chosen, skip, &[])
+pub(crate) fn map_of(table: &TableSchema, chosen: &Chosen, wanted: &Wanted) -> Result<Option<TableMap>, Vec<Fault>> {
+    map_without(table, chosen, wanted, &[])
 }
 
 /// The same without these columns.
@@ -24,17 +26,25 @@ pub(crate) fn map_of(table: &TableSchema, chosen: &Chosen, skip: &[RowKind]) -> 
 pub(crate) fn map_without(
     table: &TableSchema,
     chosen: &Chosen,
-    skip: &[RowKind],
+    wanted: &Wanted,
     left_out: &[String],
 ) -> Result<Option<TableMap>, Vec<Fault>> {
     let mut faults = Vec::new();
     let columns = columns(table, chosen, left_out, &mut faults);
     faults.extend(not_apart(table, &columns, chosen));
+    let parents = foreign_key::parents(table);
+    let on_target = |parent: &TableName| {
+        Some((
+            parent.clone(),
+            wanted.parent_on_target(chosen, parent).filter(|_| columns.is_empty())?,
+        ))
+    };
     let map = TableMap {
+        parents: parents.iter().filter_map(on_target).collect(),
         to: chosen.to.clone(),
         columns,
         filter: chosen.rule.as_ref().and_then(|rule| rule.filter.clone()),
-        skip: skip.to_vec(),
+        skip: wanted.selection.skip.clone(),
         merge: chosen.rule.as_ref().is_some_and(|rule| rule.merge),
         left_out: left_out.to_vec(),
         plain_columns: plain_columns(table, chosen),
@@ -44,7 +54,8 @@ pub(crate) fn map_without(
         && map.filter.is_none()
         && map.skip.is_empty()
         && !map.merge
-        && map.plain_columns.is_empty();
+        && map.plain_columns.is_empty()
+        && parents.iter().all(|parent| map.parent(parent) == Some(parent));
     if is_as_it_is && faults.is_empty() {
         return Ok(None);
     }
@@ -52,6 +63,18 @@ pub(crate) fn map_without(
         faults.extend(needed(table, &map));
     }
     if faults.is_empty() { Ok(Some(map)) } else { Err(faults) }
+}
+
+/// Returns the table with the mapping that the job's rules give it.
+///
+/// # Errors
+/// As `map_of`. A table that no rule takes has no mapping.
+pub(crate) fn with_map(mut table: TableSchema, wanted: &Wanted, left_out: &[String]) -> Result<TableSchema, Vec<Fault>> {
+    let map = wanted
+        .choice(&table.name)
+        .map(|chosen| map_without(&table, &chosen, wanted, left_out));
+    table.map = map.transpose()?.flatten().map(Box::new);
+    Ok(table)
 }
 
 /// The columns of the target; empty when the job says nothing about them.
@@ -216,7 +239,7 @@ mod tests {
             rule: Some(rule),
             apart: Vec::new(),
         };
-        map_of(&table, &chosen, &[]).map_err(|faults| faults.iter().map(ToString::to_string).collect())
+        map_of(&table, &chosen, &Wanted::default()).map_err(|faults| faults.iter().map(ToString::to_string).collect())
     }
 
     #[test]
@@ -259,8 +282,8 @@ mod tests {
             rule: None,
             apart: vec![column.to_owned()],
         };
-        assert_eq!(map_of(&table, &chosen("id"), &[]), Ok(None));
-        let faults = map_of(&table, &chosen("total"), &[]).expect_err("refused");
+        assert_eq!(map_of(&table, &chosen("id"), &Wanted::default()), Ok(None));
+        let faults = map_of(&table, &chosen("total"), &Wanted::default()).expect_err("refused");
         assert!(faults[0].to_string().contains("no part of its key"), "{}", faults[0]);
     }
 
@@ -276,7 +299,7 @@ mod tests {
             })),
             apart: Vec::new(),
         };
-        let map = map_without(&table, &chosen, &[], &["TOTAL".to_owned()]).expect("maps");
+        let map = map_without(&table, &chosen, &Wanted::default(), &["TOTAL".to_owned()]).expect("maps");
         table.map = map.map(Box::new);
         let names: Vec<String> = table.on_target().columns.iter().map(|column| column.name.clone()).collect();
         assert_eq!(names, ["id", "note"]);

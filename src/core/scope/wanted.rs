@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::core::scope::selection::{Chosen, Selection, choose_one};
+use crate::core::scope::matcher::Matcher;
+use crate::core::scope::selection::{Chosen, SYSTEM_SCHEMAS, Selection, TableRule, choose_one, rules_of};
 use crate::core::table::schema::TableName;
 
 /// The tables a job asks for, there or not.
@@ -20,10 +21,22 @@ impl Wanted {
         choose_one(&self.exact, &self.selection, name)
     }
 
-    /// A table of this name does not go as it is: its name, columns, rows or kinds of change are others on the target.
-    pub fn is_changed(&self, name: &TableName) -> bool {
-        let is_other = |chosen: Chosen| chosen.to != *name || chosen.way() != Way::default();
-        !self.selection.skip.is_empty() || self.choice(name).is_some_and(is_other)
+    /// Whether a rule can match tables of this schema.
+    pub fn has_schema(&self, schema: &str) -> bool {
+        let matches = |rule: &TableRule| Matcher::of(&rule.which).is_ok_and(|matcher| matcher.matches_schema(schema));
+        !SYSTEM_SCHEMAS.contains(&schema) && rules_of(&self.exact, &self.selection).iter().any(matches)
+    }
+
+    /// Returns the table that a foreign key of `child` to `parent` refers to on the target; `None` if the target cannot have the key.
+    pub fn parent_on_target(&self, child: &Chosen, parent: &TableName) -> Option<TableName> {
+        if !child.has_source_form() {
+            return None;
+        }
+        match self.choice(parent) {
+            Some(parent) => parent.way().renamed.is_empty().then_some(parent.to),
+            None if parent.schema == child.name.schema => Some(TableName::new(&child.to.schema, &parent.table)),
+            None => (child.to == child.name).then(|| parent.clone()),
+        }
     }
 }
 
@@ -37,6 +50,12 @@ pub struct Way {
 }
 
 impl Chosen {
+    /// Whether the table keeps its own name and all its columns on the target, possibly in another schema.
+    pub fn has_source_form(&self) -> bool {
+        let has_all_columns = |rule: &TableRule| rule.columns.is_empty() && rule.to.columns.is_empty();
+        self.to.table == self.name.table && self.rule.as_ref().is_none_or(has_all_columns)
+    }
+
     pub fn way(&self) -> Way {
         self.rule.as_ref().map_or_else(Way::default, |rule| Way {
             filter: rule.filter.clone(),

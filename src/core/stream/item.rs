@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use crate::core::row::change::{Change, Key, Row};
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::log_details::LogDetails;
 use crate::core::stream::origin::Origin;
@@ -91,6 +92,7 @@ pub enum Item {
         source_uuid: String,
         /// Tables that will be copied, in order; empty for `start = "now"`.
         copy: Vec<CopyPlan>,
+        catalog: Catalog,
     },
     /// Names a table for the items that follow; sent before `Start` too.
     Table {
@@ -104,9 +106,9 @@ pub enum Item {
     Reset {
         table: SchemaId,
     },
-    /// A schema change. It is the last item of a stream: the next begins with the new schemas.
+    /// A schema change. No item follows until the sink has committed it and sent a `Resumption`, or has subscribed again.
     Ddl(Box<Ddl>),
-    /// The job replicates other tables from here on. It is the last item of a stream, too.
+    /// The job replicates other tables from here on. It is the last item of a stream.
     Scope(Box<ScopeChange>),
 }
 

@@ -1,5 +1,6 @@
 //! What the source sends in one order, and how far it is: transactions, schema changes, GTID sets, progress, lag.
 
+pub mod catalog;
 pub(crate) mod failover;
 pub mod gtid_set;
 pub mod item;
@@ -8,6 +9,7 @@ pub(crate) mod log_details;
 pub mod origin;
 pub mod position;
 pub mod progress;
+pub mod progress_edit;
 pub mod reader_event;
 pub(crate) mod retention;
 pub mod schema_change;

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::core::ids::Seq;
 use crate::core::row::change::Key;
 use crate::core::scope::job_scope::JobScope;
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{TableName, TableSchema};
@@ -26,6 +27,8 @@ pub struct Progress {
     pub copy: Vec<CopyRow>,
     /// The tables as they are defined at this position; `SchemaId` n is element n.
     pub tables: Vec<TableSchema>,
+    #[serde(default)]
+    pub catalog: Catalog,
     /// What the tables and the copy were made with. `None` at seq 0, and in what a sink sends to its source, whose spec has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scope: Option<Box<JobScope>>,
@@ -112,11 +115,9 @@ impl CopyRow {
 pub enum OldRows {
     #[default]
     None,
-    /// Each chunk takes the place of those in its range, in one transaction: the table is never empty.
-    Replaced,
-    /// The table is emptied before its first chunk.
+    /// The table is emptied before its first chunk, or its staging table is created in the form of the target's table.
     Emptied,
-    /// The table is made anew before its first chunk.
+    /// The table or its staging table is created from the source's definition before its first chunk.
     Dropped,
     /// They stay, unless a chunk has a row with the same key.
     Merged,
@@ -131,7 +132,7 @@ impl OldRows {
 
     /// Chunks meet them.
     pub fn are_met(self) -> bool {
-        matches!(self, Self::Replaced | Self::Merged)
+        self == Self::Merged
     }
 
     /// The table must be emptied or made anew before its first chunk.

@@ -1,20 +1,19 @@
-//! A schema change as it travels in the one sequence, and what the target's progress is after it.
+//! A schema change as it travels in the stream: one source transaction, and the steps that it means for the job.
 //!
-//! Made by `mysql::source::binlog::assembler` from a statement and `ddl_plan`, completed by `mysql::stages::ddl_item` (which looks tables up that
-//! are new to the job), carried by `wire::batch`, executed by `mysql::sink::ddl::run`. It stands for one source transaction.
-
-use std::collections::BTreeMap;
+//! `mysql::source::binlog::assembler` builds it with `core::ddl::ddl_plan`, `mysql::stages::ddl_item` completes it, and the sink
+//! carries it out. `core::ddl::outcome` computes the progress after it.
 
 use serde::{Deserialize, Serialize};
 
 use crate::core::printable::one_line;
 use crate::core::redactable::Redactable;
 use crate::core::sql::token::Reading;
+use crate::core::stream::catalog::CatalogChange;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::log_details::LogAuthor;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
-use crate::core::stream::progress::{CopyRow, Progress};
+use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
 
 /// Collation of a session that says nothing: utf8mb4_0900_ai_ci. Servers write the real one with every statement of this kind.
@@ -35,10 +34,18 @@ pub struct Ddl {
     pub kind: DdlKind,
     /// What is to be done, in this order.
     pub steps: Vec<DdlStep>,
-    /// Schemas of the source whose default collation matters, and which it is by now: those that tables are renamed into, or the one whose
-    /// default the statement changes when there are no steps. Empty texts until the source was asked.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub schemas: BTreeMap<String, String>,
+    /// The statement as the source executed it, if `statement` is the original text for publication. It stays in the source task.
+    #[serde(skip)]
+    pub executed_text: Option<Vec<u8>>,
+    /// Default collation of the schema of the table that is created or altered, at this position of the log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schema_collation: Option<String>,
+    /// The source does not log the rows that its foreign keys change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unlogged_cascades: bool,
+    /// For `DdlStep::Swap`: how many rows the log has put into the ghost table; `None` if they were not all counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ghost_rows: Option<u64>,
     /// The indexes that the table with another definition has on the source by now; `None` if the statement is about none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub indexes: Option<Vec<String>>,
@@ -100,14 +107,13 @@ impl DdlKind {
     }
 }
 
-/// What a statement made of the job's tables (docs/algorithms/kafka.md#definitions).
+/// The definition that a statement gives its table or ghost table (docs/algorithms/kafka.md#definitions).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DdlResolution {
-    /// The new definitions of the tables that the steps alter, rename or replace. A table that is not among them keeps its
-    /// definition, or, if it is replaced, has the one of the source now.
-    Known(Vec<TableSchema>),
-    /// The next rows of this table cannot be read. The steps copy it again instead, if an operator agrees.
+    /// `None` if the statement defines no table.
+    Known(Option<Box<TableSchema>>),
+    /// The statement is not understood. The steps copy this table again instead, if an operator agrees.
     Unknown(TableName),
 }
 
@@ -122,7 +128,8 @@ impl Ddl {
     /// What it does, in a few words: `ALTER TABLE shop.orders`. The beginning of its text if it is about no single table.
     pub fn headline(&self) -> Redactable {
         let (verb, table) = match self.steps.first() {
-            Some(DdlStep::Execute { table }) => ("ALTER TABLE", table),
+            Some(DdlStep::Execute { table, .. }) => ("ALTER TABLE", table),
+            Some(DdlStep::Create { table, .. }) => ("CREATE TABLE", table),
             Some(DdlStep::Drop { table }) => ("DROP TABLE", table),
             Some(DdlStep::Truncate { table }) => ("TRUNCATE", table),
             _ => return self.excerpt().map(|text| text.chars().take(60).collect()),
@@ -135,21 +142,24 @@ impl Ddl {
         format!("{verb} {table}").into()
     }
 
-    /// Returns the name and the text of the table that a job with a loop guard made with this statement; `None` for any other statement.
-    pub fn table_made_by_peer(&self) -> Option<TableSchema> {
-        let [DdlStep::Replace { table, by }] = &self.steps[..] else {
-            return None;
-        };
-        let text = std::str::from_utf8(&self.statement).ok()?;
-        let head = format!(
-            "{}CREATE TABLE `{}`.",
-            Origin::of_statement(text)?.comment(),
-            table.schema.replace('`', "``")
-        );
-        Some(TableSchema {
-            create_sql: format!("CREATE TABLE {}", text.strip_prefix(&head)?),
-            schema_collation: by.as_ref().and_then(|by| by.table.schema_collation.clone()),
-            ..TableSchema::new(table.clone(), Vec::new(), 0)
+    /// Whether the statement only prepares for later ones. `on_ddl` does not apply to it, and it is not published.
+    pub fn is_preparatory(&self) -> bool {
+        self.steps
+            .iter()
+            .all(|step| matches!(step, DdlStep::Catalog(_) | DdlStep::Repoint { .. }))
+    }
+
+    /// Whether rows follow in the same transaction. Its GTID is then committed with the rows, not with the definition.
+    pub fn has_rows(&self) -> bool {
+        matches!(self.steps.last(), Some(DdlStep::Create { has_rows: true, .. }))
+    }
+
+    /// Returns the table or ghost table that the text of the statement creates or alters.
+    pub fn defined_table(&self) -> Option<&TableName> {
+        self.steps.iter().find_map(|step| match step {
+            DdlStep::Create { table, .. } | DdlStep::Execute { table, .. } | DdlStep::Exchange { table, .. } => Some(table),
+            DdlStep::Catalog(CatalogChange::GhostCreated { ghost, .. } | CatalogChange::GhostAltered { ghost }) => Some(ghost),
+            _ => None,
         })
     }
 
@@ -158,7 +168,7 @@ impl Ddl {
         let text = self.statement.to_ascii_uppercase();
         let speaks_of = |word: &[u8]| text.windows(word.len()).any(|part| part == word);
         self.steps.iter().find_map(|step| match step {
-            DdlStep::Execute { table } if speaks_of(b"KEY") || speaks_of(b"INDEX") || speaks_of(b"UNIQUE") => Some(table),
+            DdlStep::Execute { table, .. } if speaks_of(b"KEY") || speaks_of(b"INDEX") || speaks_of(b"UNIQUE") => Some(table),
             _ => None,
         })
     }
@@ -167,11 +177,10 @@ impl Ddl {
     pub fn needs_indexes(&self, copy: &CopyRow) -> bool {
         let table = &copy.table;
         self.steps.iter().any(|step| match step {
-            DdlStep::Execute { table: changed } => changed == table,
-            DdlStep::Rename { pairs, .. } => pairs.iter().any(|(from, _)| from == table),
-            DdlStep::Drop { table: gone } | DdlStep::Truncate { table: gone } | DdlStep::Replace { table: gone, .. } => {
-                copy.is_done && gone == table
+            DdlStep::Drop { .. } | DdlStep::Truncate { .. } | DdlStep::Replace { .. } | DdlStep::Recopy { .. } => {
+                copy.is_done && step.tables().contains(&table)
             }
+            _ => step.tables().contains(&table),
         })
     }
 }
@@ -201,6 +210,9 @@ pub struct DdlSession {
     /// `auto_increment_increment` and `auto_increment_offset`; `None` if both are 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_increment: Option<[u16; 2]>,
+    /// `foreign_key_checks` was off.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ignores_foreign_keys: bool,
 }
 
 impl DdlSession {
@@ -212,15 +224,47 @@ impl DdlSession {
     }
 }
 
-/// One thing to do on the target. At most one step of a statement is `Execute` or `Rename`, and it is the first; all others may be
-/// done twice.
+/// One effect of a statement on the job. A statement has at most one step that alters a table and one that renames tables; all
+/// other steps can be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DdlStep {
-    /// Run the statement's text; it gives this table another definition.
+    /// The statement creates this table. `like` is the table of the job whose definition it takes.
+    Create {
+        table: TableName,
+        like: Option<TableName>,
+        has_rows: bool,
+    },
+    /// The statement alters this table.
     Execute {
         table: TableName,
+        rows: RowEffect,
     },
+    /// The statement exchanges the rows of a partition of `table` with those of `with`.
+    Exchange {
+        table: TableName,
+        with: TableName,
+    },
+    /// A ghost table replaces the table.
+    Swap {
+        table: TableName,
+        ghost: TableName,
+    },
+    /// The table keeps its definition, and has rows that the log does not show.
+    Recopy {
+        table: TableName,
+    },
+    /// The source renames tables that the target does not rename, because it replaces them or does not have them. The foreign keys
+    /// of other tables follow: from, to, all at once.
+    Repoint {
+        pairs: Vec<(TableName, TableName)>,
+    },
+    /// A schema with tables of the job gets another default collation.
+    AlterSchema {
+        schema: String,
+        collation: String,
+    },
+    Catalog(CatalogChange),
     Rename {
         /// From, to; one after the other in one statement.
         pairs: Vec<(TableName, TableName)>,
@@ -234,12 +278,59 @@ pub enum DdlStep {
     Truncate {
         table: TableName,
     },
-    /// Whatever is there under this name goes; the table is made as the source has it by now and copied.
+    /// A table whose definition is not in the log takes this name. It is copied as the source has it now.
     Replace {
         table: TableName,
         /// How the source has it; None: not at all any more.
         by: Option<Box<Replacement>>,
     },
+}
+
+impl DdlStep {
+    /// Returns the tables of the job that the step reads or changes, under their names before the statement.
+    pub fn tables(&self) -> Vec<&TableName> {
+        match self {
+            Self::Create { table, like, .. } => [table].into_iter().chain(like).collect(),
+            Self::Repoint { pairs } => pairs.iter().map(|(from, _)| from).collect(),
+            Self::Exchange { table, with } => vec![table, with],
+            Self::Rename { moved, .. } => moved.iter().map(|(from, _)| from).collect(),
+            Self::Execute { table, .. }
+            | Self::Swap { table, .. }
+            | Self::Recopy { table }
+            | Self::Drop { table }
+            | Self::Truncate { table }
+            | Self::Replace { table, .. } => vec![table],
+            Self::Catalog(CatalogChange::GhostCreated { like, .. }) => like.iter().collect(),
+            Self::Catalog(_) | Self::AlterSchema { .. } => Vec::new(),
+        }
+    }
+}
+
+/// What an `ALTER TABLE` does to the existing rows, from the most to the least predictable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RowEffect {
+    /// Each new row is a function of the old one.
+    Derived,
+    /// An existing column is `AUTO_INCREMENT` afterwards: rows in which it is 0 or NULL are numbered in clustered index order.
+    Renumbered,
+    /// A new `AUTO_INCREMENT` column numbers all rows in that order.
+    Numbered,
+    /// The new values depend on the source's session or host.
+    Unpredictable,
+}
+
+impl RowEffect {
+    /// Whether another server would compute other rows. Without a key, two servers share no clustered index order.
+    pub fn needs_copy(self, table: &TableSchema, has_all_rows: bool) -> bool {
+        let has_order = table.key.is_some() && table.is_innodb();
+        match self {
+            Self::Derived => false,
+            Self::Renumbered => !has_order,
+            Self::Numbered => !has_order || !has_all_rows,
+            Self::Unpredictable => true,
+        }
+    }
 }
 
 /// A table as the source had it some time after the statement.
@@ -249,89 +340,6 @@ pub struct Replacement {
     /// Everything the source had executed then: of these transactions nothing that concerns the table is to be applied any more.
     pub since: GtidSet,
     pub rows_estimate: Option<u64>,
-}
-
-/// What the target is like after the steps.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct DdlOutcome {
-    /// Definitions of the tables that `Execute` and `Rename` gave another, under their names now.
-    pub tables: Vec<TableSchema>,
-    /// Tables that were emptied because their copy cannot go on where it was.
-    pub emptied: Vec<TableName>,
-    /// A table that came with the statement is not copied: the target has its rows, or gets all of them from the stream.
-    pub needs_no_copy: bool,
-}
-
-/// Progress once the statement is done: its transaction, the tables and the copy.
-pub fn progress_after(mut progress: Progress, ddl: &Ddl, outcome: &DdlOutcome) -> Progress {
-    progress.executed.add(&ddl.gtid);
-    progress.position = ddl.position.clone();
-    for step in &ddl.steps {
-        match step {
-            DdlStep::Execute { .. } | DdlStep::Truncate { .. } => {}
-            DdlStep::Rename { pairs, moved } => {
-                rename(&mut progress, moved);
-                rename_parents(&mut progress, pairs);
-            }
-            DdlStep::Drop { table } => forget(&mut progress, table),
-            DdlStep::Replace { table, by } => {
-                forget(&mut progress, table);
-                if let Some(by) = by {
-                    progress.tables.push(by.table.clone());
-                    if outcome.needs_no_copy {
-                        continue;
-                    }
-                    let row = CopyRow::begun(table.clone(), by.rows_estimate);
-                    progress.copy.push(CopyRow {
-                        since: by.since.clone(),
-                        ..row
-                    });
-                }
-            }
-        }
-    }
-    for table in &outcome.tables {
-        if let Some(known) = progress.tables.iter_mut().find(|known| known.name == table.name) {
-            known.clone_from(table);
-        }
-    }
-    for row in &mut progress.copy {
-        if outcome.emptied.contains(&row.table) {
-            (row.cursor, row.rows, row.is_done) = (None, 0, false);
-        }
-    }
-    progress
-}
-
-fn forget(progress: &mut Progress, name: &TableName) {
-    progress.tables.retain(|table| table.name != *name);
-    progress.copy.retain(|row| row.table != *name);
-}
-
-/// All at once: names may be exchanged.
-fn rename(progress: &mut Progress, moved: &[(TableName, Option<TableName>)]) {
-    let after = |name: &TableName| moved.iter().find(|(from, _)| from == name).map(|(_, to)| to.clone());
-    let goes = |name: &TableName| after(name) == Some(None);
-    progress.tables.retain(|table| !goes(&table.name));
-    progress.copy.retain(|row| !goes(&row.table));
-    let names = progress.tables.iter_mut().map(|table| &mut table.name);
-    for name in names.chain(progress.copy.iter_mut().map(|row| &mut row.table)) {
-        if let Some(Some(to)) = after(name) {
-            *name = to;
-        }
-    }
-}
-
-/// Foreign keys follow the table they refer to, also out of the job.
-fn rename_parents(progress: &mut Progress, pairs: &[(TableName, TableName)]) {
-    let cascades = progress.tables.iter_mut().flat_map(|table| &mut table.cascades);
-    for parent in cascades.map(|cascade| &mut cascade.parent) {
-        for (from, to) in pairs {
-            if parent == from {
-                parent.clone_from(to);
-            }
-        }
-    }
 }
 
 /// A copy of the first cannot go on as one of the second where it was: the keys are others, or other bytes.
@@ -368,14 +376,6 @@ pub(crate) mod tests {
         }
     }
 
-    fn progress(tables: &[&str]) -> Progress {
-        Progress {
-            tables: tables.iter().map(|of| table(of, 1)).collect(),
-            copy: tables.iter().map(|of| CopyRow::begun(name(of), None)).collect(),
-            ..Progress::default()
-        }
-    }
-
     pub(crate) fn ddl(steps: Vec<DdlStep>) -> Ddl {
         Ddl {
             author: None,
@@ -387,21 +387,13 @@ pub(crate) mod tests {
             session: DdlSession::default(),
             kind: DdlKind::AlterTable,
             steps,
-            schemas: BTreeMap::new(),
+            executed_text: None,
+            schema_collation: None,
+            has_unlogged_cascades: false,
+            ghost_rows: None,
             indexes: None,
             origin: Origin::default(),
         }
-    }
-
-    fn names(progress: &Progress) -> Vec<&str> {
-        assert!(
-            progress
-                .copy
-                .iter()
-                .all(|row| progress.tables.iter().any(|table| table.name == row.table)),
-            "a copy row without a table: {progress:?}"
-        );
-        progress.tables.iter().map(|table| table.name.table.as_str()).collect()
     }
 
     #[test]
@@ -415,59 +407,6 @@ pub(crate) mod tests {
         };
         assert!(has_other_key(&keyed(["a", "b"]), &keyed(["b", "a"])));
         assert!(!has_other_key(&keyed(["a", "b"]), &keyed(["renamed", "b"])));
-    }
-
-    #[test]
-    fn names_that_are_exchanged_keep_their_definitions_and_copies_apart() {
-        let mut before = progress(&["a", "b", "c"]);
-        before.copy[0].rows = 5;
-        let moved = vec![(name("a"), Some(name("b"))), (name("b"), Some(name("a"))), (name("c"), None)];
-        let pairs = vec![
-            (name("a"), name("tmp")),
-            (name("b"), name("a")),
-            (name("tmp"), name("b")),
-            (name("c"), name("x")),
-        ];
-        let refers_to = |parent: &str| crate::core::table::schema::Cascade {
-            constraint: "fk".into(),
-            parent: name(parent),
-            columns: vec!["id".into()],
-            is_unlogged: true,
-        };
-        before.tables[0].cascades = vec![refers_to("a"), refers_to("c")];
-        let outcome = DdlOutcome {
-            tables: vec![table("a", 3)],
-            ..DdlOutcome::default()
-        };
-        let after = progress_after(before, &ddl(vec![DdlStep::Rename { pairs, moved }]), &outcome);
-        assert_eq!(names(&after), ["b", "a"]);
-        assert_eq!((after.copy[0].table.clone(), after.copy[0].rows), (name("b"), 5));
-        assert_eq!((after.tables[0].columns.len(), after.tables[1].columns.len()), (1, 3));
-        assert_eq!(after.tables[0].cascades, [refers_to("b"), refers_to("x")]);
-        assert_eq!(after.executed.to_string(), "11111111-1111-1111-1111-111111111111:7");
-    }
-
-    #[test]
-    fn a_replaced_table_is_copied_again_and_a_dropped_one_is_forgotten() {
-        let mut before = progress(&["a", "b"]);
-        before.copy[0].is_done = true;
-        let since = GtidSet::parse("11111111-1111-1111-1111-111111111111:1-9").unwrap();
-        let by = Replacement {
-            table: table("a", 4),
-            since: since.clone(),
-            rows_estimate: Some(3),
-        };
-        let steps = vec![
-            DdlStep::Drop { table: name("b") },
-            DdlStep::Replace {
-                table: name("a"),
-                by: Some(Box::new(by)),
-            },
-        ];
-        let after = progress_after(before, &ddl(steps), &DdlOutcome::default());
-        assert_eq!(names(&after), ["a"]);
-        assert_eq!((after.copy[0].is_done, &after.copy[0].since), (false, &since));
-        assert_eq!(after.tables[0].columns.len(), 4);
     }
 
     #[test]

@@ -3,6 +3,8 @@
 //! Decided by the source task (`mysql::stages::scope_lookup`), which knows the tables that there are; travels as the last item of a stream and is
 //! carried out by the sink, which commits the whole change at once. The next stream begins with it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
@@ -71,6 +73,9 @@ pub struct ScopeChange {
     /// Tables that are copied, each as the source has it now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copied: Vec<Replacement>,
+    /// Default collations of the schemas that the new rules can match, as the source has them now.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub collations: BTreeMap<String, String>,
 }
 
 impl ScopeChange {
@@ -89,8 +94,23 @@ impl ScopeChange {
                 None => progress.tables.push(by.table.clone()),
             }
             match progress.copy.iter_mut().find(|known| known.table == row.table) {
+                // A table that keeps its definition also keeps the transactions that this definition includes.
+                Some(known) if row.since.is_empty() => {
+                    *known = CopyRow {
+                        since: known.since.clone(),
+                        ..row
+                    }
+                }
                 Some(known) => *known = row,
                 None => progress.copy.push(row),
+            }
+        }
+        for table in self.leaving.iter().chain(self.copied.iter().map(|by| &by.table.name)) {
+            progress.catalog.forget(table);
+        }
+        for (schema, collation) in &self.collations {
+            if progress.catalog.collation(schema).is_none() {
+                progress.catalog.set_collation(schema, Some(collation));
             }
         }
         progress.scope = Some(Box::new(self.scope.clone()));
@@ -198,6 +218,7 @@ mod tests {
             scope: scope(&["b", "c", "d"], &[]),
             leaving: vec![name("a")],
             copied: vec![by("d"), by("b")],
+            collations: BTreeMap::new(),
         };
         assert!(change.concerns(&name("a")) && change.concerns(&name("b")) && !change.concerns(&name("c")));
         let after = change.progress_after(progress, vec![row("d", 0), row("b", 0)]);

@@ -26,8 +26,7 @@ impl Columns<'_> {
 }
 
 /// The definition under the name `to`, with `columns` only (None: all). Indexes and checks over columns that are left out are
-/// left out too. Foreign keys stay where their parent can be meant: the table has its own name and columns, and the parent is
-/// in its schema.
+/// left out too.
 ///
 /// # Errors
 /// Says what of the definition cannot be kept: it speaks of a column that is left out.
@@ -41,13 +40,9 @@ pub(crate) fn rewritten(
     let Some((lines, options)) = create_sql.strip_prefix(&head).and_then(split_body) else {
         return Err(format!("a definition that does not begin with `{head} (`"));
     };
-    let keeps_parents = to.table == name.table && columns.is_none();
-    let lines = lines
-        .into_iter()
-        .filter(|line| !is_foreign_key(line) || (keeps_parents && is_parent_near(line)));
     let (lines, options) = match columns {
-        None => (lines.map(str::to_owned).collect::<Vec<_>>(), options.to_owned()),
-        Some(columns) => (chosen_lines(&lines.collect::<Vec<_>>(), columns)?, renamed(options, columns)?),
+        None => (lines.into_iter().map(str::to_owned).collect::<Vec<_>>(), options.to_owned()),
+        Some(columns) => (chosen_lines(&lines, columns)?, renamed(options, columns)?),
     };
     let lines: Vec<String> = lines.into_iter().map(|line| with_made_name(line, name, to)).collect();
     Ok(format!(
@@ -165,13 +160,13 @@ fn outside_quotes(text: &str) -> impl Iterator<Item = usize> + '_ {
 
 /// The lines of checks and generated columns that speak of one of these columns or convert with the session's time zone, each with its own
 /// name.
-pub(crate) fn speaking_of<'a>(create_sql: &'a str, columns: &[&str]) -> Vec<SpeakingOf<'a>> {
+pub(crate) fn speaking_of(create_sql: &str, columns: &[&str]) -> Vec<SpeakingOf> {
     let columns = Columns {
         all: columns.to_vec(),
         chosen: Vec::new(),
     };
     let lines = split_definition(create_sql).map(|(lines, _)| lines).unwrap_or_default();
-    let found = |line: &'a str| {
+    let found = |line: &str| {
         let is_check = is_check(line);
         let (from, to) = match is_check {
             true => (line.find(" CHECK ")?, line.len()),
@@ -180,9 +175,19 @@ pub(crate) fn speaking_of<'a>(create_sql: &'a str, columns: &[&str]) -> Vec<Spea
         let rest = line.trim_start().trim_start_matches("CONSTRAINT ");
         let name = unquoted(&rest[..identifier_bytes(rest)?]);
         let text = &line[from..to];
-        (renamed(text, &columns).is_err() || converts_time(text)).then_some(SpeakingOf { name, is_check, line })
+        (renamed(text, &columns).is_err() || converts_time(text)).then_some(SpeakingOf { name, is_check })
     };
     lines.into_iter().filter_map(found).collect()
+}
+
+/// Returns whether the expression of a generated column refers to no column.
+pub(crate) fn has_generated_constant(create_sql: &str, columns: &[&str]) -> bool {
+    let columns = Columns {
+        all: columns.to_vec(),
+        chosen: Vec::new(),
+    };
+    let is_constant = |line: &str| generated_part(line).is_some_and(|(from, to)| renamed(&line[from..to], &columns).is_ok());
+    definition_lines(create_sql).into_iter().any(is_constant)
 }
 
 /// Between a moment and a text or a DATETIME, which the session's time zone decides.
@@ -197,31 +202,10 @@ fn converts_time(text: &str) -> bool {
 
 /// A check or a generated column.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SpeakingOf<'a> {
+pub(crate) struct SpeakingOf {
     /// Of the constraint or the column.
     pub name: String,
     pub is_check: bool,
-    line: &'a str,
-}
-
-impl SpeakingOf<'_> {
-    pub(crate) fn is_enforced_check(&self) -> bool {
-        self.is_check && !self.line.ends_with("NOT ENFORCED */")
-    }
-}
-
-/// The definition with the checks that speak of these columns not enforced: the server evaluates them in the time zone of whoever
-/// writes, and the rows have passed them on the source already.
-pub(crate) fn with_loose_checks(create_sql: &str, columns: &[&str]) -> String {
-    const LOOSE: &str = " /*!80016 NOT ENFORCED */";
-    let mut sql = create_sql.to_owned();
-    for check in speaking_of(create_sql, columns)
-        .into_iter()
-        .filter(SpeakingOf::is_enforced_check)
-    {
-        sql = sql.replacen(check.line, &format!("{}{LOOSE}", check.line), 1);
-    }
-    sql
 }
 
 fn is_check(line: &str) -> bool {
@@ -343,17 +327,9 @@ pub(crate) fn listed_columns(definition: &str) -> Vec<String> {
             break;
         }
         names.push(unquoted(name));
-        rest = behind.strip_prefix(',').unwrap_or("");
+        rest = behind.strip_prefix(',').unwrap_or("").trim_start();
     }
     names
-}
-
-/// The parent is named without a schema.
-fn is_parent_near(line: &str) -> bool {
-    let Some((_, parent)) = line.split_once(") REFERENCES ") else {
-        return false;
-    };
-    identifier_bytes(parent).is_some_and(|bytes| !parent[bytes..].starts_with('.'))
 }
 
 /// Columns in their new order, then what else stands in the table.
@@ -607,15 +583,6 @@ mod tests {
     }
 
     #[test]
-    fn another_schema_keeps_all_but_far_parents() {
-        let found = rewritten(SQL, &name("o`d"), &name("o`d"), None).expect("rewrites");
-        assert_eq!(
-            found,
-            SQL.replace("  CONSTRAINT `far` FOREIGN KEY (`id`) REFERENCES `x`.`parent` (`id`),\n", "")
-        );
-    }
-
-    #[test]
     fn a_plain_column_loses_how_it_is_made_and_nothing_else() {
         let line = "  `h` enum(' GENERATED ALWAYS AS (x) VIRTUAL','b') COLLATE utf8mb4_bin GENERATED ALWAYS AS \
                     (concat(`a)`,_utf8mb4')`(',_utf8mb4'\\'',(1))) STORED NOT NULL /*!80023 INVISIBLE */ COMMENT 'GENERATED ALWAYS AS (1) STORED'";
@@ -644,13 +611,7 @@ mod tests {
     }
 
     #[test]
-    fn checks_of_some_columns_are_not_enforced() {
-        let loose = with_loose_checks(SQL, &["note"]);
-        let check = "CONSTRAINT `c2` CHECK ((`note` <> _utf8mb4'`total`'))";
-        assert_eq!(loose, SQL.replace(check, &format!("{check} /*!80016 NOT ENFORCED */")));
-        assert_eq!(with_loose_checks(&loose, &["note"]), loose);
-        let qualified = |sql: &str| sql.replacen("CREATE TABLE ", "CREATE TABLE `s`.", 1);
-        assert_eq!(with_loose_checks(&qualified(SQL), &["note"]), qualified(&loose));
+    fn checks_and_generated_columns_are_found_by_the_columns_that_they_use() {
         let found: Vec<(String, bool)> = speaking_of(SQL, &["total"])
             .into_iter()
             .map(|one| (one.name, one.is_check))
@@ -699,16 +660,16 @@ mod tests {
     }
 
     #[test]
-    fn another_name_leaves_the_foreign_keys_behind() {
+    fn generated_check_names_follow_the_table_name() {
         let found = rewritten(SQL, &name("o`d"), &name("n"), None).expect("rewrites");
         assert!(found.starts_with("CREATE TABLE `n` (\n  `id` int"), "{found}");
-        assert!(!found.contains("FOREIGN") && found.contains("`n_chk_1`"), "{found}");
+        assert!(found.contains("`n_chk_1`"), "{found}");
     }
 
     #[test]
     fn chosen_columns_take_indexes_and_checks_over_them_along() {
         let chosen = columns(&[("twice", "twice"), ("total", "to`t"), ("id", "id")]);
-        let found = rewritten(SQL, &name("o`d"), &name("n"), Some(&chosen)).expect("rewrites");
+        let found = rewritten(&without_foreign_keys(SQL), &name("o`d"), &name("n"), Some(&chosen)).expect("rewrites");
         let expected = "CREATE TABLE `n` (\n  `twice` int GENERATED ALWAYS AS ((`to``t` * 2)) VIRTUAL,\n  \
             `to``t` decimal(10,2) DEFAULT NULL,\n  `id` int NOT NULL COMMENT 'the `note`, isn''t it',\n  PRIMARY KEY (`id`),\n  \
             KEY `total_2` (`to``t`),\n  CONSTRAINT `n_chk_1` CHECK ((`to``t` > 0))\n) ENGINE=InnoDB COMMENT='`total`'";

@@ -13,18 +13,18 @@ pub(crate) struct ColumnOutcome {
     pub name: String,
 }
 
-struct Definition<'a> {
+pub(crate) struct Definition<'a> {
     /// Name and what follows it.
-    columns: Vec<(String, &'a str)>,
+    pub columns: Vec<(String, &'a str)>,
     /// Indexes and constraints.
-    others: Vec<&'a str>,
-    options: &'a str,
+    pub others: Vec<&'a str>,
+    pub options: &'a str,
     /// ` PARTITION BY …` with its comment marks; empty: none.
-    partitions: &'a str,
+    pub partitions: &'a str,
 }
 
 impl<'a> Definition<'a> {
-    fn of(create_sql: &'a str) -> Result<Self, String> {
+    pub(crate) fn of(create_sql: &'a str) -> Result<Self, String> {
         let (lines, options) = split_definition(create_sql).ok_or("a definition of another form than the server prints")?;
         let (mut columns, mut others) = (Vec::new(), Vec::new());
         for line in lines {
@@ -44,7 +44,7 @@ impl<'a> Definition<'a> {
         })
     }
 
-    fn column(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn column(&self, name: &str) -> Option<&'a str> {
         let found = self.columns.iter().find(|(known, _)| known == name);
         found.map(|(_, definition)| *definition)
     }

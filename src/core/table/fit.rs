@@ -14,7 +14,7 @@ fn capacity(length_bytes: u8) -> u64 {
 
 /// Every value of the first type is one of the second, and is written and shown in the same way there. More digits behind the point are not taken:
 /// a server shows them.
-fn holds(found: &ColumnKind, wanted: &ColumnKind) -> bool {
+pub(crate) fn holds(found: &ColumnKind, wanted: &ColumnKind) -> bool {
     use ColumnKind::{Blob, Char, Decimal, Enum, Int, Set, Text, VarBinary, VarChar};
     match (wanted, found) {
         (

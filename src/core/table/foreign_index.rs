@@ -6,31 +6,48 @@
 use crate::core::table::definition::{
     PlainIndex, foreign_keys, identifier_bytes, listed_columns, plain_indexes, split_definition,
 };
+use crate::core::table::schema::TableSchema;
+
+/// Returns `TableState::implicit_indexes` for the next definition of a table: the plain indexes that are named after a foreign
+/// key or its first column, and those that were so before. `implicit` is that list in all other functions.
+pub(crate) fn implicit_indexes(table: &TableSchema) -> Vec<String> {
+    let (create_sql, known) = (&table.create_sql, &table.state.implicit_indexes);
+    let is_implicit = |index: &PlainIndex| remade(create_sql, known, &index.name).as_ref() == Some(&index.definition);
+    plain_indexes(create_sql)
+        .into_iter()
+        .filter(is_implicit)
+        .map(|index| index.definition)
+        .collect()
+}
 
 /// Indexes as a server makes them for a foreign key, for which another index serves too: it may have taken them away.
-pub(crate) fn dispensable(create_sql: &str) -> Vec<PlainIndex> {
+pub(crate) fn dispensable(create_sql: &str, implicit: &[String]) -> Vec<PlainIndex> {
     let all = indexes(create_sql);
     let is_served = |index: &PlainIndex| {
         let columns = columns_of(&index.definition);
         let others = all.iter().filter(|line| **line != index.definition);
         others.map(|line| columns_of(line)).any(|other| other.starts_with(&columns))
     };
-    made_for_keys(create_sql).into_iter().filter(is_served).collect()
+    made_for_keys(create_sql, implicit).into_iter().filter(is_served).collect()
 }
 
 /// Indexes as a server makes them for a foreign key.
-pub(crate) fn made_for_keys(create_sql: &str) -> Vec<PlainIndex> {
+pub(crate) fn made_for_keys(create_sql: &str, implicit: &[String]) -> Vec<PlainIndex> {
     let keys: Vec<Vec<String>> = foreign_keys(create_sql).iter().map(|(_, key)| listed_columns(key)).collect();
     let is_made = |index: &PlainIndex| {
         let columns = columns_of(&index.definition);
-        index.definition.ends_with("`)") && keys.contains(&columns)
+        implicit.contains(&index.definition) || (index.definition.ends_with("`)") && keys.contains(&columns))
     };
     plain_indexes(create_sql).into_iter().filter(is_made).collect()
 }
 
 /// What stands behind `ADD` to make the index that a server made under this name for a foreign key of the table; `None` if it would give none
 /// this name.
-pub(crate) fn remade(create_sql: &str, name: &str) -> Option<String> {
+pub(crate) fn remade(create_sql: &str, implicit: &[String], name: &str) -> Option<String> {
+    let head = format!("KEY {} (", quoted(name)).to_lowercase();
+    if let Some(index) = implicit.iter().find(|index| index.to_lowercase().starts_with(&head)) {
+        return Some(index.clone());
+    }
     let is_named = |(constraint, key): &(&str, &str)| {
         let first = listed_columns(key).into_iter().next();
         constraint.eq_ignore_ascii_case(name) || first.is_some_and(|first| first.eq_ignore_ascii_case(name))
@@ -42,9 +59,9 @@ pub(crate) fn remade(create_sql: &str, name: &str) -> Option<String> {
 
 /// An index of this table that the source's server has made under another name, with that name: it takes a new key's own one where an index of
 /// an earlier key serves here. `there` are the source's indexes.
-pub(crate) fn renamed(create_sql: &str, there: &[String]) -> Option<(String, String)> {
+pub(crate) fn renamed(create_sql: &str, implicit: &[String], there: &[String]) -> Option<(String, String)> {
     let is_there = |name: &str| there.iter().any(|other| other.eq_ignore_ascii_case(name));
-    let own = made_for_keys(create_sql);
+    let own = made_for_keys(create_sql, implicit);
     let is_own = |name: &str| {
         let head = format!("KEY {} (", quoted(name)).to_lowercase();
         create_sql.to_lowercase().contains(&head)
@@ -52,11 +69,12 @@ pub(crate) fn renamed(create_sql: &str, there: &[String]) -> Option<(String, Str
     foreign_keys(create_sql).into_iter().find_map(|(constraint, key)| {
         let columns = listed_columns(key);
         let serves = |index: &&PlainIndex| !is_there(&index.name) && columns_of(&index.definition) == columns;
-        let index = own
-            .iter()
-            .find(serves)
-            .filter(|_| is_there(constraint) && !is_own(constraint))?;
-        Some((index.name.clone(), constraint.to_owned()))
+        let index = own.iter().find(serves)?;
+        // The index of an unnamed key is named after its first column.
+        let name = [constraint, columns.first()?]
+            .into_iter()
+            .find(|name| is_there(name) && !is_own(name))?;
+        Some((index.name.clone(), name.to_owned()))
     })
 }
 
@@ -92,15 +110,18 @@ mod tests {
         let sql = "CREATE TABLE `c` (\n  `id` int NOT NULL,\n  `pid` int DEFAULT NULL,\n  PRIMARY KEY (`id`),\n  KEY `f1` (`pid`),\n  \
                    CONSTRAINT `f2` FOREIGN KEY (`pid`) REFERENCES `p` (`id`)\n) ENGINE=InnoDB";
         let there = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        assert_eq!(renamed(sql, &there(&["PRIMARY", "f2"])), Some(("f1".into(), "f2".into())));
-        assert_eq!(renamed(sql, &there(&["PRIMARY", "f1"])), None);
         assert_eq!(
-            renamed(sql, &there(&["PRIMARY", "own"])),
+            renamed(sql, &[], &there(&["PRIMARY", "f2"])),
+            Some(("f1".into(), "f2".into()))
+        );
+        assert_eq!(renamed(sql, &[], &there(&["PRIMARY", "f1"])), None);
+        assert_eq!(
+            renamed(sql, &[], &there(&["PRIMARY", "own"])),
             None,
             "a user's, whose statement will come"
         );
         let taken = sql.replace("(`pid`),", "(`pid`),\n  KEY `f2` (`pid`,`id`),");
-        assert_eq!(renamed(&taken, &there(&["PRIMARY", "f2"])), None, "the name is taken");
+        assert_eq!(renamed(&taken, &[], &there(&["PRIMARY", "f2"])), None, "the name is taken");
     }
 
     fn table(lines: &[&str]) -> String {
@@ -112,7 +133,8 @@ mod tests {
 
     #[test]
     fn only_an_index_that_another_one_serves_for_is_dispensable() {
-        let names = |lines: &[&str]| -> Vec<String> { dispensable(&table(lines)).into_iter().map(|index| index.name).collect() };
+        let names =
+            |lines: &[&str]| -> Vec<String> { dispensable(&table(lines), &[]).into_iter().map(|index| index.name).collect() };
         assert_eq!(names(&["KEY `fk` (`pid`)"]), [""; 0]);
         assert_eq!(names(&["KEY `fk` (`pid`)", "KEY `i` (`pid`,`x`)"]), ["fk"]);
         assert_eq!(names(&["UNIQUE KEY `u` (`pid`,`x`)", "KEY `fk` (`pid`)"]), ["fk"]);
@@ -124,8 +146,8 @@ mod tests {
     #[test]
     fn an_index_is_made_again_under_the_name_a_server_gives_it() {
         let table = table(&["KEY `i` (`pid`,`x`)"]);
-        assert_eq!(remade(&table, "fk").as_deref(), Some("KEY `fk` (`pid`)"));
-        assert_eq!(remade(&table, "pid").as_deref(), Some("KEY `pid` (`pid`)"));
-        assert_eq!(remade(&table, "other"), None);
+        assert_eq!(remade(&table, &[], "fk").as_deref(), Some("KEY `fk` (`pid`)"));
+        assert_eq!(remade(&table, &[], "pid").as_deref(), Some("KEY `pid` (`pid`)"));
+        assert_eq!(remade(&table, &[], "other"), None);
     }
 }

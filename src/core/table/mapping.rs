@@ -8,7 +8,11 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::table::definition::{self, Columns};
+use crate::core::stable_hash::hash64;
+use crate::core::table::definition;
+use crate::core::table::definition::Columns;
+use crate::core::table::foreign_key::with_parents;
+use crate::core::table::reshape;
 use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +35,9 @@ pub struct TableMap {
     /// Generated columns of the source, by their names there, that are plain ones on the target: their values travel.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub plain_columns: Vec<String>,
+    /// The parents of its foreign keys, by their names on the source and on the target. The target lacks keys to other parents.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parents: Vec<(TableName, TableName)>,
 }
 
 /// A kind of row change, as it would reach the target.
@@ -51,6 +58,15 @@ pub struct MappedColumn {
 }
 
 impl TableMap {
+    pub fn parent(&self, source: &TableName) -> Option<&TableName> {
+        self.parents.iter().find(|(name, _)| name == source).map(|(_, target)| target)
+    }
+
+    /// Whether the target's table holds exactly the rows of the source's.
+    pub fn has_all_rows(&self) -> bool {
+        self.filter.is_none() && self.skip.is_empty() && !self.merge
+    }
+
     /// A column of the source is a plain one on the target, whatever it is on the source.
     pub fn is_plain(&self, column: &str) -> bool {
         self.plain_columns.iter().any(|name| is_same(name, column))
@@ -58,8 +74,33 @@ impl TableMap {
 }
 
 impl TableSchema {
-    /// The table as the target has it: rows on the link have these columns.
+    /// Returns the name under which applications read the table on the target.
+    pub fn target_name(&self) -> &TableName {
+        self.map.as_ref().map_or(&self.name, |map| &map.to)
+    }
+
+    /// Whether the target keeps rows that the source deletes.
+    pub fn is_archive(&self) -> bool {
+        self.map.as_ref().is_some_and(|map| map.skip.contains(&RowKind::Delete))
+    }
+
+    /// Whether the source's table is InnoDB. Other engines ignore foreign keys, and keep rows in another order.
+    pub fn is_innodb(&self) -> bool {
+        !self.state.has_other_engine && definition::engine(&self.create_sql).is_none_or(|engine| engine == "InnoDB")
+    }
+
+    /// Returns the table of the target that receives the rows, which have these columns on the link. While the table is
+    /// copied again, this is its staging table.
     pub fn on_target(&self) -> Cow<'_, Self> {
+        let live = self.live_on_target();
+        if self.state.is_staged {
+            return Cow::Owned(reshape::renamed(&live, &staging_name(&live.name)));
+        }
+        live
+    }
+
+    /// Returns the definition that the table has, or will have after a swap, under [`Self::target_name`].
+    pub fn live_on_target(&self) -> Cow<'_, Self> {
         let Some(map) = &self.map else {
             return Cow::Borrowed(self);
         };
@@ -73,6 +114,9 @@ impl TableSchema {
         };
         for column in table.columns.iter_mut().filter(|column| map.is_plain(&column.name)) {
             column.is_generated = false;
+        }
+        for cascade in &mut table.cascades {
+            cascade.parent = map.parent(&cascade.parent).unwrap_or(&cascade.parent).clone();
         }
         if !map.columns.is_empty() {
             let column = |mapped: &MappedColumn| Column {
@@ -105,6 +149,23 @@ impl TableSchema {
     }
 }
 
+/// Returns the name of the table that is filled in order to replace `live`. Like a ghost table, no pattern of a job matches it.
+pub(crate) fn staging_name(live: &TableName) -> TableName {
+    sibling(live, "new")
+}
+
+/// Returns the name that `live` has for a moment after its staging table has replaced it.
+pub(crate) fn retired_name(live: &TableName) -> TableName {
+    sibling(live, "old")
+}
+
+/// The name is short enough for the constraint names that the server derives from it.
+fn sibling(live: &TableName, suffix: &str) -> TableName {
+    let prefix: String = live.table.chars().take(24).collect();
+    let hash = hash64(&[live.table.as_bytes()]) >> 32;
+    TableName::new(&live.schema, format!("_{prefix}_peer{hash:08x}_{suffix}"))
+}
+
 /// The key, by the ordinals of the target.
 fn moved_key(key: &RowKey, columns: &[MappedColumn]) -> RowKey {
     let place = |old: &usize| columns.iter().position(|mapped| mapped.at == *old);
@@ -126,6 +187,9 @@ fn definition_columns<'a>(table: &'a TableSchema, map: &'a TableMap) -> Option<C
 pub(crate) fn definition(table: &TableSchema, map: &TableMap) -> Result<String, String> {
     let columns = definition_columns(table, map);
     let create_sql = definition::with_plain_columns(&table.create_sql, &map.plain_columns);
+    let create_sql = with_parents(&create_sql, &table.name.schema, &map.to.schema, |parent| {
+        map.parent(parent).cloned()
+    });
     definition::rewritten(&create_sql, &table.name, &map.to, columns.as_ref())
 }
 

@@ -6,6 +6,8 @@ pub(crate) mod exact_text;
 pub(crate) mod fit;
 pub(crate) mod foreign_charset;
 pub(crate) mod foreign_index;
+pub(crate) mod foreign_key;
 pub(crate) mod mapping;
 pub(crate) mod reshape;
 pub mod schema;
+pub(crate) mod shards;

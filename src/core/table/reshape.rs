@@ -1,123 +1,77 @@
-//! Makes definitions that no server shows any more: of a table under another name, without its newest columns, or as a table map describes it.
-//!
-//! Used for sinks that have no server to interpret a statement (docs/algorithms/kafka.md#definitions). The results have no mapping yet, and
-//! their text is never executed.
+//! Computes the definition that a table has after it, or one of its parents, is renamed.
 
-use crate::core::table::definition::{self, Columns, quoted};
-use crate::core::table::schema::{Column, RowKey, TableName, TableSchema};
+use crate::core::table::definition::listed_columns;
+use crate::core::table::definition::quoted;
+use crate::core::table::foreign_key::{constraint_of, parent_of, with_lines, with_parents};
+use crate::core::table::mapping::is_same;
+use crate::core::table::schema::{TableName, TableSchema};
 
-/// The name of a key that is known from a table map alone. The server takes it for PRIMARY, but `core::ddl::table_history` does not rely on it,
-/// since it may be a unique key that a later DROP INDEX removes.
-const LOGGED_KEY: &str = "primary";
-
+/// Returns the table under another name, without its mapping. A foreign key to the table itself follows it.
 pub(crate) fn renamed(table: &TableSchema, name: &TableName) -> TableSchema {
-    TableSchema {
+    moved(
+        table,
+        name,
+        |parent| if *parent == table.name { name.clone() } else { parent.clone() },
+    )
+}
+
+/// Returns the table under `name` and with the parents that `parent` returns, without its mapping.
+pub(crate) fn moved(table: &TableSchema, name: &TableName, parent: impl Fn(&TableName) -> TableName) -> TableSchema {
+    let create_sql = with_parents(&table.create_sql, &table.name.schema, &name.schema, |old| Some(parent(old)));
+    let create_sql = with_lines(&create_sql, |line| {
+        let renamed = constraint_of(line)
+            .map(|(old, body)| format!("  CONSTRAINT {} {body}", quoted(&constraint_name(&old, &table.name, name))));
+        Some(renamed.unwrap_or_else(|| line.to_owned()))
+    });
+    let mut moved = TableSchema {
         name: name.clone(),
-        create_sql: table.create_sql.replacen(&quoted(&table.name.table), &quoted(&name.table), 1),
+        create_sql: create_sql.replacen(&quoted(&table.name.table), &quoted(&name.table), 1),
         map: None,
         ..table.clone()
+    };
+    for cascade in &mut moved.cascades {
+        cascade.parent = parent(&cascade.parent);
+        cascade.constraint = constraint_name(&cascade.constraint, &table.name, name);
+    }
+    moved
+}
+
+/// Updates the foreign keys of a child after columns of `parent` were renamed: old and new name.
+pub(crate) fn follow_parent_columns(child: &mut TableSchema, parent: &TableName, renamed: &[(String, String)]) {
+    let new_name = |column: &String| {
+        renamed
+            .iter()
+            .find(|(old, _)| is_same(old, column))
+            .map_or(column, |(_, new)| new)
+            .clone()
+    };
+    let list = |columns: Vec<String>| Vec::from_iter(columns.iter().map(|column| quoted(column))).join(", ");
+    child.create_sql = with_lines(&child.create_sql, |line| {
+        let Some((_, name)) = parent_of(line, &child.name.schema).filter(|(other, _)| other == parent) else {
+            return Some(line.to_owned());
+        };
+        let (head, rest) = line.split_at(name.end);
+        let old = listed_columns(rest);
+        let new = list(old.iter().map(new_name).collect());
+        Some(format!("{head}{}", rest.replacen(&list(old), &new, 1)))
+    });
+    for cascade in child.cascades.iter_mut().filter(|cascade| cascade.parent == *parent) {
+        cascade.columns = cascade.columns.iter().map(new_name).collect();
     }
 }
 
-/// Returns the table without these columns; `None` if it lacks one of them, or if its key or another column needs one.
-pub(crate) fn without_columns(table: &TableSchema, names: &[String]) -> Option<TableSchema> {
-    let all: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
-    let stays = |at: &usize| !names.iter().any(|name| name.to_lowercase() == all[*at].to_lowercase());
-    let kept: Vec<usize> = (0..all.len()).filter(stays).collect();
-    if kept.len() + names.len() != all.len() {
-        return None;
+/// The server renames the constraints whose names it derived from the name of the table.
+fn constraint_name(constraint: &str, from: &TableName, to: &TableName) -> String {
+    match constraint.strip_prefix(&from.table) {
+        Some(suffix) if suffix.starts_with("_ibfk_") || suffix.starts_with("_chk_") => format!("{}{suffix}", to.table),
+        _ => constraint.to_owned(),
     }
-    let moved = |at: &usize| kept.binary_search(at).ok();
-    let mut key = table.key.clone();
-    for at in key.iter_mut().flat_map(|key| &mut key.columns) {
-        *at = moved(at)?;
-    }
-    let chosen = kept.iter().map(|at| (all[*at], all[*at])).collect();
-    let defaults = table
-        .defaults
+}
+
+/// Returns the name that a table has after these renames, which happen one after the other.
+pub(crate) fn name_after(name: &TableName, pairs: &[(TableName, TableName)]) -> TableName {
+    pairs
         .iter()
-        .flatten()
-        .filter_map(|(at, value)| Some((moved(at)?, value.clone())));
-    Some(TableSchema {
-        columns: kept.iter().map(|at| table.columns[*at].clone()).collect(),
-        key,
-        defaults: Some(defaults.collect()),
-        create_sql: definition::rewritten(&table.create_sql, &table.name, &table.name, Some(&Columns { all, chosen })).ok()?,
-        map: None,
-        ..table.clone()
-    })
-}
-
-/// A table as a table map describes it under `binlog_row_metadata = FULL`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LoggedTable {
-    /// Each column with its type as SQL. Whether it is generated is not logged.
-    pub columns: Vec<(Column, String)>,
-    /// The columns of the primary key, or of the unique key that InnoDB uses in its place; empty if there is neither.
-    pub key: Vec<usize>,
-    /// The key has only a prefix of some column.
-    pub has_prefix_key: bool,
-}
-
-impl LoggedTable {
-    /// Returns the whole definition. What the binlog lacks, such as defaults and comments, comes from the first of `known` that has the same
-    /// column.
-    pub(crate) fn definition(&self, name: &TableName, known: &[&TableSchema]) -> TableSchema {
-        if let Some(same) = known.iter().find(|table| self.describes(table)) {
-            return renamed(same, name);
-        }
-        let mut table = TableSchema::new(name.clone(), Vec::new(), 0);
-        let mut lines = Vec::new();
-        for (logged, type_text) in &self.columns {
-            let (column, line, default) = known.iter().find_map(|known| same_column(known, logged)).unwrap_or_else(|| {
-                let null = if logged.is_nullable { "" } else { " NOT NULL" };
-                (logged, format!("  {} {type_text}{null}", quoted(&logged.name)), None)
-            });
-            table
-                .defaults
-                .get_or_insert_default()
-                .extend(default.map(|value| (lines.len(), value)));
-            table.columns.push(column.clone());
-            lines.push(line);
-        }
-        if !self.key.is_empty() {
-            let names: Vec<String> = self.key.iter().map(|at| quoted(&table.columns[*at].name)).collect();
-            lines.push(format!("  PRIMARY KEY ({})", names.join(",")));
-            table.key = (!self.has_prefix_key).then(|| RowKey {
-                index: LOGGED_KEY.into(),
-                columns: self.key.clone(),
-            });
-        }
-        let options = known.iter().find_map(|known| definition::split_definition(&known.create_sql));
-        let options = options.map_or("\n)", |(_, options)| options);
-        table.create_sql = format!("CREATE TABLE {} (\n{}{options}", quoted(&name.table), lines.join(",\n"));
-        table
-    }
-
-    fn describes(&self, table: &TableSchema) -> bool {
-        let key = table.key.as_ref().map_or(&[][..], |key| &key.columns);
-        key == self.key
-            && table.columns.len() == self.columns.len()
-            && table
-                .columns
-                .iter()
-                .zip(&self.columns)
-                .all(|(column, (logged, _))| is_same(column, logged))
-    }
-}
-
-/// Returns the column of `table` that is like a logged one, its line in the definition and its default; `None` if there is none.
-fn same_column<'a>(table: &'a TableSchema, logged: &Column) -> Option<(&'a Column, String, Option<String>)> {
-    let at = table.columns.iter().position(|column| is_same(column, logged))?;
-    let (lines, _) = definition::split_definition(&table.create_sql)?;
-    let default = table.defaults.as_ref().and_then(|defaults| defaults.get(&at)).cloned();
-    Some((&table.columns[at], (*lines.get(at)?).to_owned(), default))
-}
-
-fn is_same(column: &Column, logged: &Column) -> bool {
-    *column
-        == Column {
-            is_generated: column.is_generated,
-            ..logged.clone()
-        }
+        .fold(name, |name, (from, to)| if name == from { to } else { name })
+        .clone()
 }

@@ -65,6 +65,28 @@ pub struct TableSchema {
     /// What becomes of it on its way to the target; None: nothing. Stands in the stored text only when there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub map: Option<Box<TableMap>>,
+    /// What the sink knows about the target's table. It outlives changes of the definition.
+    #[serde(default)]
+    pub state: TableState,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableState {
+    /// The table is being copied again into a staging table, which receives all its rows until the two are swapped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_staged: bool,
+    /// The target's table results from the source's own statements, so both servers agree on which indexes are implicit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replayed: bool,
+    /// The source's table is not InnoDB, although `create_sql`, which was read on the target, says so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_other_engine: bool,
+    /// Indexes that the source may have created for a foreign key, and may therefore drop by itself, even after that key is gone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub implicit_indexes: Vec<String>,
+    /// Columns that this shard has dropped and that the target kept for other shards.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retired_columns: Vec<String>,
 }
 
 impl TableSchema {
@@ -83,6 +105,7 @@ impl TableSchema {
             schema_collation: None,
             create_sql: String::new(),
             map: None,
+            state: TableState::default(),
         }
     }
 }

@@ -29,6 +29,7 @@ use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
 use crate::core::stream::progress::Progress;
+use crate::core::stream::progress_edit::Resumption;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteReceiver;
 use crate::flow::error::FlowError;
@@ -177,15 +178,38 @@ pub struct SinkReporter {
     meter: Arc<SinkMeter>,
     applied: watch::Sender<u64>,
     minimal: watch::Sender<Vec<SchemaId>>,
+    resumption: watch::Sender<Option<Resumption>>,
+}
+
+/// What a [`SinkReporter`] has for the source.
+#[derive(Debug)]
+pub struct SinkFeedback {
+    /// Credit of everything applied so far, in bytes. It is also touched after each commit.
+    pub consumed: watch::Receiver<u64>,
+    /// Tables of which minimal images are enough.
+    pub minimal: watch::Receiver<Vec<SchemaId>>,
+    pub resumption: watch::Receiver<Option<Resumption>>,
 }
 
 impl SinkReporter {
-    /// Reports to `meter`. The receivers have the bytes that were applied so far, and the tables of which minimal images are enough.
-    pub fn new(meter: Arc<SinkMeter>) -> (Self, watch::Receiver<u64>, watch::Receiver<Vec<SchemaId>>) {
-        let (applied, applied_rx) = watch::channel(0);
-        let (minimal, minimal_rx) = watch::channel(Vec::new());
-        let reporter = Self { meter, applied, minimal };
-        (reporter, applied_rx, minimal_rx)
+    pub fn new(meter: Arc<SinkMeter>) -> (Self, SinkFeedback) {
+        let reporter = Self {
+            meter,
+            applied: watch::Sender::default(),
+            minimal: watch::Sender::default(),
+            resumption: watch::Sender::default(),
+        };
+        let feedback = SinkFeedback {
+            consumed: reporter.applied.subscribe(),
+            minimal: reporter.minimal.subscribe(),
+            resumption: reporter.resumption.subscribe(),
+        };
+        (reporter, feedback)
+    }
+
+    /// Lets the source continue after a committed schema change. A sink may end with [`StreamEnd::SchemaChanged`] instead.
+    pub fn resume(&self, resumption: Resumption) {
+        self.resumption.send_replace(Some(resumption));
     }
 
     pub fn meter(&self) -> &SinkMeter {

@@ -18,9 +18,11 @@ use crate::core::link::window::GrantWindow;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::Item;
+use crate::core::stream::progress_edit::Resumption;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteSender;
 use crate::flow::error::FlowError;
+use crate::flow::sink::SinkFeedback;
 use crate::flow::sink::meter::SinkMeter;
 use crate::flow::sink::window_budget::WindowShare;
 use crate::transport::stream::{FrameReceiver, FrameSender};
@@ -70,10 +72,7 @@ pub struct ReceiverArgs {
     pub window_bytes: u64,
     /// What that may grow by when the link holds more.
     pub growth: WindowShare,
-    /// Credit of everything applied so far, from the applier; also touched after each commit.
-    pub consumed: watch::Receiver<u64>,
-    /// Tables of which minimal images are wanted, from the applier.
-    pub minimal: watch::Receiver<Vec<SchemaId>>,
+    pub feedback: SinkFeedback,
     /// The job's spec. The source has its initial value; the rate and the tables are sent again when they change.
     pub live: watch::Receiver<Arc<JobSpec>>,
     /// The tables that this first value asks for.
@@ -90,8 +89,7 @@ pub async fn run(args: ReceiverArgs) -> Result<Infallible, FlowError> {
         meter,
         window_bytes,
         growth,
-        consumed,
-        minimal,
+        feedback,
         live,
         scope,
     } = args;
@@ -100,7 +98,7 @@ pub async fn run(args: ReceiverArgs) -> Result<Infallible, FlowError> {
     tokio::select! {
         failed = &mut receiving => failed,
         never = sample_queue(&items, &meter) => match never {},
-        failed = acknowledge(&mut acks, &meter, window, consumed, minimal, live, scope) => match failed {
+        failed = acknowledge(&mut acks, &meter, window, feedback, live, scope) => match failed {
             Err(FlowError::StageEnded(closed)) => Err(closed.into()),
             // The source has ended and takes no more acknowledgements, but its error report may still arrive.
             _ => receiving.await,
@@ -149,7 +147,7 @@ async fn hand_over(body: Bytes, items: &ByteSender<Arrived>, meter: &SinkMeter) 
     for (at, (item, weight)) in batch.into_iter().zip(weights).enumerate() {
         match &item {
             Item::Txn(part) if part.is_last => meter.received(&part.gtid, part.prepared.as_ref(), part.commit_us),
-            Item::Ddl(ddl) => meter.received(&ddl.gtid, None, ddl.commit_us),
+            Item::Ddl(ddl) if !ddl.has_rows() => meter.received(&ddl.gtid, None, ddl.commit_us),
             _ => {}
         }
         let credit = if at == last { bytes_wire } else { 0 };
@@ -213,16 +211,40 @@ impl Window {
     }
 }
 
+async fn send_minimal(acks: &mut FrameSender, minimal: &mut watch::Receiver<Vec<SchemaId>>) -> Result<(), FlowError> {
+    let tables = minimal.borrow_and_update().iter().map(|table| table.0).collect();
+    Ok(acks.send(&SinkToSource::MinimalImages { tables }).await?)
+}
+
+/// A schema change can renumber tables, so the new list of those with minimal images must arrive first.
+async fn send_resumption(
+    acks: &mut FrameSender,
+    minimal: &mut watch::Receiver<Vec<SchemaId>>,
+    resumption: &mut watch::Receiver<Option<Resumption>>,
+) -> Result<(), FlowError> {
+    if minimal.has_changed().unwrap_or(false) {
+        send_minimal(acks, minimal).await?;
+    }
+    let Some(resumption) = resumption.borrow_and_update().clone().map(Json::new) else {
+        return Ok(());
+    };
+    Ok(acks.send(&SinkToSource::Resume { resumption }).await?)
+}
+
 /// Sends credit and durable positions at most each 50 ms, or after enough bytes.
 async fn acknowledge(
     acks: &mut FrameSender,
     meter: &SinkMeter,
     mut window: Window,
-    mut consumed: watch::Receiver<u64>,
-    mut minimal: watch::Receiver<Vec<SchemaId>>,
+    feedback: SinkFeedback,
     mut live: watch::Receiver<Arc<JobSpec>>,
     mut sent_scope: JobScope,
 ) -> Result<Infallible, FlowError> {
+    let SinkFeedback {
+        mut consumed,
+        mut minimal,
+        mut resumption,
+    } = feedback;
     let at_once = ACK_BYTES.min(window.bytes / 4);
     let (mut granted, mut durable_seq) = (0, 0);
     let (mut sent_rate, mut is_copy_held) = (None, false);
@@ -255,16 +277,20 @@ async fn acknowledge(
                 continue;
             }
             Ok(()) = minimal.changed() => {
-                let tables = minimal.borrow_and_update().iter().map(|table| table.0).collect();
-                acks.send(&SinkToSource::MinimalImages { tables }).await?;
+                send_minimal(acks, &mut minimal).await?;
+                continue;
+            }
+            Ok(()) = resumption.changed() => {
+                send_resumption(acks, &mut minimal, &mut resumption).await?;
                 continue;
             }
         }
         let due = sent_at + ACK_EVERY;
         while *consumed.borrow_and_update() - granted < at_once {
-            match tokio::time::timeout_at(due, consumed.changed()).await {
-                Ok(changed) => changed.map_err(is_applier_gone)?,
-                Err(_elapsed) => break,
+            tokio::select! {
+                changed = consumed.changed() => changed.map_err(is_applier_gone)?,
+                Ok(()) = resumption.changed() => send_resumption(acks, &mut minimal, &mut resumption).await?,
+                () = tokio::time::sleep_until(due) => break,
             }
         }
         let total = *consumed.borrow_and_update();

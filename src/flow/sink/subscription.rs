@@ -73,7 +73,7 @@ pub(crate) async fn run<S: Sink>(
     };
     let (acks, frames) = stream.split();
     let (items, arrived) = channel(usize::try_from(args.memory_bytes / 2).unwrap_or(usize::MAX), ITEMS_MAX);
-    let (report, applied, minimal) = SinkReporter::new(Arc::clone(meter));
+    let (report, feedback) = SinkReporter::new(Arc::clone(meter));
     let receive = ReceiverArgs {
         peer: peer.id.clone(),
         frames,
@@ -82,8 +82,7 @@ pub(crate) async fn run<S: Sink>(
         meter: Arc::clone(meter),
         window_bytes,
         growth: args.windows.share(),
-        consumed: applied,
-        minimal,
+        feedback,
         live,
         scope,
     };

@@ -18,6 +18,7 @@ use crate::core::job::spec::LinkSpec;
 use crate::core::job::status::{Durable, ErrorReport, PreparedWait, SentTotals};
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::item::Item;
+use crate::core::stream::progress_edit::Resumption;
 use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteReceiver;
 use crate::flow::error::FlowError;
@@ -94,6 +95,8 @@ pub struct SenderArgs {
     pub minimal: watch::Sender<MinimalTables>,
     /// What the job replicates, when it asks for other tables than those of this stream.
     pub next_scope: watch::Sender<Option<Box<JobScope>>>,
+    /// The sink's answer to the latest schema change.
+    pub resumption: watch::Sender<Option<Resumption>>,
 }
 
 /// Sends until the items end (Ok, everything delivered to the link), the stream fails, or `stop` (Ok, at once: what was
@@ -114,12 +117,14 @@ pub async fn run(args: SenderArgs, stop: CancellationToken) -> Result<(), FlowEr
         copy_held,
         minimal,
         next_scope,
+        resumption,
     } = args;
     let wishes = SinkWishes {
         durable,
         copy_held,
         minimal,
         next_scope,
+        resumption,
     };
     let granted = watch::Sender::new(window_bytes);
     let inbox = Inbox::new(items, &link);
@@ -149,6 +154,7 @@ struct SinkWishes {
     copy_held: watch::Sender<bool>,
     minimal: watch::Sender<MinimalTables>,
     next_scope: watch::Sender<Option<Box<JobScope>>>,
+    resumption: watch::Sender<Option<Resumption>>,
 }
 
 /// Follows what the sink sends back until the stream ends.
@@ -174,6 +180,9 @@ async fn read_acks(
             }
             SinkToSource::MinimalImages { tables } => {
                 wishes.minimal.send_replace(tables.into_iter().map(SchemaId).collect());
+            }
+            SinkToSource::Resume { resumption } => {
+                wishes.resumption.send_replace(Some(resumption.into_inner()));
             }
             SinkToSource::Scope { scope } => {
                 wishes.next_scope.send_replace(Some(Box::new(scope.into_inner())));

@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::core::apply::concurrent::is_newest_column;
 use crate::core::check::finding::{Finding, Severity};
-use crate::core::check::report::TableFacts;
-use crate::core::check::report::{ServerFacts, SourceFacts};
+use crate::core::check::report::{ServerFacts, SourceFacts, TableFacts};
 use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::printable::some_of;

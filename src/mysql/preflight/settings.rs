@@ -45,11 +45,8 @@ const SOURCE_SETTINGS: [Setting; 7] = [
     fatal(ErrorCode::BinlogCommitOrder, "binlog_order_commits", "ON", true),
 ];
 
-/// A record holds the whole row, and no target server tells what a schema change made of a table.
-const KAFKA_SETTINGS: [Setting; 2] = [
-    fatal(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL", true),
-    costly(ErrorCode::BinlogRowMetadata, "binlog_row_metadata", "FULL"),
-];
+/// A record holds the whole row.
+const KAFKA_SETTINGS: [Setting; 1] = [fatal(ErrorCode::BinlogRowImage, "binlog_row_image", "FULL", true)];
 
 /// Without it a damaged event may pass for a good one.
 const CHECKSUM: Setting = Setting {
@@ -99,7 +96,7 @@ fn fix(setting: &Setting, found: &str) -> String {
         "gtid_mode" => gtid_steps(found),
         // ON is refused while a statement that breaks the rule is under way.
         "enforce_gtid_consistency" => "SET PERSIST enforce_gtid_consistency = ON".to_owned(),
-        "binlog_checksum" | "binlog_order_commits" | "binlog_row_metadata" => format!("SET PERSIST {name} = {expected}"),
+        "binlog_checksum" | "binlog_order_commits" => format!("SET PERSIST {name} = {expected}"),
         _ if setting.is_dynamic => format!("SET PERSIST {name} = '{expected}'; -- then let the clients connect anew"),
         _ => format!("start the server with {name} = {expected}"),
     }

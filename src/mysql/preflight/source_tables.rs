@@ -14,7 +14,7 @@ use crate::core::job::spec::JobSpec;
 use crate::core::nearest_name::nearest;
 use crate::core::redactable::redactable;
 use crate::core::row::cascade::beyond_the_server;
-use crate::core::scope::selection::Chosen;
+use crate::core::scope::selection::{Chosen, EmptyRules};
 use crate::core::scope::table_map::map_of;
 use crate::core::table::definition::{as_innodb, engine, without_counter};
 use crate::core::table::schema::{Column, TableName, TableSchema};
@@ -51,7 +51,7 @@ pub(super) async fn check(
     grants: &Grants,
     findings: &mut Vec<Finding>,
 ) -> Result<ReadableTables, Error> {
-    let chosen = match tables::chosen(session, spec).await? {
+    let chosen = match tables::chosen(session, spec, EmptyRules::Refused).await? {
         Ok(chosen) => chosen,
         Err(Faults(faults)) => {
             findings.extend(faults.into_iter().map(Finding::of_fault));
@@ -65,10 +65,18 @@ pub(super) async fn check(
     let mut readable = inspect::readable(session, &tables.chosen).await?;
     let collations = inspect::collations(session, &tables.chosen).await?;
     let schema_collations = tables::schema_collations(session).await?;
-    let mut schemas = Vec::new();
+    let (mut schemas, wanted) = (Vec::new(), spec.scope().wanted());
     for table in &chosen {
         let known = readable.remove(&table.name);
         let Some(mut schema) = check_table(session, &table.name, known, grants, findings).await? else {
+            // A pattern matched the table, and a migration has dropped or renamed it since.
+            if tables::chosen(session, spec, EmptyRules::Accepted)
+                .await?
+                .is_ok_and(|now| now.iter().all(|other| other.name != table.name))
+            {
+                findings.pop();
+                tables.chosen.retain(|name| *name != table.name);
+            }
             continue;
         };
         if !spec.sink.repeats_cascades() {
@@ -79,7 +87,7 @@ pub(super) async fn check(
         if is_placed(&as_innodb(&schema.create_sql)) {
             tables.placed.push(schema.name.to_string());
         }
-        match map_of(&schema, table, &spec.selection.skip) {
+        match map_of(&schema, table, &wanted) {
             Ok(map) => {
                 schema.map = map.map(Box::new);
                 schema.schema_collation = schema_collations.get(&schema.name.schema).cloned();
@@ -91,7 +99,7 @@ pub(super) async fn check(
             Err(faults) => findings.extend(faults.into_iter().map(Finding::of_fault)),
         }
     }
-    for error in cascades::unfit(session, &schemas, |name| tables.chosen.contains(name)).await? {
+    for error in cascades::unfit(session, &schemas, |name| wanted.choice(name).is_some()).await? {
         let object = format!("table {} of the source", error.fault().object);
         findings.push(refused(ErrorCode::SourceTable, &object, &error, error.fix()));
     }

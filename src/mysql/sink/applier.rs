@@ -21,11 +21,12 @@ use crate::core::job::skip::ddl_without_effect;
 use crate::core::job::status::LargeTransaction;
 use crate::core::redactable::redactable;
 use crate::core::row::row_counter;
-use crate::core::scope::wanted::Wanted;
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::CopyRow;
+use crate::core::stream::progress_edit::{ListEdit, ProgressEdit, Resumption};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::{SchemaId, TableSchema};
@@ -35,8 +36,10 @@ use crate::flow::sink::meter::Committed;
 use crate::flow::sink::receiver::Arrived;
 use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
 use crate::mysql::error::Error;
-use crate::mysql::sink::ddl::run::{self, DdlRun};
+use crate::mysql::sink::ddl::context::DdlMode;
+use crate::mysql::sink::ddl::run::{DdlRequest, DdlRun};
 use crate::mysql::sink::ddl::scope_run;
+use crate::mysql::sink::ddl::staging;
 use crate::mysql::sink::maintenance::Maintenance;
 use crate::mysql::sink::target::{Target, TargetEvent};
 use crate::mysql::sink::writer::commit_queue::Work;
@@ -86,6 +89,7 @@ impl<'a> Applier<'a> {
         // An earlier stream or a dead owner may have left this undone.
         scope_run::clear_tables(self.target.writer(), stop).await?;
         self.find_row_event_tables().await?;
+        self.swap_staged_tables().await?;
         loop {
             if self.job.ends_with_copy(self.target.progress()) && self.target.progress().is_copied() {
                 return Err(FlowError::Completed);
@@ -118,7 +122,7 @@ impl<'a> Applier<'a> {
                 self.commit_empty().await?;
                 return Ok(StreamEnd::Drained);
             };
-            let is_last = matches!(arrived.item, Item::Ddl(_) | Item::Scope(_));
+            let is_last = matches!(arrived.item, Item::Scope(_));
             self.apply(arrived, &mut items, stop).await?;
             if is_last {
                 return Ok(StreamEnd::SchemaChanged);
@@ -151,9 +155,10 @@ impl<'a> Applier<'a> {
                 executed,
                 source_uuid,
                 copy,
-            } => self.start(&executed, &source_uuid, &copy, stop).await?,
+                catalog,
+            } => self.start(&executed, &source_uuid, &copy, catalog, stop).await?,
             Item::Reset { table } => self.reset(table).await?,
-            Item::Ddl(ddl) => self.change_schema(&ddl).await?,
+            Item::Ddl(ddl) => self.change_schema(&ddl, stop).await?,
             Item::Scope(change) => self.change_scope(&change).await?,
             Item::Txn(_) | Item::Chunk(_) => {}
         }
@@ -161,7 +166,7 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    async fn name_table(&mut self, id: SchemaId, table: TableSchema) -> Result<(), FlowError> {
+    async fn name_table(&mut self, id: SchemaId, mut table: TableSchema) -> Result<(), FlowError> {
         if let Some(first) = &mut self.first_tables {
             self.grouper.set_table(id, table.on_target().into_owned());
             match id.0 as usize {
@@ -177,6 +182,8 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         let known = self.target.progress().tables.get(id.0 as usize);
+        // The source task does not learn that a staging table was swapped in.
+        table.state.is_staged = known.is_some_and(|known| known.state.is_staged);
         if known == Some(&table) {
             return Ok(());
         }
@@ -193,6 +200,7 @@ impl<'a> Applier<'a> {
         executed: &Position,
         source_uuid: &str,
         copy: &[CopyPlan],
+        catalog: Catalog,
         stop: &CancellationToken,
     ) -> Result<(), FlowError> {
         let Some(tables) = self.first_tables.take() else {
@@ -201,7 +209,11 @@ impl<'a> Applier<'a> {
         let (made, of, meter) = (self.target.writer().tables_made(), tables.len(), self.report.meter());
         // A job may have thousands of tables, and nothing else shows that it gets on.
         let seq = {
-            let mut starting = std::pin::pin!(self.target.start(executed, source_uuid, tables, copy, self.job.spec.scope()));
+            let mut starting =
+                std::pin::pin!(
+                    self.target
+                        .start(executed, source_uuid, tables, copy, self.job.spec.scope(), catalog)
+                );
             loop {
                 meter.works_on(Some(format!("{} of {of} tables made", made.load(Ordering::Relaxed))));
                 tokio::select! {
@@ -512,7 +524,8 @@ impl<'a> Applier<'a> {
         }
         self.credit += credit;
         self.follow_policy().await?;
-        if self.target.may_submit_chunk(&chunk, self.empty.group()) {
+        let ends_staging = chunk.is_last && self.target.writer().committed().table(chunk.table)?.state.is_staged;
+        if !ends_staging && self.target.may_submit_chunk(&chunk, self.empty.group()) {
             let work = Work::Chunk(chunk, self.empty.take());
             return Ok(self.target.submit(work, std::mem::take(&mut self.credit)).await?);
         }
@@ -520,8 +533,57 @@ impl<'a> Applier<'a> {
         // Empty transactions are committed before the chunk; `CommitQueue::apply_one_by_one` explains why.
         self.commit_empty().await?;
         let seq = self.target.apply_chunk(&chunk).await?;
-        self.report_chunk(seq, &chunk);
+        if ends_staging {
+            self.swap_staged_tables().await?;
+        }
+        self.report_chunk(seq.max(self.target.progress().seq), &chunk);
         self.give_credit();
+        Ok(())
+    }
+
+    /// Puts the staging tables that are complete in the place of their live tables. Nothing may be in flight.
+    async fn swap_staged_tables(&mut self) -> Result<(), FlowError> {
+        loop {
+            let progress = self.target.progress();
+            let is_done = |table: &TableSchema| progress.copy.iter().any(|row| row.is_done && row.table == table.name);
+            let Some(at) = progress
+                .tables
+                .iter()
+                .position(|table| table.state.is_staged && is_done(table))
+            else {
+                return Ok(());
+            };
+            let (mut table, mut edit) = (progress.tables[at].clone(), ProgressEdit::of(progress));
+            let live = table.target_name().clone();
+            table.state.is_staged = false;
+            edit.tables.set(&progress.tables, Some(at), table);
+            let owner = self.target.writer().owner();
+            let (meta, mut session) = (owner.meta().clone(), owner.connect_for_schema_change().await?);
+            self.beside(Box::pin(staging::swap(&mut session, &meta, &live))).await??;
+            let writer = self.target.writer();
+            let mut next = writer.committed().next();
+            next.edit = Some(Box::new(edit));
+            writer.commit(&[], next, 0).await?;
+            writer.owner().close_session(session).await?;
+            self.refresh_tables(&[at]).await?;
+            info!(table = %live, "the new copy has replaced the table");
+        }
+    }
+
+    /// Takes over the new definitions of the tables with these indexes, and forgets those that left the job.
+    async fn refresh_tables(&mut self, changed: &[usize]) -> Result<(), FlowError> {
+        let tables = &self.target.progress().tables;
+        self.grouper.truncate_tables(tables.len());
+        for (id, table) in (0..)
+            .map(SchemaId)
+            .zip(tables)
+            .filter(|(id, _)| changed.contains(&(id.0 as usize)))
+        {
+            self.grouper.set_table(id, table.on_target().into_owned());
+        }
+        self.target.writer().end_local_writes();
+        self.target.writer().refresh_tables(changed).await?;
+        self.accept_minimal_images();
         Ok(())
     }
 
@@ -533,26 +595,47 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Carries a schema change out and commits it. The stream ends behind it.
-    async fn change_schema(&mut self, ddl: &Ddl) -> Result<(), FlowError> {
+    /// Carries a schema change out, commits it, and lets the source continue.
+    async fn change_schema(&mut self, ddl: &Ddl, stop: &CancellationToken) -> Result<(), FlowError> {
         self.commit_empty().await?;
         self.build_indexes(&|row| ddl.needs_indexes(row)).await?;
         // The policy is read from the job of this stream, which may be newer than the one that the target was acquired with.
         let sink = self.job.spec.require_mysql("on_ddl").map_err(Error::unsuitable)?;
-        let action = sink.on_ddl.action(ddl.kind);
-        let seq = match action {
-            _ if self.target.writer().is_returning(&ddl.origin) => self.run_schema_change(ddl, None).await?,
-            _ if self.target.writer().committed().is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
-            DdlAction::Skip => run::skip(ddl, &self.wanted(), self.target.writer()).await?,
-            DdlAction::Apply => self.run_schema_change(ddl, None).await?,
-            DdlAction::Pause => self.run_schema_change(ddl, Some(self.job.restarts)).await?,
+        let action = if ddl.is_preparatory() {
+            DdlAction::Apply
+        } else {
+            sink.on_ddl.action(ddl.kind)
         };
-        self.report.meter().works_on(None);
+        let (seq, tables) = match action {
+            _ if self.target.writer().is_returning(&ddl.origin) => self.run_schema_change(ddl, DdlMode::Returning, false).await?,
+            _ if self.target.writer().committed().is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
+            DdlAction::Skip => self.run_schema_change(ddl, DdlMode::Skip, false).await?,
+            DdlAction::Apply | DdlAction::Pause => {
+                self.run_schema_change(ddl, DdlMode::Apply, action == DdlAction::Pause)
+                    .await?
+            }
+        };
         info!(gtid = %ddl.gtid, seq = seq.0, "schema changed");
+        scope_run::clear_tables(self.target.writer(), stop).await?;
+        self.refresh_tables(&Vec::from_iter(tables.changed().map(|(at, _)| at)))
+            .await?;
+        self.report.meter().works_on(None);
         let mut added = GtidSet::default();
-        added.add(&ddl.gtid);
+        if self.target.progress().executed.contains(&ddl.gtid) {
+            added.add(&ddl.gtid);
+        }
         self.report.meter().started(&added, &self.target.progress().copy);
-        self.report_commit(seq, &added, 1, 0, Some(&ddl.position));
+        let position = self.target.progress().position.clone();
+        self.report_commit(
+            self.target.progress().seq,
+            &added,
+            usize::from(!ddl.has_rows()),
+            0,
+            Some(&position),
+        );
+        if !stop.is_cancelled() {
+            self.report.resume(Resumption::new(self.target.progress(), tables));
+        }
         Ok(())
     }
 
@@ -584,19 +667,12 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    fn wanted(&self) -> Wanted {
-        Wanted {
-            exact: self.job.spec.tables.clone(),
-            selection: self.job.spec.selection.clone(),
-        }
-    }
-
     /// Skips a schema change as an operator ordered. If later rows could not be applied without it, the job pauses instead.
-    async fn skip_schema_change(&mut self, ddl: &Ddl) -> Result<Seq, FlowError> {
+    async fn skip_schema_change(&mut self, ddl: &Ddl) -> Result<(Seq, ListEdit<TableSchema>), FlowError> {
         let reason = match ddl_without_effect(ddl, &self.target.progress().tables) {
             Ok(left) => {
                 info!(gtid = %ddl.gtid, "a schema change was skipped");
-                return Ok(run::skip(&left, &self.wanted(), self.target.writer()).await?);
+                return self.run_schema_change(&left, DdlMode::Skip, false).await;
             }
             Err(reason) => reason,
         };
@@ -605,7 +681,7 @@ impl<'a> Applier<'a> {
             statement: ddl.excerpt(),
             reason,
         };
-        let outcome = self.run_schema_change(ddl, Some(self.job.restarts)).await;
+        let outcome = self.run_schema_change(ddl, DdlMode::Apply, true).await;
         match outcome.as_ref().err().and_then(FlowError::database_error) {
             Some(Error::DdlWaits { .. }) => Err(refused(reason.into()).into()),
             Some(Error::DdlFailed { reason: answer, .. }) => {
@@ -615,19 +691,35 @@ impl<'a> Applier<'a> {
         }
     }
 
-    async fn run_schema_change(&mut self, ddl: &Ddl, asks: Option<u64>) -> Result<Seq, FlowError> {
+    async fn run_schema_change(
+        &mut self,
+        ddl: &Ddl,
+        mode: DdlMode,
+        needs_approval: bool,
+    ) -> Result<(Seq, ListEdit<TableSchema>), FlowError> {
         self.report.meter().runs_statement(ddl.headline());
-        let mut run = DdlRun::begin(ddl, asks, &self.wanted(), self.target.writer()).await?;
-        self.beside(run.predict()).await??;
-        run.record_intent(self.target.writer()).await?;
-        let outcome = match self.beside(run.run()).await? {
-            Ok(outcome) => outcome,
-            Err(error) => {
-                run.record_refusal(self.target.writer()).await?;
-                return Err(error.into());
-            }
+        let request = DdlRequest {
+            mode,
+            needs_approval,
+            restarts: self.job.restarts,
         };
-        Ok(run.commit(&outcome, self.target.writer()).await?)
+        let mut run = Box::pin(DdlRun::begin(
+            ddl,
+            request,
+            self.job.spec.scope().wanted(),
+            self.target.writer(),
+        ))
+        .await?;
+        let mut outcome = self.beside(run.plan()).await?;
+        if outcome.is_ok() {
+            run.record_intent(self.target.writer()).await?;
+            outcome = self.beside(run.run()).await?;
+        }
+        if let Err(error) = outcome {
+            run.record_failure(&error, self.target.writer()).await?;
+            return Err(error.into());
+        }
+        Ok(run.commit(self.target.writer()).await?)
     }
 
     /// Waits for work on a session of its own, possibly for hours, and keeps the owner's other sessions and its heartbeat up meanwhile.

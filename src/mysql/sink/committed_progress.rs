@@ -11,6 +11,7 @@ use crate::core::stream::item::Chunk;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::stream::progress_edit::ProgressEdit;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::sink::owner::Owner;
@@ -29,7 +30,9 @@ pub(crate) struct NextProgress {
     acknowledged: Option<GtidSet>,
     /// The copy row that changes, with its index; `None` if none does.
     pub copied: Option<(usize, CopyRow)>,
-    /// The whole new progress, when a job starts or a schema changes; `None` if tables and copy rows stay.
+    /// The changes to tables, copy rows and catalog that a schema change makes.
+    pub edit: Option<Box<ProgressEdit>>,
+    /// The whole new progress, when a job starts or its scope changes; `None` if tables and copy rows stay.
     replaced: Option<Box<Progress>>,
 }
 
@@ -42,6 +45,7 @@ impl NextProgress {
             acknowledged: progress.acknowledged.clone(),
             origin: Origin::default(),
             copied: None,
+            edit: None,
             replaced: Some(Box::new(progress)),
         }
     }
@@ -59,6 +63,7 @@ impl NextProgress {
             position: position.clone(),
             origin: Origin::default(),
             copied: None,
+            edit: None,
             replaced: None,
         }
     }
@@ -155,14 +160,21 @@ impl CommittedProgress {
 
     /// Returns the table of this name on the source, as the target has it.
     pub(crate) fn on_target(&self, name: &TableName) -> Result<TableSchema, Error> {
-        let found = self.progress.tables.iter().find(|table| table.name == *name);
-        let found = found.ok_or_else(|| Error::bad_row(name, "expected a definition of each copied table, found none"))?;
-        Ok(found.on_target().into_owned())
+        Ok(self.named(name)?.1.on_target().into_owned())
+    }
+
+    /// Returns the table of this name on the source, with its index.
+    pub(crate) fn named(&self, name: &TableName) -> Result<(usize, &TableSchema), Error> {
+        let found = self.progress.tables.iter().enumerate().find(|(_, table)| table.name == *name);
+        found.ok_or_else(|| Error::bad_row(name, "expected a definition of each copied table, found none"))
     }
 
     /// The target has confirmed a commit. `conflicts` are those that `statements` returned for it.
     pub(crate) fn commit(&mut self, next: NextProgress, conflicts: RecordedConflicts) -> Seq {
-        let has_other_tables = next.copied.is_some() || next.replaced.is_some();
+        let has_other_tables = next.copied.is_some() || next.replaced.is_some() || next.edit.is_some();
+        if let Some(edit) = next.edit {
+            edit.apply(&mut self.progress);
+        }
         match next.replaced {
             Some(progress) => self.progress = *progress,
             None => {
@@ -243,10 +255,19 @@ impl CommittedProgress {
         next: &NextProgress,
     ) -> (Vec<String>, RecordedConflicts) {
         let (meta, job) = (owner.meta(), owner.job());
-        let replaced = next.replaced.as_ref();
-        let mut statements = replaced.map_or_else(Vec::new, |progress| {
-            progress_store::replace_statements(meta, job, &self.progress, progress)
+        let replaced = next
+            .replaced
+            .as_ref()
+            .map(|after| ProgressEdit::between(&self.progress, after));
+        let edit = replaced.as_ref().or(next.edit.as_deref());
+        let mut statements = edit.map_or_else(Vec::new, |edit| {
+            progress_store::edit_statements(meta, job, next.seq, &self.progress, edit)
         });
+        let scope = next
+            .replaced
+            .as_ref()
+            .and_then(|after| after.scope.as_ref().filter(|_| after.scope != self.progress.scope));
+        statements.extend(scope.map(|scope| progress_store::json_statement(meta, job, "scope", scope)));
         if let Some((at, row)) = &next.copied {
             statements.push(progress_store::copy_statement(meta, job, *at, row));
         }

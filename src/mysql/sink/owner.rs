@@ -122,6 +122,13 @@ impl Owner {
         }
     }
 
+    /// Closes a registered session, and removes it from the list of those that the next owner kills.
+    pub(crate) async fn close_session(&mut self, session: Session) -> Result<(), Error> {
+        let conn_id = session.connection_id();
+        session.close().await;
+        self.forget(conn_id).await
+    }
+
     async fn register(&mut self, session: &mut Session) -> Result<(), Error> {
         // Behind one address two connections may reach two servers.
         if session.server_uuid() != self.control.server_uuid() {

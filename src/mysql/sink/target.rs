@@ -15,6 +15,7 @@ use crate::core::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
 use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::scope::job_scope::JobScope;
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::item::{Chunk, CopyPlan};
 use crate::core::stream::position::Position;
 use crate::core::stream::progress::{CopyRow, Progress};
@@ -29,6 +30,7 @@ use crate::mysql::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes, drop_
 use crate::mysql::sink::lock_waits;
 use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::sink::preflight;
+use crate::mysql::sink::tables::zoned_checks;
 use crate::mysql::sink::target_reachability;
 use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::sink::writer::commit_queue::{CommitQueue, CompletedWork, Work};
@@ -87,9 +89,10 @@ impl Target {
         tables: Vec<TableSchema>,
         copy: &[CopyPlan],
         scope: JobScope,
+        catalog: Catalog,
     ) -> Result<Seq, Error> {
         let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
-        let seq = self.writer.start(executed, source_uuid, tables, copy, scope).await?;
+        let seq = self.writer.start(executed, source_uuid, tables, copy, scope, catalog).await?;
         drop_plain_indexes(&names, &mut self.writer).await?;
         Ok(seq)
     }
@@ -228,6 +231,12 @@ impl Sink for Target {
         let were_needed = self.writer.tables().needs_whole_images();
         let ended = Applier::new(self, job, report).run(items, stop).await;
         self.writer.end_local_writes();
+        let error = ended.as_ref().err().and_then(FlowError::database_error);
+        if let Some(remedy) = error.and_then(|error| zoned_checks::remedy(error, &self.progress().tables)) {
+            zoned_checks::disable(self.writer.owner(), &remedy).await?;
+            report.meter().large(None);
+            return Ok(StreamEnd::SchemaChanged);
+        }
         match ended {
             Err(error) if self.writer.tables().needs_whole_images() && !were_needed => {
                 report.meter().large(None);

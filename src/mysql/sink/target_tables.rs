@@ -5,6 +5,7 @@
 //! events write to the wrong columns, as on MySQL's own replica. If the server refuses events whose rows fit as SQL, the rest of
 //! the stream goes as SQL wherever that has the same result (`rows::row_events`).
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use tracing::warn;
@@ -142,6 +143,7 @@ impl TargetTables {
     /// Names the tables anew, by their definitions on the source.
     pub(crate) async fn name_all(&mut self, owner: &mut Owner, tables: &[TableSchema]) -> Result<(), Error> {
         self.tables.clear();
+        self.folding.truncate(0);
         let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
         let unique = inspect::unique_index_names(owner.control(), &names).await?;
         for (id, table) in (0..).map(SchemaId).zip(tables) {
@@ -149,6 +151,38 @@ impl TargetTables {
         }
         triggers::warn_if_hidden(owner, &self.names()).await?;
         self.check_triggers(owner).await
+    }
+
+    /// Names the tables with these indexes again, and those that share a table of the target with them.
+    pub(crate) async fn refresh(
+        &mut self,
+        owner: &mut Owner,
+        session: &mut ApplySession,
+        tables: &[TableSchema],
+        changed: &[usize],
+    ) -> Result<(), Error> {
+        self.is_minimal_known = false;
+        self.tables.truncate(tables.len());
+        self.folding.truncate(tables.len());
+        let targets: HashSet<&TableName> = changed.iter().map(|at| tables[*at].target_name()).collect();
+        let changed: Vec<(SchemaId, &TableSchema)> = (0..)
+            .map(SchemaId)
+            .zip(tables)
+            .filter(|(_, table)| targets.contains(table.target_name()))
+            .collect();
+        for some in changed.chunks(TABLES_AT_ONCE) {
+            let names: Vec<TableName> = some.iter().map(|(_, table)| table.on_target().name.clone()).collect();
+            let unique = inspect::unique_index_names(owner.control(), &names).await?;
+            for (id, table) in some {
+                self.take(*id, table, &unique)?;
+            }
+            if session.takes_row_events().await? {
+                let ids: Vec<SchemaId> = some.iter().map(|(id, _)| *id).collect();
+                self.enable_row_events(owner, &ids).await?;
+            }
+            triggers::check(owner, &names, self.drops_triggers).await?;
+        }
+        Ok(())
     }
 
     /// Names a table for the groups that follow.
@@ -292,15 +326,26 @@ impl TargetTables {
         if !session.takes_row_events().await? {
             return Ok(());
         }
-        for (number, some) in self.tables.chunks_mut(TABLES_AT_ONCE).enumerate() {
+        let ids: Vec<SchemaId> = (0..).map(SchemaId).take(self.tables.len()).collect();
+        for (number, some) in ids.chunks(TABLES_AT_ONCE).enumerate() {
             if number % CHUNKS_PER_HEARTBEAT == CHUNKS_PER_HEARTBEAT - 1 {
                 owner.send_heartbeat().await?;
             }
-            let names: Vec<TableName> = some.iter().flatten().map(|table| table.sql.name().clone()).collect();
-            let mut columns = inspect::known_columns(owner.control(), &names).await?;
-            for table in some.iter_mut().flatten() {
-                let found = columns.remove(table.sql.name()).unwrap_or_default();
-                table.events = RowEvents::for_columns(&table.sql, &found).map(Arc::new);
+            self.enable_row_events(owner, some).await?;
+        }
+        Ok(())
+    }
+
+    async fn enable_row_events(&mut self, owner: &mut Owner, ids: &[SchemaId]) -> Result<(), Error> {
+        let names: Vec<TableName> = ids
+            .iter()
+            .filter_map(|id| Some(self.get(*id).ok()?.sql.name().clone()))
+            .collect();
+        let columns = inspect::known_columns(owner.control(), &names).await?;
+        for id in ids {
+            if let Some(Some(table)) = self.tables.get_mut(id.0 as usize) {
+                let found = columns.get(table.sql.name()).map_or(&[][..], Vec::as_slice);
+                table.events = RowEvents::for_columns(&table.sql, found).map(Arc::new);
             }
         }
         Ok(())

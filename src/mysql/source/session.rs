@@ -36,3 +36,11 @@ pub async fn connect_for_rows(spec: &DatabaseSpec) -> Result<Session, Error> {
 pub async fn prepare(session: &mut Session) -> Result<(), Error> {
     session.execute(CONSIDERATE).await.map(drop)
 }
+
+/// Whether the rows that foreign keys change are missing from the binary log: before 9.6, and with native foreign keys.
+pub(crate) async fn has_unlogged_cascades(session: &mut Session) -> Result<bool, Error> {
+    let native = session
+        .first::<(String, String)>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
+        .await?;
+    Ok(native.is_none_or(|(_, value)| value != "OFF"))
+}

@@ -127,11 +127,12 @@ mod tests {
             copy_held: watch::Sender::default(),
             minimal: watch::Sender::default(),
             next_scope: watch::Sender::default(),
+            resumption: watch::Sender::default(),
         };
         stages.spawn(sender::run(sending, CancellationToken::new()));
         let merger = Merger::new(&source, &[], &[], GtidSet::default().into());
         let merging = merge_stage::run(MergeArgs {
-            lookahead: None,
+            catalog: Default::default(),
             unfinished: Default::default(),
             tasks: ChunkTasks::new(source.clone(), String::new()),
             merger,
@@ -147,7 +148,7 @@ mod tests {
             spec,
             source_uuid: String::new(),
             copy_from: None,
-            tables: Vec::new(),
+            tables: Default::default(),
             next_scope: watch::Sender::default().subscribe(),
         });
         stages.spawn(async { merging.await.map(|never| match never {}) });

@@ -1,13 +1,16 @@
-//! Completes a schema change with what only the source knows: tables that it created, or renamed into the job.
+//! Completes a schema change with what the log does not show. Most statements need nothing from the source.
 //!
-//! Used by `merge_stage` before it emits the item. The table is taken as the source has it now, which may be later than the
-//! statement: everything it has executed by then is noted, and the next stream applies none of those transactions to the table.
+//! A table that enters the job from outside is taken as the source has it now, which may be later than the statement. The
+//! transactions that the source has executed by then are noted, and the stream applies none of them to that table.
 
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::{Redactable, redactable};
+use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
-use crate::core::table::schema::TableName;
+use crate::core::table::foreign_index::implicit_indexes;
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::meta_schema::MARK;
 use crate::mysql::session::Session;
 use crate::mysql::source::chunks::chunk_reader::check_server;
 use crate::mysql::source::schema::definitions;
@@ -19,23 +22,39 @@ use crate::mysql::source::session;
 /// (docs/algorithms/copy.md).
 const WAITS_MAX: u32 = 6;
 
-/// Completes the steps that replace a table. It also lists the indexes of an altered table, because a server silently drops those
-/// that it created for a foreign key.
+/// Looks up the tables that enter the job and an unknown schema collation, and discards the creation of peer's own tables. For a
+/// table that was created from a printed definition, it also lists the indexes (`core::table::foreign_index`).
 ///
 /// # Errors
 /// The source cannot be asked, is another server, or has the table in a form that cannot be replicated.
-pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, source_uuid: &str) -> Result<(), Error> {
+pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchema], source_uuid: &str) -> Result<(), Error> {
     let is_to_look_up = |step: &DdlStep| matches!(step, DdlStep::Replace { by: None, .. });
-    let indexed = ddl.indexed_table().cloned();
-    if !ddl.steps.iter().any(is_to_look_up) && ddl.schemas.is_empty() && indexed.is_none() {
+    let has_unknown_indexes = |name: &&TableName| {
+        tables
+            .iter()
+            .any(|table| table.name == **name && (!table.state.is_replayed || !implicit_indexes(table).is_empty()))
+    };
+    let indexed = ddl
+        .indexed_table()
+        .filter(has_unknown_indexes)
+        .filter(|_| spec.sink.executes_ddl())
+        .cloned();
+    let schema = ddl.defined_table().map(|table| table.schema.clone());
+    let is_new_schema = schema
+        .as_ref()
+        .is_some_and(|schema| tables.iter().all(|table| table.name.schema != *schema));
+    let lacks_collation = schema.is_some() && ddl.schema_collation.is_none();
+    if !ddl.steps.iter().any(is_to_look_up) && !is_new_schema && !lacks_collation && indexed.is_none() {
         return Ok(());
     }
     let mut session = session_behind(ddl, spec, source_uuid).await?;
-    let collations = tables::schema_collations(&mut session).await?;
-    ddl.schemas = collations
-        .into_iter()
-        .filter(|(schema, _)| ddl.schemas.contains_key(schema))
-        .collect();
+    if let Some(schema) = schema.filter(|_| is_new_schema || lacks_collation) {
+        if is_own_schema(&mut session, spec, ddl, &schema).await? {
+            ddl.steps.clear();
+        } else if lacks_collation {
+            ddl.schema_collation = tables::schema_collations(&mut session).await?.remove(&schema);
+        }
+    }
     if let Some(table) = indexed {
         let indexes = inspect::index_names(&mut session, &table).await?;
         ddl.indexes = (!indexes.is_empty()).then_some(indexes);
@@ -51,6 +70,15 @@ pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, source_uuid: &str) -
     }
     session.close().await;
     Ok(())
+}
+
+/// Whether a schema holds the tables of another job that writes into the source. The names are checked too, because
+/// `peer check` drops its scratch schema again.
+async fn is_own_schema(session: &mut Session, spec: &JobSpec, ddl: &Ddl, schema: &str) -> Result<bool, Error> {
+    let is_mark = ddl.defined_table().is_some_and(|table| table.table == MARK);
+    Ok(is_mark
+        || ProtectedSchemas::of_job(spec.sink.meta_schema()).contains(schema)
+        || tables::is_of_peer(session, schema).await?)
 }
 
 /// Returns a session on the source that sees what a schema change did.

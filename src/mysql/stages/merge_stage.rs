@@ -5,6 +5,7 @@
 //! dropping it.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -14,6 +15,7 @@ use crate::core::copy::copy_state::is_at_or_after;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::{PreparedWait, SourcePhase};
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::Item;
 use crate::core::stream::position::BinlogPosition;
@@ -25,7 +27,6 @@ use crate::flow::source::heartbeat::SourceHeartbeat;
 use crate::flow::source::sender::Outgoing;
 use crate::flow::source::series::CopySeries;
 use crate::mysql::error::Error;
-use crate::mysql::source::binlog::reader::ReaderOptions;
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
 use crate::mysql::stages::ddl_item;
 use crate::mysql::stages::ddl_resolution::DdlResolver;
@@ -70,11 +71,10 @@ pub struct MergeArgs {
     /// prepared before the start, and whose rows every later snapshot shows (docs/algorithms/xa.md#start). `None` if there were
     /// none.
     pub copy_from: Option<BinlogPosition>,
-    /// For reading ahead of a schema change; `None` if the sink executes schema changes itself.
-    pub lookahead: Option<ReaderOptions>,
-    /// As in `Progress`.
+    pub catalog: Catalog,
+    /// Transactions that must be merged before the scope may change.
     pub unfinished: GtidSet,
-    pub tables: Vec<TableSchema>,
+    pub tables: Arc<Vec<TableSchema>>,
     /// The job's new scope, which ends this stream; `None` if the job has not asked for other tables than those of `spec`.
     pub next_scope: watch::Receiver<Option<Box<JobScope>>>,
 }
@@ -90,6 +90,7 @@ pub async fn run(args: MergeArgs) -> Result<Infallible, FlowError> {
         lookup: None,
         awaits_lookup: false,
         found: None,
+        was_postponed: false,
         reported_wait: None,
     };
     stage.run().await
@@ -97,7 +98,7 @@ pub async fn run(args: MergeArgs) -> Result<Infallible, FlowError> {
 
 struct MergeStage {
     args: MergeArgs,
-    /// The stream ended with a schema change, or with other tables: only heartbeats follow, until the sink subscribes again.
+    /// The stream ended with a schema change, or with other tables: only heartbeats follow, until the sink resumes it or subscribes again.
     is_over: bool,
     /// Looks up other tables that the job asks for; `None` if it asks for those of the stream, or if they were found.
     lookup: Option<BoxFuture<'static, Result<ScopeLookup, Error>>>,
@@ -106,6 +107,8 @@ struct MergeStage {
     awaits_lookup: bool,
     /// Other tables that were looked up and wait for the end of a transaction.
     found: Option<ScopeLookup>,
+    /// A change of scope has waited once for the stream to catch up.
+    was_postponed: bool,
     /// The prepared transactions as last reported to the sink.
     reported_wait: Option<PreparedWait>,
 }
@@ -167,22 +170,19 @@ impl MergeStage {
             source_uuid,
             ..
         } = &self.args;
-        match self.args.lookahead.clone() {
-            None => ddl_item::complete(ddl, spec, source_uuid).await?,
-            Some(mut lookahead) => {
-                lookahead.from.union(self.args.merger.merged().gtids());
-                lookahead.from.add(&ddl.gtid);
-                Box::pin(
-                    DdlResolver {
-                        spec,
-                        tables,
-                        source_uuid,
-                        lookahead,
-                    }
-                    .resolve(ddl),
-                )
-                .await?;
-            }
+        if spec.sink.executes_ddl() {
+            Box::pin(ddl_item::complete(ddl, spec, tables, source_uuid)).await?;
+        } else {
+            Box::pin(
+                DdlResolver {
+                    spec,
+                    tables,
+                    catalog: &self.args.catalog,
+                    source_uuid,
+                }
+                .resolve(ddl),
+            )
+            .await?;
         }
         self.end();
         Ok(())
@@ -205,7 +205,7 @@ impl MergeStage {
             self.awaits_lookup = tables
                 .iter()
                 .any(|table| scope.effect(&next, &table.name).is_some_and(is_awaited));
-            self.lookup = Some(ScopeLookup::begin(spec.clone(), *next, tables.clone(), source_uuid.clone()).boxed());
+            self.lookup = Some(ScopeLookup::begin(spec.clone(), *next, tables.to_vec(), source_uuid.clone()).boxed());
         }
     }
 
@@ -214,7 +214,7 @@ impl MergeStage {
         if self.is_over || self.found.is_none() || !self.may_change_scope() {
             return Ok(());
         }
-        let Some(found) = self.found.take() else { return Ok(()) };
+        let Some(mut found) = self.found.take() else { return Ok(()) };
         // The finished transaction is sent first, so that it neither waits for the source's answers nor is read again if one
         // fails.
         self.emit(items).await?;
@@ -223,7 +223,17 @@ impl MergeStage {
             self.awaits_lookup = true;
             return Ok(());
         }
-        let change = found.end(self.args.merger.merged()).await?;
+        if !self.was_postponed
+            && let Some(ahead) = found.premature_until().await?
+        {
+            self.was_postponed = true;
+            self.args.unfinished.union(&ahead);
+            self.follow_scope(false);
+            return Ok(());
+        }
+        let change = found
+            .end(self.args.merger.merged(), self.args.merger.probable_position())
+            .await?;
         items.push(Item::Scope(Box::new(change)));
         self.end();
         Ok(())

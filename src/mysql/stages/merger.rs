@@ -79,6 +79,8 @@ pub struct Merger {
     /// All transactions that were merged.
     merged: Position,
     position: BinlogPosition,
+    /// Where the stream probably is until the first event arrives.
+    hint: BinlogPosition,
     txn: Option<OpenTxn>,
     /// Prepared XA transactions, in the order of the stream. They count as merged, but not as applied before their XA COMMIT.
     waiting: Vec<Waiting>,
@@ -107,6 +109,7 @@ impl Merger {
             oracle: KeyOracle::new(source.clone()),
             merged: from,
             position: BinlogPosition::default(),
+            hint: BinlogPosition::default(),
             txn: None,
             waiting: Vec::new(),
             guarded_target: None,
@@ -127,6 +130,20 @@ impl Merger {
     pub fn acknowledging(mut self, acknowledged: Option<GtidSet>) -> Self {
         self.acknowledged = acknowledged.map(Arc::new);
         self
+    }
+
+    #[must_use]
+    pub(crate) fn starting_near(self, hint: BinlogPosition) -> Self {
+        Self { hint, ..self }
+    }
+
+    /// Returns `position`, or before the first event a hint that may be empty or refer to another server.
+    pub(crate) fn probable_position(&self) -> &BinlogPosition {
+        if self.position.file.is_empty() {
+            &self.hint
+        } else {
+            &self.position
+        }
     }
 
     pub fn copy(&self) -> &CopyState {
@@ -305,6 +322,7 @@ impl Merger {
             } else {
                 self.route_each(changes, places)?
             };
+            self.reset_restarted(&mut changes, out)?;
             bytes = memory_bytes(&changes);
         }
         let txn = open_txn(&mut self.txn)?;
@@ -318,6 +336,20 @@ impl Merger {
         txn.pending.extend(changes);
         if let Some(details) = &mut txn.details {
             details.places.extend(places);
+        }
+        Ok(())
+    }
+
+    /// Has the target empty the tables whose copy a cascade restarted, before the open transaction, which loses their changes.
+    fn reset_restarted(&mut self, changes: &mut Vec<Change>, out: &mut Vec<Item>) -> Result<(), FlowError> {
+        for table in self.copy.take_restarted() {
+            if open_txn(&mut self.txn)?.is_begun {
+                let table = self.copy.table(table).expect("its copy was restarted").schema().name.clone();
+                return Err(self.not_cascaded(&RouteError::Cascade { table }).into());
+            }
+            open_txn(&mut self.txn)?.pending.retain(|change| change.table() != table);
+            changes.retain(|change| change.table() != table);
+            out.push(Item::Reset { table });
         }
         Ok(())
     }
@@ -368,9 +400,8 @@ impl Merger {
         Error::NotReplicable {
             gtid: self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
             found: error.to_string().into(),
-            expected: "such rows stay while a table that refers to itself, or one that came after its children, is copied".into(),
-            fix: "copy the tables again with a new job while such rows stay, or start from a backup by `start` with its GTID set"
-                .into(),
+            expected: "a pause in such changes while tables whose foreign keys form a cycle are copied".into(),
+            fix: "pause those writers and `peer restart` the job, or start from a backup by `start` with its GTID set".into(),
         }
     }
 

@@ -8,6 +8,7 @@ use crate::core::check::overlap::Own;
 use crate::core::check::table_plan::{TablePlan, TablesPlan};
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
+use crate::core::scope::selection::EmptyRules;
 use crate::core::table::schema::TableName;
 use crate::flow::error::FlowError;
 use crate::flow::sink::prerequisites::refuse;
@@ -33,7 +34,7 @@ pub(crate) async fn examine_source(spec: &JobSpec) -> Result<(), FlowError> {
 pub(crate) async fn plan_tables(spec: &JobSpec) -> TablesPlan {
     let inspection = async {
         let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
-        let found = match tables::mapped(&mut session, spec).await? {
+        let found = match tables::mapped(&mut session, spec, EmptyRules::Refused).await? {
             Ok(tables) => {
                 let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
                 let estimates = inspect::row_estimates(&mut session, &names).await?;

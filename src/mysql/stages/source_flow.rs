@@ -22,7 +22,9 @@ use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::position::Position;
 use crate::core::stream::progress::Progress;
+use crate::core::stream::progress_edit::Resumption;
 use crate::core::stream::reader_event::ReaderEvent;
+use crate::core::table::schema::TableSchema;
 use crate::flow::byte_channel::{ByteSender, channel};
 use crate::flow::error::FlowError;
 use crate::flow::patterns::compile_patterns;
@@ -30,10 +32,12 @@ use crate::flow::source::heartbeat::{LatestHeartbeat, SourceHeartbeat};
 use crate::flow::source::sender::{self, MinimalTables, Outgoing, SenderArgs};
 use crate::flow::source::sender_meter::SenderMeter;
 use crate::flow::source::series::{CopySeries, ReaderSeries, SenderWaitSeries};
+use crate::mysql::error::Error;
 use crate::mysql::source::binlog::heartbeat;
-use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope, Wanted};
+use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use crate::mysql::source::chunks::chunk_reader::check_server;
 use crate::mysql::source::replica_set::ReplicaSet;
+use crate::mysql::source::schema::cascades;
 use crate::mysql::source::session;
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
 use crate::mysql::stages::merge_stage::{self, MergeArgs, MergeView};
@@ -59,8 +63,6 @@ const READER_HEARTBEAT: Duration = Duration::from_secs(1);
 /// The same interval for a subscription that begins with a copy, where each chunk of an idle source waits for a heartbeat
 /// (docs/algorithms/copy.md). A few tiny events a second buy that much less delay (a guess).
 const COPY_HEARTBEAT: Duration = Duration::from_millis(100);
-/// Gives the reader that looks ahead of a schema change another replica id than the reader of the stream.
-const LOOKAHEAD_SALT: u64 = 1;
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 
 /// The wall clock as RFC 3339 text, for error reports only.
@@ -113,14 +115,15 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         executed: args.progress.executed.to_string(),
         seq: args.progress.seq.0,
     });
-    let (heartbeats_out, heartbeats) = watch::channel(SourceHeartbeat::default());
+    let heartbeats = watch::Sender::new(SourceHeartbeat::default());
     let minimal = watch::Sender::new(MinimalTables::default());
     let next_scope = watch::Sender::new(args.progress.next_scope.clone());
+    let resumption = watch::Sender::new(None);
     let task = format!("{}/source", args.job.name);
     let sending = SenderArgs {
         task: task.clone(),
         items,
-        heartbeat: LatestHeartbeat::new(heartbeats.clone(), watches.prepared.subscribe()),
+        heartbeat: LatestHeartbeat::new(heartbeats.subscribe(), watches.prepared.subscribe()),
         frames,
         acks,
         link: args.spec.link.clone(),
@@ -132,6 +135,7 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         copy_held: watches.copy_held.clone(),
         minimal: minimal.clone(),
         next_scope: next_scope.clone(),
+        resumption: resumption.clone(),
     };
     let mut sender = JoinSet::new();
     sender.spawn(sender::run(sending, stop.clone()));
@@ -149,19 +153,20 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         budget_bytes: args.budget_bytes / 2,
         spill: args.spill,
         out: out.clone(),
-        heartbeats: (heartbeats_out, heartbeats),
+        heartbeats,
         prepared: watches.prepared.clone(),
         tables_read: watches.tables_read.clone(),
         copy_held: watches.copy_held.subscribe(),
         minimal: minimal.subscribe(),
         next_scope: next_scope.subscribe(),
+        resumption: resumption.subscribe(),
     };
     let running = stages.run(args.progress, &watches);
     tokio::select! {
         // The stop is checked first, so that a sender that was stopped too does not count as having ended early.
         biased;
         () = stop.cancelled() => Ok(()),
-        // The sink leaves a stream that ended with a schema change, and subscribes again.
+        // A sink may leave a stream that a change of schema or scope has halted, and subscribe again.
         sent = joined(&mut sender) => match sent {
             _ if watches.view.borrow().is_over => Ok(()),
             sent => sent.and(Err(FlowError::Ended { while_: "the source was read" })),
@@ -251,12 +256,13 @@ struct SourceStages {
     budget_bytes: usize,
     spill: SpillFolder,
     out: ByteSender<Outgoing>,
-    heartbeats: (watch::Sender<SourceHeartbeat>, watch::Receiver<SourceHeartbeat>),
+    heartbeats: watch::Sender<SourceHeartbeat>,
     prepared: watch::Sender<GtidSet>,
     tables_read: watch::Sender<Option<TablesRead>>,
     copy_held: watch::Receiver<bool>,
     minimal: watch::Receiver<MinimalTables>,
     next_scope: watch::Receiver<Option<Box<JobScope>>>,
+    resumption: watch::Receiver<Option<Resumption>>,
 }
 
 impl SourceStages {
@@ -281,7 +287,14 @@ impl SourceStages {
         }
         let unfinished = progress.unfinished.subtract(&progress.skips);
         let mut start = source_start::prepare(&mut session, &self.spec, progress, &self.history, &self.tables_read).await?;
-        source_start::check_circular(&mut session, &self.spec, &start, &self.guarded_jobs).await?;
+        source_start::check_circular(
+            &mut session,
+            &self.spec,
+            &start.tables,
+            &start.target_uuid,
+            &self.guarded_jobs,
+        )
+        .await?;
         self.tables_read.send_replace(None);
         session.close().await;
         for item in std::mem::take(&mut start.items) {
@@ -289,49 +302,96 @@ impl SourceStages {
             let bytes = outgoing.wire_bytes();
             self.out.send(outgoing, bytes).await?;
         }
-        let reader = self.open_reader(&start).await?;
+        let mut clock = JoinSet::new();
+        clock.spawn(read_heartbeats(endpoint.clone(), self.heartbeats.clone()));
+        let (mut scope, mut resumptions) = (Scope::default(), self.resumption.clone());
+        loop {
+            let tables = start.tables.iter().enumerate().map(|(at, table)| (schema_id(at), table));
+            scope = scope.next(tables, &start.copy, Some(self.spec.scope().wanted()), start.catalog.clone());
+            tokio::select! {
+                failed = self.stream(&start, scope.clone(), unfinished.clone(), view.clone()) => return failed,
+                error = joined(&mut clock) => return Err(error),
+                Ok(()) = resumptions.changed() => {}
+            }
+            let resumption = resumptions.borrow_and_update().clone();
+            let resumption = resumption.filter(|_| view.borrow().is_over);
+            let changed =
+                start.resume(resumption.ok_or_else(|| FlowError::out_of_order("a resumption", "one after a schema change"))?);
+            view.send_modify(|view| view.is_over = false);
+            self.check_changed(&start, &scope, changed).await?;
+        }
+    }
+
+    /// Repeats the checks of a new stream for the tables that a schema change gave another name or definition.
+    async fn check_changed(&self, start: &Start, before: &Scope, mut changed: Vec<TableSchema>) -> Result<(), Error> {
+        let wanted = self.spec.scope().wanted();
+        let unlogged = changed
+            .iter()
+            .filter(|table| table.cascades.iter().any(|cascade| cascade.is_unlogged));
+        if let Some(error) = cascades::unfit_among(unlogged, &start.tables, |name| wanted.choice(name).is_some())
+            .into_iter()
+            .next()
+        {
+            return Err(error);
+        }
+        changed.retain(|table| {
+            before
+                .find(table.name.schema.as_bytes(), table.name.table.as_bytes())
+                .is_none()
+        });
+        if !changed.is_empty() {
+            let mut session = session::connect(&self.spec.source.endpoint).await?;
+            source_start::check_circular(&mut session, &self.spec, &changed, &start.target_uuid, &self.guarded_jobs).await?;
+            session.close().await;
+        }
+        Ok(())
+    }
+
+    /// Reads and merges the stream from `start` on. After a schema change it only waits.
+    async fn stream(
+        &self,
+        start: &Start,
+        scope: Scope,
+        unfinished: GtidSet,
+        view: watch::Sender<MergeView>,
+    ) -> Result<Infallible, FlowError> {
+        let endpoint = &self.spec.source.endpoint;
+        let reader = self.open_reader(start, scope).await?;
         let (events_out, events) = channel(self.budget_bytes, QUEUE_ITEMS);
-        let (heartbeats_out, heartbeats) = self.heartbeats;
-        let mut readers = JoinSet::new();
-        let pump = Pump::new(ReaderSeries::of(&self.task), self.spill.clone(), events_out);
-        readers.spawn(read_changes(reader, pump));
-        readers.spawn(read_heartbeats(endpoint.clone(), heartbeats_out));
-        let merger = Merger::new(endpoint, &start.tables, &start.copy, start.position)
-            .guarding(self.spec.has_loop_guard().then_some(start.target_uuid))
-            .acknowledging(start.acknowledged);
+        let mut reading = JoinSet::new();
+        reading.spawn(read_changes(
+            reader,
+            Pump::new(ReaderSeries::of(&self.task), self.spill.clone(), events_out),
+        ));
+        let merger = Merger::new(endpoint, &start.tables, &start.copy, start.position.clone())
+            .guarding(self.spec.has_loop_guard().then(|| start.target_uuid.clone()))
+            .acknowledging(start.acknowledged.clone())
+            .starting_near(start.hint.clone());
         let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone()).reading_as(self.spec.source.snapshot);
         let merging = merge_stage::run(MergeArgs {
             merger,
             projector: Projector::new(endpoint.clone(), &start.tables)?,
-            minimal: MinimalCut::new(&start.tables, self.minimal),
+            minimal: MinimalCut::new(&start.tables, self.minimal.clone()),
             tasks,
             series: CopySeries::of(&self.task),
             events,
-            heartbeats,
-            prepared: self.prepared,
-            out: self.out,
-            copy_held: self.copy_held,
+            heartbeats: self.heartbeats.subscribe(),
+            prepared: self.prepared.clone(),
+            out: self.out.clone(),
+            copy_held: self.copy_held.clone(),
             view,
             spec: self.spec.clone(),
-            source_uuid: start.source_uuid,
-            copy_from: start.copy_from,
-            lookahead: (!self.spec.sink.executes_ddl()).then(|| {
-                ReaderOptions::of_job(
-                    &self.cluster_id,
-                    &self.job,
-                    LOOKAHEAD_SALT,
-                    GtidSet::default(),
-                    COPY_HEARTBEAT,
-                )
-            }),
-            tables: start.tables,
-            next_scope: self.next_scope,
+            source_uuid: start.source_uuid.clone(),
+            copy_from: start.copy_from.clone(),
+            catalog: start.catalog.clone(),
+            tables: Arc::clone(&start.tables),
+            next_scope: self.next_scope.clone(),
             unfinished,
         });
         let mut merging = pin!(merging);
         tokio::select! {
             merged = &mut merging => merged,
-            StoppedReader { error, queue } = joined(&mut readers) => {
+            (error, queue) = joined(&mut reading) => {
                 // What was read before the error still goes to the target, which then stops right before the transaction that
                 // failed.
                 drop(queue);
@@ -341,7 +401,7 @@ impl SourceStages {
         }
     }
 
-    async fn open_reader(&self, start: &Start) -> Result<BinlogReader, FlowError> {
+    async fn open_reader(&self, start: &Start, scope: Scope) -> Result<BinlogReader, FlowError> {
         let Position::MySql(from) = start.position.clone();
         let heartbeat = if start.copy.iter().all(|row| row.is_done) {
             READER_HEARTBEAT
@@ -349,16 +409,6 @@ impl SourceStages {
             COPY_HEARTBEAT
         };
         let options = ReaderOptions::of_job(&self.cluster_id, &self.job, 0, from, heartbeat);
-        let tables = start
-            .tables
-            .iter()
-            .enumerate()
-            .map(|(at, table)| (schema_id(at), table.clone()));
-        let wanted = Wanted {
-            exact: self.spec.tables.clone(),
-            selection: self.spec.selection.clone(),
-        };
-        let scope = Scope::of(tables.collect(), &start.copy, Some(wanted));
         let endpoint = &self.spec.source.endpoint;
         let replay = self
             .history
@@ -372,42 +422,25 @@ impl SourceStages {
     }
 }
 
-/// The error of a stage before the merge stage, with its end of the queue. Keeping the queue open prevents the merge stage from
-/// reporting a closed queue instead of this error.
-struct StoppedReader {
-    error: FlowError,
-    queue: KeptQueue,
-}
-
-enum KeptQueue {
-    Events { _out: ByteSender<Vec<ReaderEvent>> },
-    Heartbeats { _out: watch::Sender<SourceHeartbeat> },
-}
-
-async fn read_changes(mut reader: BinlogReader, mut pump: Pump) -> StoppedReader {
+/// Returns the reader's error with its end of the queue. While the queue is open, the merge stage cannot report a closed queue
+/// instead of that error.
+async fn read_changes(mut reader: BinlogReader, mut pump: Pump) -> (FlowError, ByteSender<Vec<ReaderEvent>>) {
     match pump.run(&mut reader).await {
         Ok(()) => {
-            // What follows a schema change cannot be read before the target has it: the next subscription reads it.
+            // What follows a schema change cannot be decoded before the sink has computed the new definitions.
             reader.close().await;
             let _kept = pump;
             std::future::pending().await
         }
-        Err(error) => StoppedReader {
-            error,
-            queue: KeptQueue::Events { _out: pump.into_out() },
-        },
+        Err(error) => (error, pump.into_out()),
     }
 }
 
-async fn read_heartbeats(endpoint: DatabaseSpec, out: watch::Sender<SourceHeartbeat>) -> StoppedReader {
-    let error = match heartbeat::run(endpoint, &out).await {
+async fn read_heartbeats(endpoint: DatabaseSpec, out: watch::Sender<SourceHeartbeat>) -> FlowError {
+    match heartbeat::run(endpoint, &out).await {
         Ok(()) => FlowError::Ended {
             while_: "the source's clock was read",
         },
         Err(error) => error.into(),
-    };
-    StoppedReader {
-        error,
-        queue: KeptQueue::Heartbeats { _out: out },
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Used by `source_flow` before its stages start. Reads only.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -12,10 +13,12 @@ use crate::core::check::finding::Severity;
 use crate::core::check::overlap::Own;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::job::status::TablesRead;
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::{CopyPlan, Item};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
+use crate::core::stream::progress_edit::Resumption;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::preflight;
@@ -45,11 +48,14 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 pub(crate) struct Start {
     pub source_uuid: String,
     /// All tables; `SchemaId` n is element n.
-    pub tables: Vec<TableSchema>,
+    pub tables: Arc<Vec<TableSchema>>,
+    pub catalog: Catalog,
     /// What the target has of the tables to be copied.
     pub copy: Vec<CopyRow>,
     /// Where the stream begins: behind transactions that the target has, or that are older than the copy.
     pub position: Position,
+    /// The same place as a file and offset. It is only a hint: it may be empty, or refer to another server.
+    pub hint: BinlogPosition,
     /// Transactions that an operator ordered to leave out.
     pub skips: GtidSet,
     /// `Table`s, then `Start` for a job without progress, `Reset`s for copies that cannot go on.
@@ -60,6 +66,18 @@ pub(crate) struct Start {
     pub target_uuid: String,
     /// `TxnPart::acknowledged` where the stream begins.
     pub acknowledged: Option<GtidSet>,
+}
+
+impl Start {
+    /// Moves the start to the position after a schema change. Returns the tables that have a new name or a new definition.
+    pub(crate) fn resume(&mut self, resumption: Resumption) -> Vec<TableSchema> {
+        let changed = resumption.tables.changed().map(|(_, table)| table.clone()).collect();
+        resumption.tables.apply(Arc::make_mut(&mut self.tables));
+        (self.position, self.copy, self.catalog) = (resumption.executed, resumption.copy, resumption.catalog);
+        self.hint = resumption.position;
+        self.acknowledged = resumption.acknowledged.or(self.acknowledged.take());
+        changed
+    }
 }
 
 /// Where transactions may be found that the server lacks.
@@ -109,10 +127,10 @@ pub(crate) async fn prepare(
 pub(crate) async fn check_circular(
     session: &mut Session,
     spec: &JobSpec,
-    start: &Start,
+    tables: &[TableSchema],
+    target_uuid: &str,
     guarded: &[String],
 ) -> Result<(), Error> {
-    let Start { tables, target_uuid, .. } = start;
     let deadline = Instant::now() + STOP_PATIENCE;
     let (names, own): (Vec<TableName>, Vec<Own>) = tables.iter().map(|table| (table.name.clone(), Own::of_table(table))).unzip();
     loop {
@@ -147,9 +165,11 @@ async fn go_on(session: &mut Session, spec: &JobSpec, progress: Progress, source
     };
     Ok(Start {
         source_uuid: session.server_uuid().to_owned(),
-        tables: progress.tables,
+        tables: Arc::new(progress.tables),
+        catalog: progress.catalog,
         copy: progress.copy,
         position: progress.executed,
+        hint: progress.position,
         skips: progress.skips,
         items,
         copy_from,
@@ -207,17 +227,21 @@ async fn begin(session: &mut Session, spec: &JobSpec, tables_read: &watch::Sende
         (Vec::new(), None, executed)
     };
     let (source_uuid, position) = (session.server_uuid().to_owned(), Position::from(executed));
+    let catalog = Catalog::new(tables::wanted_collations(session, spec).await?);
     let mut items = table_items(&tables);
     items.push(Item::Start {
+        catalog: catalog.clone(),
         executed: position.clone(),
         source_uuid: source_uuid.clone(),
         copy: copy.iter().enumerate().map(plan).collect(),
     });
     Ok(Start {
         source_uuid,
-        tables,
+        tables: Arc::new(tables),
+        catalog,
         copy,
         position,
+        hint: BinlogPosition::default(),
         skips: GtidSet::default(),
         items,
         copy_from,

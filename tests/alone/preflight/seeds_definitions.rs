@@ -90,7 +90,7 @@ fn generated(bed: &Bed) -> Vec<Seed> {
             "PEER2045",
             "at TIMESTAMP NULL, CONSTRAINT late CHECK (at >= '2020-01-01')",
         )
-        .warns("`late` of {s}.c: made as NOT ENFORCED"),
+        .warns("`late` of {s}.c: altered to NOT ENFORCED"),
     ]
 }
 

@@ -125,12 +125,7 @@ fn a_job_that_passed_its_check_makes_and_fills_the_tables_that_were_tried() {
     let refused = bed.cluster.any().cli(&["submit", &bed.file()]);
     let talk = String::from_utf8_lossy(&refused.stderr).into_owned();
     println!("{talk}");
-    for word in [
-        "PEER2041",
-        "disallowed function: `md5`",
-        "plain_columns = [\"h\"]",
-        "PEER2047",
-    ] {
+    for word in ["PEER2041", "disallowed function: `md5`", "plain_columns = [\"h\"]"] {
         assert!(talk.contains(word), "it does not say {word}: {talk}");
     }
     bed.job.extra = bed.filled(&format!("{rule}to = {{ plain_columns = [\"h\", \"n\", \"d\"] }}\n"));

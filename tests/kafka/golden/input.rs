@@ -218,7 +218,7 @@ impl Recorder {
 
 fn names_before_and_after(statement: DdlStatement) -> Vec<(TableName, Option<TableName>)> {
     match statement {
-        DdlStatement::CreateTable(table)
+        DdlStatement::CreateTable { table, .. }
         | DdlStatement::AlterTable { table, .. }
         | DdlStatement::CreateIndex(table)
         | DdlStatement::DropIndex(table)

@@ -278,12 +278,11 @@ impl RowWriter<'_> {
             && !self
                 .holds_one_of(&condition, is_there, std::slice::from_ref(&resolved.winner))
                 .await?
+            && !self.replace(table, change.row(), is_there, resolved.winner.as_ref()).await?
         {
-            if !self.replace(table, change.row(), is_there, resolved.winner.as_ref()).await? {
-                let winner = resolved.winner.as_ref();
-                obstacles = self.find_obstacles(None, winner, "TRUE").await?;
-                (kind, resolution.outcome) = (ConflictKind::Duplicate, OnConflict::Pause);
-            }
+            let winner = resolved.winner.as_ref();
+            obstacles = self.find_obstacles(None, winner, "TRUE").await?;
+            (kind, resolution.outcome) = (ConflictKind::Duplicate, OnConflict::Pause);
         }
         Ok(RowConflict {
             resolution,

@@ -1,5 +1,7 @@
 //! Applies the schema changes of the source exactly once (docs/algorithms/ddl.md).
 
+mod alteration;
+pub(crate) mod context;
 pub(crate) mod expectation;
 pub(crate) mod foreign_indexes;
 mod journal;
@@ -8,4 +10,6 @@ pub(crate) mod pending_indexes;
 pub(crate) mod run;
 pub(crate) mod scope_run;
 pub(crate) mod shadow;
+pub(crate) mod staging;
+mod steps;
 pub(crate) mod try_out;

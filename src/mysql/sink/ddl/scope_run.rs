@@ -16,12 +16,15 @@ use crate::core::ids::Seq;
 use crate::core::stream::progress::{CopyRow, OldRows};
 use crate::core::stream::schema_change::Replacement;
 use crate::core::stream::scope_change::ScopeChange;
+use crate::core::table::definition::without_counter;
 use crate::core::table::fit;
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::foreign_key;
+use crate::core::table::schema::{TableName, TableSchema, TableState};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::ddl::pending_indexes::drop_plain_indexes;
+use crate::mysql::sink::ddl::staging;
 use crate::mysql::sink::rows::apply_session::STRICT;
 use crate::mysql::sink::tables::create;
 use crate::mysql::sink::tables::ddl_session;
@@ -73,18 +76,31 @@ pub(crate) async fn run(change: &ScopeChange, writer: &mut TransactionWriter) ->
     after.retain(|table| !change.concerns(&table.name));
     let mut there: Vec<TableSchema> = after.iter().map(|table| table.on_target().into_owned()).collect();
     after.extend(change.copied.iter().map(|by| by.table.clone()));
-    let names: Vec<TableName> = change.copied.iter().map(|by| by.table.on_target().name.clone()).collect();
+    let names: Vec<TableName> = change.copied.iter().map(|by| by.table.target_name().clone()).collect();
     for name in &names {
         writer.tables().protected().allow(name).map_err(Error::unsuitable)?;
     }
     triggers::require_right(writer.owner(), &names).await?;
-    let mut copy = Vec::new();
+    let (mut copy, mut change) = (Vec::new(), change.clone());
     ddl_session::take_all_definitions(writer.session().session()).await?;
     let mut alive = KeptAlive::new();
-    for by in &change.copied {
+    let is_kept = |table: &TableSchema| {
+        change
+            .copied
+            .iter()
+            .any(|by| by.table.name == table.name && by.table.target_name() == table.target_name())
+    };
+    let is_given_up = |table: &&TableSchema| table.state.is_staged && change.concerns(&table.name) && !is_kept(table);
+    let given_up: Vec<TableSchema> = before.tables.iter().filter(is_given_up).cloned().collect();
+    for by in &mut change.copied {
+        by.table.state = TableState {
+            implicit_indexes: std::mem::take(&mut by.table.state.implicit_indexes),
+            has_other_engine: by.table.state.has_other_engine,
+            ..TableState::default()
+        };
         alive.ping_if_due(writer).await?;
         let known = before.tables.iter().find(|table| table.name == by.table.name);
-        let row = match known.filter(|known| known.on_target().name == by.table.on_target().name) {
+        let row = match known.filter(|known| known.target_name() == by.table.target_name()) {
             Some(known) => copied_again(by, known, &after, writer).await,
             None => begun(by, &after, &mut there, writer).await,
         };
@@ -96,6 +112,10 @@ pub(crate) async fn run(change: &ScopeChange, writer: &mut TransactionWriter) ->
     let mut progress = change.progress_after(before, copy);
     progress.seq = progress.seq.next();
     let seq = writer.commit(&[], NextProgress::replace(progress), 0).await?;
+    for table in &given_up {
+        let meta = writer.owner().meta().clone();
+        staging::give_up(writer.session().session(), &meta, table).await?;
+    }
     writer.name_tables().await?;
     drop_plain_indexes(&made, writer).await?;
     info!(
@@ -128,9 +148,9 @@ async fn begun(
     })
 }
 
-/// The copy row of a table that has rows of the job. They stay until others take their place, chunk by chunk, wherever that is possible.
+/// The copy row of a table that has rows of the job. If that table is complete, `by` is marked for a staging table.
 async fn copied_again(
-    by: &Replacement,
+    by: &mut Replacement,
     known: &TableSchema,
     tables: &[TableSchema],
     writer: &mut TransactionWriter,
@@ -147,24 +167,26 @@ async fn copied_again(
     let table = by.table.on_target().into_owned();
     let session = writer.owner().control();
     let is_fit = table_exists(session, &table.name).await? && create::differences(session, &table).await?.is_empty();
-    // A table that somebody made wider than the source's keeps its form. One that is as the job made it gets the columns that the job has now.
-    let before = known.on_target();
-    let has_other_columns = before.columns != table.columns;
+    // A table that somebody made wider than the source's keeps its form. One that is as the job made it gets the definition that the job has now.
+    let before = known.live_on_target();
+    let has_other_definition =
+        before.columns != table.columns || without_counter(&before.create_sql) != without_counter(&table.create_sql);
     let found = inspect::known_columns(session, std::slice::from_ref(&table.name)).await?;
     let is_as_made = found
         .get(&table.name)
         .is_some_and(|found| !fit::is_wider(&before.columns, found));
-    let unique = inspect::unique_index_names(session, std::slice::from_ref(&table.name)).await?;
-    let key = table.key.as_ref().map(|key| &key.index);
+    let is_archive = known.is_archive() && by.table.is_archive();
     let old_rows = match () {
-        () if !is_fit || has_other_columns && is_as_made => OldRows::Dropped,
-        // A new row could have a value that an old one still holds; and rows without a key are in no range.
-        () if key.is_none() || unique.of(&table.name).any(|index| Some(index) != key) => OldRows::Emptied,
-        () => OldRows::Replaced,
+        () if is_archive && is_fit && table.key.is_some() => OldRows::Merged,
+        () if is_archive => return Err(endangered_archive(known)),
+        () if !is_fit || known.state.is_staged || has_other_definition && is_as_made => OldRows::Dropped,
+        () => OldRows::Emptied,
     };
     // Missing indexes are built when all rows are there, unless the table is recreated first.
     let copy = &writer.committed().get().copy;
     let lacks_indexes = copy.iter().any(|row| row.table == known.name && row.lacks_indexes);
+    let is_complete = copy.iter().all(|row| row.table != known.name || row.is_done);
+    by.table.state.is_staged = old_rows.is_due() && (is_complete || known.state.is_staged);
     Ok(CopyRow {
         old_rows,
         lacks_indexes: lacks_indexes && old_rows != OldRows::Dropped,
@@ -172,7 +194,16 @@ async fn copied_again(
     })
 }
 
-/// Empties or recreates the tables that need it before their copy. After `stop`, progress still says what is left to do.
+fn endangered_archive(table: &TableSchema) -> Error {
+    Error::Unsuitable {
+        object: format!("table {} of the target", table.target_name()),
+        found: "rows that the source has deleted, and no key or other columns than the new copy".into(),
+        expected: "a table into which the new copy can be merged by its key".into(),
+        fix: "alter the target's table to the source's definition, then `peer restart`; or go back with `peer revert`".into(),
+    }
+}
+
+/// Empties, recreates or stages the tables that need it before their copy. After `stop`, progress still says what is left to do.
 pub(crate) async fn clear_tables(writer: &mut TransactionWriter, stop: &CancellationToken) -> Result<(), Error> {
     let is_due = |(_, row): &(usize, &CopyRow)| row.old_rows.is_due();
     let copy = writer.committed().get().copy.iter().enumerate();
@@ -181,11 +212,16 @@ pub(crate) async fn clear_tables(writer: &mut TransactionWriter, stop: &Cancella
     for (at, row) in &due {
         alive.ping_if_due(writer).await?;
         let table = writer.committed().on_target(&row.table)?;
+        let is_staged = writer.committed().named(&row.table)?.1.state.is_staged;
         writer.tables().protected().allow(&table.name).map_err(Error::unsuitable)?;
         let lacks_indexes = match row.old_rows {
             _ if stop.is_cancelled() => break,
+            _ if is_staged && (row.old_rows == OldRows::Dropped || !is_usable(&table, writer).await?) => {
+                remake(row, writer).await?;
+                false
+            }
             OldRows::Dropped => {
-                remake(&table, writer).await?;
+                remake(row, writer).await?;
                 !late(&table, row.rows_estimate).is_empty()
             }
             _ if empty(&table.name, writer, stop).await? => row.lacks_indexes,
@@ -205,7 +241,11 @@ pub(crate) async fn clear_tables(writer: &mut TransactionWriter, stop: &Cancella
         cleared.push(row);
     }
     if !cleared.is_empty() {
-        writer.name_tables().await?;
+        let changed = cleared
+            .iter()
+            .map(|row| Ok(writer.committed().named(&row.table)?.0))
+            .collect::<Result<Vec<_>, Error>>()?;
+        writer.refresh_tables(&changed).await?;
         let remade = cleared.into_iter().filter(|row| row.old_rows == OldRows::Dropped);
         let remade: Vec<TableName> = remade.map(|row| row.table.clone()).collect();
         drop_plain_indexes(&remade, writer).await?;
@@ -213,14 +253,34 @@ pub(crate) async fn clear_tables(writer: &mut TransactionWriter, stop: &Cancella
     Ok(())
 }
 
-async fn remake(table: &TableSchema, writer: &mut TransactionWriter) -> Result<(), Error> {
+/// Whether a staging table exists that can take the rows.
+async fn is_usable(staging: &TableSchema, writer: &mut TransactionWriter) -> Result<bool, Error> {
+    let session = writer.owner().control();
+    Ok(table_exists(session, &staging.name).await? && create::differences(session, staging).await?.is_empty())
+}
+
+/// Creates the empty table or staging table that a copy fills.
+async fn remake(row: &CopyRow, writer: &mut TransactionWriter) -> Result<(), Error> {
     let meta = writer.owner().meta().clone();
-    let tables = &writer.committed().get().tables;
-    let there: Vec<TableSchema> = tables.iter().map(|table| table.on_target().into_owned()).collect();
+    let table = writer.committed().named(&row.table)?.1.clone();
+    let parents = foreign_key::parents(&table);
+    let is_related = |other: &&TableSchema| parents.contains(&other.name) || foreign_key::parents(other).contains(&table.name);
+    let there: Vec<TableSchema> = writer
+        .committed()
+        .get()
+        .tables
+        .iter()
+        .filter(is_related)
+        .map(|table| table.on_target().into_owned())
+        .collect();
     let session = writer.session().session();
     ddl_session::take_all_definitions(session).await?;
-    create::drop_table(session, &meta, &table.name).await?;
-    create::make(session, table, &there).await?;
+    if table.state.is_staged {
+        staging::create(session, &meta, &table, row.old_rows == OldRows::Emptied, &there).await?;
+    } else {
+        create::drop_table(session, &meta, table.target_name()).await?;
+        create::make(session, &table.on_target(), &there).await?;
+    }
     session.execute(STRICT).await.map(drop)
 }
 

@@ -1,23 +1,29 @@
 //! Empty tables on the target that tell what a statement makes of a definition: the server is the interpreter (docs/algorithms/ddl.md).
 //!
-//! Used by `ddl_mapped`. They live in a schema of their own beside peer's tables, `peer_meta_shadow`, one at a time and only while they are
+//! They live in a schema of their own, `peer_meta_shadow`, one at a time and only while they are
 //! needed: the source's definitions are kept in `peer_meta.table_definition`. A user lock holds other jobs off. A shadow has the table's own
-//! name, so that the server makes the same names of constraints for it as the source did.
+//! name, so that the server makes the same names of constraints for it as the source did. Its foreign keys refer to aliases that
+//! do not exist, so it neither locks nor depends on any real table.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::core::ddl::rewrite;
+use crate::core::ddl::rewrite::NameRole;
 use crate::core::redactable::redactable;
 use crate::core::scope::protected_schemas::shadow_schema;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::schema_change::{Ddl, DdlSession};
-use crate::core::table::definition::without_counter;
 use crate::core::table::difference;
+use crate::core::table::foreign_index::implicit_indexes;
+use crate::core::table::foreign_key;
+use crate::core::table::reshape;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::{FENCE_COMMENT, MARK};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::sink::ddl::foreign_indexes;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::create::{create_statement, ensure_schema};
 use crate::mysql::sink::tables::ddl_session;
@@ -26,10 +32,16 @@ use crate::mysql::source::schema::inspect;
 /// How long other jobs may work with theirs; an empty table takes milliseconds.
 const LOCK_WAIT: Duration = Duration::from_secs(60);
 
+/// The name of the shadow of the table after `LIKE`.
+const MODEL: &str = "peer_model";
+const ALIAS: &str = "peer_parent_";
+
 /// The schema of shadow tables, while this job holds it.
 pub(crate) struct Shadows<'a> {
     session: &'a mut Session,
     schema: String,
+    /// The parents of foreign keys. The alias of each is made of its index.
+    parents: Vec<TableName>,
 }
 
 impl<'a> Shadows<'a> {
@@ -37,7 +49,11 @@ impl<'a> Shadows<'a> {
     pub(crate) async fn hold(session: &'a mut Session, meta: &Meta) -> Result<Self, Error> {
         let schema = shadow_schema(meta.schema());
         hold_schema(session, &schema, LOCK_WAIT).await?;
-        Ok(Self { session, schema })
+        Ok(Self {
+            session,
+            schema,
+            parents: Vec::new(),
+        })
     }
 
     pub(crate) async fn release(self) -> Result<(), Error> {
@@ -55,40 +71,59 @@ impl<'a> Shadows<'a> {
 
     /// Returns the table of the source after the statement, without its mapping.
     pub(crate) async fn after(&mut self, before: &TableSchema, ddl: &Ddl) -> Result<TableSchema, Error> {
-        let text = rewrite::in_schema(&ddl.statement, ddl.session.reading(), &self.schema);
-        let text = text.ok_or_else(|| not_read(ddl))?;
+        let text = self
+            .relocated(&ddl.statement, &ddl.session, &before.name)
+            .ok_or_else(|| not_read(ddl))?;
         let shadow = self.lay_out(&before.with_plain_columns()).await?;
-        ddl_session::become_source(self.session, &ddl.session).await?;
-        ddl_session::statement(self.session, &text).await?;
-        ddl_session::prepare(self.session).await?;
+        let implicit = implicit_indexes(before);
+        foreign_indexes::alter_as(self.session, &shadow, &implicit, &text, &ddl.session).await?;
+        if ddl.indexed_table().is_some() {
+            foreign_indexes::follow(self.session, &shadow, &implicit, ddl.indexes.as_deref()).await?;
+        }
         self.read(&shadow, &before.name).await
     }
 
-    /// Returns the table of the source under another name.
-    pub(crate) async fn renamed(&mut self, before: &TableSchema, to: &TableName) -> Result<TableSchema, Error> {
-        let shadow = self.lay_out(&before.with_plain_columns()).await?;
-        let other = self.name(to)?;
-        if other != shadow {
-            self.take_away(&other).await?;
-            let sql = format!("RENAME TABLE {} TO {}", quote::table(&shadow), quote::table(&other));
-            self.session.execute(sql).await?;
+    /// Returns the table that a `CREATE TABLE` makes, without its mapping. `model` is the table after `LIKE`.
+    pub(crate) async fn created(
+        &mut self,
+        name: &TableName,
+        model: Option<&TableSchema>,
+        ddl: &Ddl,
+    ) -> Result<TableSchema, Error> {
+        let shadow = self.name(name)?;
+        let model = match model {
+            Some(model) => Some(
+                self.lay_out(&reshape::renamed(
+                    &model.with_plain_columns(),
+                    &TableName::new(&model.name.schema, MODEL),
+                ))
+                .await?,
+            ),
+            None => None,
+        };
+        let text = self.relocated(&ddl.statement, &ddl.session, name);
+        self.take_away(&shadow).await?;
+        let created = ddl_session::run_as(self.session, &text.ok_or_else(|| not_read(ddl))?, &ddl.session).await;
+        if let Some(model) = model {
+            self.take_away(&model).await?;
         }
-        self.read(&other, to).await
+        created?;
+        self.read(&shadow, name).await
     }
 
-    /// Returns whether the clauses make `after` of `before`, tables as the target has them. `source` is the session to run them in.
+    /// Returns whether an `ALTER TABLE` makes `after` of `before`, tables as the target has them. `source` is the session to run them in.
     pub(super) async fn make_of(
         &mut self,
         before: &TableSchema,
-        clauses: &str,
+        sql: &str,
         after: &TableSchema,
         source: &DdlSession,
     ) -> Result<bool, Error> {
+        let Some(text) = self.relocated(sql.as_bytes(), source, &before.name) else {
+            return Ok(false);
+        };
         let shadow = self.lay_out(before).await?;
-        ddl_session::become_source(self.session, source).await?;
-        let sql = format!("ALTER TABLE {} {clauses}", quote::table(&shadow));
-        ddl_session::statement(self.session, sql.as_bytes()).await?;
-        ddl_session::prepare(self.session).await?;
+        ddl_session::run_as(self.session, &text, source).await?;
         let found = self.read(&shadow, &after.name).await?;
         let wanted = self.lay_out(after).await?;
         let wanted = self.read(&wanted, &after.name).await?;
@@ -97,13 +132,8 @@ impl<'a> Shadows<'a> {
 
     /// Returns the definition as this server prints it.
     pub(crate) async fn printed(&mut self, table: &TableSchema) -> Result<String, Error> {
-        Ok(self.inspected(table).await?.create_sql)
-    }
-
-    /// Returns columns, keys and all else that follows from the name and the CREATE TABLE of `table`.
-    pub(crate) async fn inspected(&mut self, table: &TableSchema) -> Result<TableSchema, Error> {
         let shadow = self.lay_out(table).await?;
-        self.read(&shadow, &table.name).await
+        Ok(self.read(&shadow, &table.name).await?.create_sql)
     }
 
     /// Returns the definition that a text makes of this one, of a table of the target; `None` if its name in the text cannot be read. `source` is
@@ -114,33 +144,27 @@ impl<'a> Shadows<'a> {
         text: &[u8],
         source: &DdlSession,
     ) -> Result<Option<String>, Error> {
-        let Some(text) = rewrite::in_schema(text, source.reading(), &self.schema) else {
+        let Some(text) = self.relocated(text, source, &before.name) else {
             return Ok(None);
         };
         let shadow = self.lay_out(before).await?;
-        ddl_session::become_source(self.session, source).await?;
-        ddl_session::statement(self.session, &text).await?;
-        ddl_session::prepare(self.session).await?;
-        let sql = format!("SHOW CREATE TABLE {}", quote::table(&shadow));
-        let found = self.session.first::<(String, String)>(sql).await?;
-        Ok(found.map(|(_, definition)| near_parents(&definition, &before.name.schema)))
-    }
-
-    /// Returns whether a table of the target has the definition already.
-    pub(crate) async fn is_there(&mut self, wanted: &TableSchema) -> Result<bool, Error> {
-        let found = self
-            .session
-            .first::<(String, String)>(format!("SHOW CREATE TABLE {}", quote::table(&wanted.name)))
-            .await?;
-        let laid_out = self.lay_out(wanted).await?;
-        let laid_out = self.read(&laid_out, &wanted.name).await?;
-        Ok(found.is_some_and(|(_, found)| difference::is_same(&without_counter(&found), &laid_out.create_sql)))
+        ddl_session::run_as(self.session, &text, source).await?;
+        let found = inspect::create_sql(self.session, &shadow).await?;
+        let real = |parent: &TableName| Some(self.real_parent(parent, &before.name));
+        Ok(found.map(|definition| foreign_key::with_parents(&definition, &self.schema, &before.name.schema, real)))
     }
 
     async fn lay_out(&mut self, table: &TableSchema) -> Result<TableName, Error> {
         let shadow = self.name(&table.name)?;
         self.take_away(&shadow).await?;
-        let sql = create_statement(table, &shadow)?;
+        let aliases: BTreeMap<TableName, TableName> = foreign_key::parents(table)
+            .into_iter()
+            .map(|parent| (parent.clone(), self.alias(parent, &table.name)))
+            .collect();
+        let sql = create_statement(
+            &reshape::moved(table, &shadow, |parent| aliases.get(parent).unwrap_or(parent).clone()),
+            &shadow,
+        )?;
         let limit = self.session.call_limit();
         self.session.execute_one(sql.as_bytes(), limit).await?;
         Ok(shadow)
@@ -151,18 +175,34 @@ impl<'a> Shadows<'a> {
         let found = inspect::tables(self.session, std::slice::from_ref(shadow)).await;
         ddl_session::prepare(self.session).await?;
         self.take_away(shadow).await?;
-        let mut table = found?.pop().expect("one name, one table");
-        table.create_sql = near_parents(&table.create_sql, &name.schema);
-        // A parent without a schema in the text was looked for beside the shadow.
-        for cascade in table
-            .cascades
-            .iter_mut()
-            .filter(|cascade| cascade.parent.schema == self.schema)
-        {
-            cascade.parent.schema.clone_from(&name.schema);
+        Ok(reshape::moved(&found?.remove(0), name, |parent| {
+            self.real_parent(parent, name)
+        }))
+    }
+
+    /// Returns a statement about `table` as one about its shadow; `None` if its names cannot be read.
+    fn relocated(&mut self, text: &[u8], session: &DdlSession, table: &TableName) -> Option<Vec<u8>> {
+        rewrite::relocated(text, session, &mut |name, role| match role {
+            NameRole::Subject => self.name(table).ok(),
+            NameRole::Parent => Some(self.alias(name, table)),
+            NameRole::Other => Some(TableName::new(&self.schema, MODEL)),
+        })
+    }
+
+    fn alias(&mut self, parent: TableName, child: &TableName) -> TableName {
+        if parent == *child {
+            return TableName::new(&self.schema, parent.table);
         }
-        table.name = name.clone();
-        Ok(table)
+        let at = self.parents.iter().position(|known| *known == parent).unwrap_or_else(|| {
+            self.parents.push(parent);
+            self.parents.len() - 1
+        });
+        TableName::new(&self.schema, format!("{ALIAS}{at}"))
+    }
+
+    fn real_parent(&self, alias: &TableName, child: &TableName) -> TableName {
+        let at = alias.table.strip_prefix(ALIAS).and_then(|at| at.parse::<usize>().ok());
+        at.and_then(|at| self.parents.get(at)).unwrap_or(child).clone()
     }
 
     async fn take_away(&mut self, shadow: &TableName) -> Result<(), Error> {
@@ -217,44 +257,11 @@ fn lock_name(schema: &str) -> String {
     quote::text(&hex256(format!("shadow\n{schema}").as_bytes())[..60])
 }
 
-/// Foreign keys to the table's own schema without its name, as the source prints them.
-fn near_parents(create_sql: &str, schema: &str) -> String {
-    let far = format!(") REFERENCES {}.", quote::identifier(schema));
-    let lines: Vec<String> = create_sql
-        .lines()
-        .map(|line| {
-            if line.contains(" FOREIGN KEY (") {
-                line.replacen(&far, ") REFERENCES ", 1)
-            } else {
-                line.to_owned()
-            }
-        })
-        .collect();
-    lines.join("\n")
-}
-
 fn not_read(ddl: &Ddl) -> Error {
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
         found: redactable!("`{}`, whose names cannot be written for another table", ddl.excerpt()),
         expected: "names that this peer can read, about a table with other names, columns or rows on the target".into(),
         fix: "do on the target by hand what the statement asks, or copy the table again".into(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_parent_in_the_tables_own_schema_is_named_without_it() {
-        let text = |parent: &str| {
-            format!(
-                "CREATE TABLE `t` (\n  `a` text COMMENT ') REFERENCES `s`.',\n  CONSTRAINT `f` FOREIGN KEY (`a`) REFERENCES {parent} (`id`)\n) ENGINE=InnoDB"
-            )
-        };
-        assert_eq!(near_parents(&text("`s`.`p`"), "s"), text("`p`"));
-        assert_eq!(near_parents(&text("`x`.`p`"), "s"), text("`x`.`p`"));
-        assert_eq!(near_parents(&text("`p`"), "s"), text("`p`"));
     }
 }

@@ -37,7 +37,7 @@ struct MetaTable {
 
 /// Tables are created, and emptied by a purge, in this order: the fence goes last. `source::binlog::origin_mark` decodes `progress` by the
 /// position and type of its columns.
-const TABLES: [MetaTable; 11] = [
+const TABLES: [MetaTable; 12] = [
     MetaTable {
         name: "progress",
         comment: "The source position that each job has committed",
@@ -138,6 +138,12 @@ const TABLES: [MetaTable; 11] = [
     MetaTable {
         name: "scope",
         comment: "The tables, columns and filters that each job replicates",
+        columns: &[("definition", TEXT)],
+        key: "job, incarnation",
+    },
+    MetaTable {
+        name: "catalog",
+        comment: "Schema defaults and ghost tables of the source at the committed position",
         columns: &[("definition", TEXT)],
         key: "job, incarnation",
     },

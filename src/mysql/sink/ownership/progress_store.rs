@@ -4,14 +4,16 @@
 //! for a group's transaction, never executed here: they must commit with the rows.
 
 use data_encoding::HEXLOWER;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::core::ids::{Epoch, JobId, Seq};
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
-use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::stream::progress_edit::ProgressEdit;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
@@ -57,7 +59,8 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
         position: BinlogPosition { file, offset },
         copy: read_copy(session, meta, job).await?,
         tables: read_tables(session, meta, job).await?,
-        scope: read_scope(session, meta, job).await?.map(Box::new),
+        scope: read_json(session, meta, job, "scope").await?,
+        catalog: read_json(session, meta, job, "catalog").await?.unwrap_or_default(),
         next_scope: None,
         skips: GtidSet::default(),
         target_uuid: String::new(),
@@ -78,14 +81,19 @@ pub(crate) fn acknowledged_statement(meta: &Meta, job: &JobId, acknowledged: Opt
     }
 }
 
-/// What the tables and the copy were made with. `None` if nothing was created yet.
-async fn read_scope(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Option<JobScope>, Error> {
-    let sql = format!("SELECT definition FROM {} WHERE {}", meta.table("scope"), of_job(job));
+/// Reads the job's row of the table `scope` or `catalog`; `None` if it has none yet.
+async fn read_json<T: DeserializeOwned>(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    table: &str,
+) -> Result<Option<T>, Error> {
+    let sql = format!("SELECT definition FROM {} WHERE {}", meta.table(table), of_job(job));
     let Some(text) = session.first::<String>(sql).await? else {
         return Ok(None);
     };
     let read = serde_json::from_str(&text).map(Some);
-    read.map_err(|error| session.unexpected(error.to_string(), "the scope of a job as JSON"))
+    read.map_err(|error| session.unexpected(error.to_string(), format!("the {table} of a job as JSON")))
 }
 
 pub(super) async fn read_copy(session: &mut Session, meta: &Meta, job: &JobId) -> Result<Vec<CopyRow>, Error> {
@@ -154,7 +162,6 @@ pub(crate) async fn read_tables(session: &mut Session, meta: &Meta, job: &JobId)
 fn format_old_rows(old_rows: OldRows) -> &'static str {
     match old_rows {
         OldRows::None => "none",
-        OldRows::Replaced => "replace",
         OldRows::Emptied => "truncate",
         OldRows::Dropped => "drop",
         OldRows::Merged | OldRows::Published => "merge",
@@ -162,22 +169,16 @@ fn format_old_rows(old_rows: OldRows) -> &'static str {
 }
 
 fn parse_old_rows(text: &str) -> Option<OldRows> {
-    let all = [
-        OldRows::None,
-        OldRows::Replaced,
-        OldRows::Emptied,
-        OldRows::Dropped,
-        OldRows::Merged,
-    ];
+    let all = [OldRows::None, OldRows::Emptied, OldRows::Dropped, OldRows::Merged];
     all.into_iter().find(|old_rows| format_old_rows(*old_rows) == text)
 }
 
-/// Keeps what the tables and the copy are made with.
-pub(super) fn scope_statement(meta: &Meta, job: &JobId, scope: &JobScope) -> String {
-    let definition = serde_json::to_string(scope).expect("a scope has only text keys");
+/// Writes the job's row of the table `scope` or `catalog`.
+pub(crate) fn json_statement(meta: &Meta, job: &JobId, table: &str, value: &impl Serialize) -> String {
+    let definition = serde_json::to_string(value).expect("these values have only text and number keys");
     format!(
         "INSERT INTO {} (job, incarnation, definition) VALUES ({}, {}) ON DUPLICATE KEY UPDATE definition = VALUES(definition)",
-        meta.table("scope"),
+        meta.table(table),
         job_values(job),
         quote::text(&definition)
     )
@@ -220,43 +221,33 @@ pub(super) fn table_statement(meta: &Meta, job: &JobId, ordinal: usize, version:
     )
 }
 
-/// Puts the definitions and copy rows of `after` in the place of those of `before`. Only tables whose definition or place changed are written.
-pub(crate) fn replace_statements(meta: &Meta, job: &JobId, before: &Progress, after: &Progress) -> Vec<String> {
+/// Returns the statements that apply an edit of `before` in commit `seq`.
+pub(crate) fn edit_statements(meta: &Meta, job: &JobId, seq: Seq, before: &Progress, edit: &ProgressEdit) -> Vec<String> {
     let mut statements = Vec::new();
-    let tables = changed(&before.tables, &after.tables);
     statements.extend(delete_statement(
         meta,
         job,
         "table_definition",
-        tables.gone.iter().map(|table| &table.name),
+        edit.tables.replaced(&before.tables).map(|table| &table.name),
     ));
-    let copy = changed(&before.copy, &after.copy);
-    statements.extend(delete_statement(meta, job, "copy", copy.gone.iter().map(|row| &row.table)));
+    statements.extend(delete_statement(
+        meta,
+        job,
+        "copy",
+        edit.copy.replaced(&before.copy).map(|row| &row.table),
+    ));
     statements.extend(
-        tables
-            .new
-            .into_iter()
-            .map(|(at, table)| table_statement(meta, job, at, after.seq, table)),
+        edit.tables
+            .changed()
+            .map(|(at, table)| table_statement(meta, job, at, seq, table)),
     );
-    statements.extend(copy.new.into_iter().map(|(at, row)| copy_statement(meta, job, at, row)));
-    let scope = after.scope.as_ref().filter(|_| before.scope != after.scope);
-    statements.extend(scope.map(|scope| scope_statement(meta, job, scope)));
+    statements.extend(edit.copy.changed().map(|(at, row)| copy_statement(meta, job, at, row)));
+    statements.extend(
+        edit.catalog
+            .as_ref()
+            .map(|catalog| json_statement(meta, job, "catalog", catalog)),
+    );
     statements
-}
-
-/// What two lists do not have in the same place.
-struct Changed<'a, T> {
-    gone: Vec<&'a T>,
-    new: Vec<(usize, &'a T)>,
-}
-
-fn changed<'a, T: PartialEq>(before: &'a [T], after: &'a [T]) -> Changed<'a, T> {
-    let is_gone = |(at, one): &(usize, &T)| after.get(*at) != Some(one);
-    let is_new = |(at, one): &(usize, &T)| before.get(*at) != Some(one);
-    Changed {
-        gone: before.iter().enumerate().filter(is_gone).map(|(_, one)| one).collect(),
-        new: after.iter().enumerate().filter(is_new).collect(),
-    }
 }
 
 fn delete_statement<'a>(meta: &Meta, job: &JobId, of: &str, tables: impl Iterator<Item = &'a TableName>) -> Option<String> {
@@ -317,13 +308,7 @@ mod tests {
 
     #[test]
     fn what_becomes_of_old_rows_comes_back_from_its_column() {
-        for known in [
-            OldRows::None,
-            OldRows::Replaced,
-            OldRows::Emptied,
-            OldRows::Dropped,
-            OldRows::Merged,
-        ] {
+        for known in [OldRows::None, OldRows::Emptied, OldRows::Dropped, OldRows::Merged] {
             assert_eq!(parse_old_rows(format_old_rows(known)), Some(known));
         }
         assert_eq!(parse_old_rows("other"), None);

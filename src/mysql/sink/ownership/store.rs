@@ -4,12 +4,15 @@
 //! `submit --adopt`, `purge --target` and `conflicts`. Each call opens a session and closes it. `fence` keeps the law of epochs; whoever changes
 //! something here ends the owner first.
 
+use tracing::warn;
+
 use crate::core::apply::conflict::TargetInspection;
 use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId};
 use crate::core::job::spec::MysqlSink;
 use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::progress::CopyRow;
+use crate::core::table::mapping::staging_name;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::sink::OwnershipStore;
 use crate::mysql::error::Error;
@@ -251,6 +254,14 @@ impl OwnershipStore for Ownership {
         self.meta.ensure(&mut session).await?;
         let is_there = fence::end_owner(&mut session, &self.meta, job).await?;
         if is_there {
+            // A job whose definitions are damaged must still be purged.
+            let tables = progress_store::read_tables(&mut session, &self.meta, job).await;
+            for table in tables.iter().flatten().filter(|table| table.state.is_staged) {
+                let (live, staging) = (table.target_name(), quote::table(&staging_name(table.target_name())));
+                session.execute("SET SESSION foreign_key_checks = 0").await?;
+                session.execute(format!("DROP TABLE IF EXISTS {staging}")).await?;
+                warn!(table = %live, "the job was purged while it copied the table again; the table is stale, and lacks its foreign keys");
+            }
             session.execute(self.meta.purge_statement(job)).await?;
         }
         session.close().await;

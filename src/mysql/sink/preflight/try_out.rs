@@ -242,8 +242,8 @@ async fn check_names(session: &mut Session, missing: &[&TableFacts]) -> Result<V
     Ok(findings)
 }
 
-/// The text of a TIMESTAMP depends on the time zone of the session, and the job writes in UTC: checks of it are made, not enforced
-/// (`create`), and what is generated from it differs.
+/// The text of a TIMESTAMP depends on the time zone of the session, and the job writes in UTC: a check may reject a row there
+/// (`tables::zoned_checks`), and generated values may differ.
 fn zoned(tables: &[TableFacts]) -> Vec<Finding> {
     let (mut checks, mut columns, mut enforced, mut plain) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for table in tables {
@@ -268,7 +268,7 @@ fn zoned(tables: &[TableFacts]) -> Vec<Finding> {
             Severity::Warn,
             ErrorCode::TimestampCheckNotEnforced,
             "checks of TIMESTAMP columns",
-            format!("{}: made as NOT ENFORCED on the target", list(&checks)),
+            format!("{}: altered to NOT ENFORCED on the target as soon as it rejects a row", list(&checks)),
             "checks without a TIMESTAMP: what they say depends on the time zone of who writes, and the rows have passed them on the source",
             format!("-- on the day the target takes over: {}", enforced.join("; ")),
         ));

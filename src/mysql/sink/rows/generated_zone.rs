@@ -35,7 +35,7 @@ pub(crate) struct GeneratedZone {
 }
 
 impl GeneratedZone {
-    /// `None` if no stored column depends on the time zone, or the table has no key. Also if an indexed virtual column does: its
+    /// `None` if no stored column depends on the time zone. Also if an indexed virtual column does: its
     /// index entries can only be found in the zone in which they were written.
     pub(crate) fn of(table: &GroupTable) -> Option<Self> {
         let schema = &table.schema;
@@ -56,7 +56,7 @@ impl GeneratedZone {
                 _ => {}
             }
         }
-        (schema.key.is_some() && !columns.is_empty()).then(|| Self {
+        (!columns.is_empty()).then(|| Self {
             columns,
             is_in_key,
             offset: AtomicI32::new(0),
@@ -113,36 +113,57 @@ impl GeneratedZone {
         if self.is_abandoned.load(Ordering::Relaxed) {
             return Ok(Vec::new());
         }
-        let mut rows: BTreeMap<String, &Row> = BTreeMap::new();
+        // A cascade may delete or move earlier rows of its own table, and rows without a key cannot be counted. So only those in
+        // `present` must be found.
+        let has_key = sql.table().schema.key.is_some();
+        let identity = |row: &Row| if has_key { sql.key_condition(row) } else { sql.exactly(row) };
+        let (mut present, mut earlier) = (BTreeMap::<String, &Row>::new(), BTreeMap::new());
         for row in effect.updates.iter().map(|(_, after)| after).chain(&effect.inserts) {
-            rows.insert(sql.key_condition(row)?, row);
+            present.insert(identity(row)?, row);
         }
         for change in &effect.in_order {
             let (before, after) = change.images();
-            if let Some(before) = before {
-                rows.remove(&sql.key_condition(before)?);
+            for row in before.into_iter().chain(after) {
+                let key = identity(row)?;
+                present.remove(&key);
+                earlier.remove(&key);
             }
-            match (change, after) {
-                // It may change or delete rows of its own table.
-                (Change::Cascade(_), _) => rows.clear(),
-                (Change::Partial { .. }, _) | (_, None) => {}
-                (_, Some(after)) => drop(rows.insert(sql.key_condition(after)?, after)),
+            if let Some(after) = after.filter(|_| !matches!(change.plain(), Change::Partial { .. })) {
+                present.insert(identity(after)?, after);
+            }
+            if matches!(change, Change::Cascade(_)) {
+                earlier.append(&mut present);
             }
         }
-        let mut conditions = Vec::new();
-        for (mut condition, row) in rows {
-            // NULL may stand for a value that a minimal image omits.
-            sql.each(row, &self.columns, "", &mut condition, |condition, at, raw| {
-                if raw.is_none() {
-                    return Ok(());
-                }
-                condition.push_str(" AND ");
-                literal::push_exact_match(condition, &sql.table().schema.columns[at], sql.quoted_column(at), raw)
-            })?;
-            conditions.push(condition);
+        if !has_key {
+            earlier.append(&mut present);
         }
-        let longest = conditions.iter().map(String::len).max().unwrap_or_default();
+        let (mut required, mut forbidden) = (Vec::new(), Vec::new());
+        for (key, row) in present {
+            required.push(format!("{key} AND {}", self.equality(sql, row)?));
+        }
+        for (key, row) in earlier {
+            forbidden.push(format!("{key} AND NOT ({})", self.equality(sql, row)?));
+        }
+        let longest = required.iter().chain(&forbidden).map(String::len).max().unwrap_or_default();
         let at_once = (limits.bytes / (longest + 4)).clamp(1, limits.rows);
-        Ok(conditions.chunks(at_once).map(|some| sql.require(some, COMPARISON)).collect())
+        let required = required.chunks(at_once).map(|some| sql.require(some, COMPARISON));
+        Ok(required
+            .chain(forbidden.chunks(at_once).map(|some| sql.forbid(some, COMPARISON)))
+            .collect())
+    }
+
+    /// Returns the condition that the generated columns have the values of `row`.
+    fn equality(&self, sql: &TableSql, row: &Row) -> Result<String, Error> {
+        let mut condition = String::from("TRUE");
+        sql.each(row, &self.columns, "", &mut condition, |condition, at, raw| {
+            // NULL may stand for a value that a minimal image omits.
+            if raw.is_none() {
+                return Ok(());
+            }
+            condition.push_str(" AND ");
+            literal::push_exact_match(condition, &sql.table().schema.columns[at], sql.quoted_column(at), raw)
+        })?;
+        Ok(condition)
     }
 }

@@ -6,7 +6,6 @@ pub(crate) mod generated_zone;
 mod json_literal;
 pub(crate) mod literal;
 mod load_data;
-pub(crate) mod old_range;
 mod packet;
 pub mod row_events;
 mod spill;

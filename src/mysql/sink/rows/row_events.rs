@@ -19,7 +19,7 @@ use crate::core::apply::group::GroupTable;
 use crate::core::apply::net_effect::TableEffect;
 use crate::core::row::change::{Change, Row};
 use crate::core::row::image::{JSON_CHANGES, PartialRow, bitmap, is_set};
-use crate::core::table::definition::{definition_lines, quoted};
+use crate::core::table::definition::{definition_lines, has_generated_constant, quoted};
 use crate::core::table::mapping::is_same;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 use crate::mysql::error::Error;
@@ -78,7 +78,8 @@ pub fn is_row_event(statement: &CheckedStatement) -> bool {
 /// Which changes of a table go as events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Usage {
-    /// Only those that cascade: the target's table is wider than the source's.
+    /// Only those that cascade: the target's table is wider than the source's, or has a generated column that refers to no
+    /// column, which the server does not compute for an event.
     Cascades,
     /// Those, and all changes if the table has expressions.
     Necessary,
@@ -132,7 +133,10 @@ impl RowEvents {
         let identical: Vec<bool> = shared.zip(wanted).map(is_identical).collect();
         let is_key = |at: usize| schema.key.as_ref().is_some_and(|key| key.columns.contains(&at));
         let has_generated = wanted.iter().any(|column| column.is_generated);
-        let usage = if found == wanted.as_slice() {
+        let names: Vec<&str> = wanted.iter().map(|column| column.name.as_str()).collect();
+        let usage = if has_generated && has_generated_constant(&schema.create_sql, &names) {
+            Usage::Cascades
+        } else if found == wanted.as_slice() {
             Usage::Preferred
         } else if found.len() == wanted.len() && !identical.contains(&false) {
             Usage::Necessary

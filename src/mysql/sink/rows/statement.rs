@@ -22,6 +22,8 @@ mod in_order;
 /// Rows in one statement: more made a copy no faster when it was measured; ordinary rows reach the limit of bytes first.
 pub const STATEMENT_ROWS_MAX: usize = 5_000;
 
+/// Bounds a scan that is repeated for each group (guess: some milliseconds).
+pub(crate) const KEYLESS_ROWS_MAX: usize = 10_000;
 /// Any number of affected rows is right.
 pub const ANY_COUNT: u64 = u64::MAX;
 
@@ -233,6 +235,25 @@ impl TableSql {
         locking(CheckedStatement {
             sql: format!("{}{}", self.lock_images.head, conditions.join(" OR ")),
             expected: conditions.len() as u64,
+            table: Arc::clone(&self.table),
+            operation,
+            key: None,
+        })
+    }
+
+    /// Returns a statement whose count is wrong if a row meets one of the conditions. Of a table without a key it reads only the
+    /// first `KEYLESS_ROWS_MAX` rows.
+    pub(crate) fn forbid(&self, conditions: &[String], operation: &'static str) -> CheckedStatement {
+        let head = match self.table.schema.key {
+            Some(_) => self.lock_images.head.clone(),
+            None => {
+                let (columns, name) = (self.quoted.join(","), &self.name);
+                format!("SELECT COUNT(*) INTO @peer_rows FROM (SELECT {columns} FROM {name} LIMIT {KEYLESS_ROWS_MAX}) t WHERE ")
+            }
+        };
+        locking(CheckedStatement {
+            sql: format!("{head}{}", conditions.join(" OR ")),
+            expected: 0,
             table: Arc::clone(&self.table),
             operation,
             key: None,

@@ -7,7 +7,7 @@ use crate::core::row::cascade::beyond_the_server;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-use crate::mysql::source::schema::cascades::are_unlogged;
+use crate::mysql::source::session::has_unlogged_cascades;
 
 /// Refuses a server that handles foreign keys above its storage engine (9.6 and later) if a cascade takes more than two steps.
 /// Unlike an engine, such a server does not reach all rows then.
@@ -23,7 +23,7 @@ pub(crate) async fn check(session: &mut Session, tables: &[TableSchema]) -> Resu
 
 /// The same for a table that is known to need it.
 pub(crate) async fn require_engine_cascades(session: &mut Session, table: &TableName) -> Result<(), Error> {
-    if are_unlogged(session).await? {
+    if has_unlogged_cascades(session).await? {
         return Ok(());
     }
     Err(Error::Unsuitable {

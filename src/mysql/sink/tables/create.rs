@@ -12,6 +12,8 @@ use crate::core::stream::progress::OldRows;
 use crate::core::table::definition;
 use crate::core::table::definition::without_counter;
 use crate::core::table::fit;
+use crate::core::table::mapping::staging_name;
+use crate::core::table::reshape;
 use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::preflight;
@@ -93,6 +95,10 @@ pub(crate) async fn old_rows(session: &mut Session, table: &TableSchema, existin
 
 /// Makes an empty table of the target. `there` are tables that its foreign keys may lead to or come from.
 pub(crate) async fn make(session: &mut Session, table: &TableSchema, there: &[TableSchema]) -> Result<(), Error> {
+    // The table that a staging table will replace may still have an older definition, so a foreign key refers to the staging table.
+    let staged =
+        |parent: &TableName| Some(staging_name(parent)).filter(|staging| there.iter().any(|table| table.name == *staging));
+    let table = &reshape::moved(table, &table.name, |parent| staged(parent).unwrap_or_else(|| parent.clone()));
     let sql = statement(table)?;
     let making = async {
         use_schema(session, &table.name.schema).await?;
@@ -112,9 +118,7 @@ pub(super) async fn use_schema(session: &mut Session, schema: &str) -> Result<()
 
 /// The statement that makes a table of the target, with the counter that the source's has.
 pub(crate) fn statement(table: &TableSchema) -> Result<String, Error> {
-    let zoned = zoned_columns(&table.columns);
     let sql = create_statement(table, &table.name)?;
-    let sql = definition::with_loose_checks(&sql, &zoned);
     Ok(match next_number(&table.create_sql) {
         Some(next) => with_next_number(&sql, next),
         None => sql,
@@ -166,13 +170,14 @@ pub(crate) async fn require_innodb(session: &mut Session, name: &TableName) -> R
     })
 }
 
+pub(crate) async fn has_rows(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+    let sql = format!("SELECT 1 FROM {} LIMIT 1", quote::table(name));
+    Ok(session.first::<u32>(sql).await?.is_some())
+}
+
 /// Makes sure that the table is not there, or empty.
 pub(crate) async fn refuse_rows(session: &mut Session, name: &TableName) -> Result<(), Error> {
-    if !table_exists(session, name).await? {
-        return Ok(());
-    }
-    let found: Option<u32> = session.first(format!("SELECT 1 FROM {} LIMIT 1", quote::table(name))).await?;
-    if found.is_none() {
+    if !table_exists(session, name).await? || !has_rows(session, name).await? {
         return Ok(());
     }
     Err(Error::Unsuitable {

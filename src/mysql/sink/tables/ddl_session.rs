@@ -19,7 +19,7 @@ use crate::mysql::sink::ownership::registered_session;
 /// How the session is while it runs peer's own statements. Whatever `become_source` sets has its value here, so that nothing of one statement reaches the next.
 const OWN_SETTINGS: &str = "SET SESSION sql_quote_show_create = ON, autocommit = 1, foreign_key_checks = 0, lock_wait_timeout = 10, innodb_lock_wait_timeout = 10, \
     wait_timeout = 3600, time_zone = '+00:00', timestamp = DEFAULT, explicit_defaults_for_timestamp = ON, lc_time_names = 'en_US', \
-    auto_increment_increment = 1, auto_increment_offset = 1, collation_server = DEFAULT, \
+    auto_increment_increment = 1, auto_increment_offset = 1, collation_server = DEFAULT, default_storage_engine = InnoDB, \
     default_collation_for_utf8mb4 = DEFAULT; SET NAMES utf8mb4";
 /// Without strictness, which refuses an ENUM with one label twice and some defaults.
 const LOOSE: &str = "SET SESSION sql_mode = 'NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
@@ -37,7 +37,7 @@ const ACCESS_DENIED: u16 = 1227;
 /// How long an older session of the job may take to go after it was ended.
 const CLEAR_LIMIT: Duration = Duration::from_secs(30);
 /// Longest run of one statement: a table of terabytes that is built anew. A dead server is noticed by the connection, not by this.
-const STATEMENT_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
+pub(crate) const STATEMENT_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Times a statement is tried that waits for somebody's lock on the table, 10 s each.
 const LOCK_TRIES: u32 = 6;
 /// Pause between two tries to take the job's user lock.
@@ -106,8 +106,18 @@ pub(crate) async fn lock(session: &mut Session, control: &mut Session, job: &Job
     }
 }
 
+/// Runs a statement under the settings of a source's session, and restores peer's own settings.
+pub(crate) async fn run_as(session: &mut Session, text: &[u8], source: &DdlSession) -> Result<(), Error> {
+    become_source(session, source).await?;
+    let outcome = statement(session, text).await;
+    if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
+        prepare(session).await?;
+    }
+    outcome
+}
+
 /// Sets the session up as the source's was; the next text is read in its character set.
-pub(crate) async fn become_source(session: &mut Session, source: &DdlSession) -> Result<(), Error> {
+async fn become_source(session: &mut Session, source: &DdlSession) -> Result<(), Error> {
     if !source.default_schema.is_empty() {
         let found: Option<u32> = session
             .first(format!(

@@ -7,3 +7,4 @@ pub(crate) mod ddl_session;
 pub(crate) mod foreign_charsets;
 pub(crate) mod shared;
 pub(crate) mod triggers;
+pub(crate) mod zoned_checks;

@@ -23,15 +23,15 @@ pub(crate) struct SharedTableWriter {
     pub who: String,
     /// It belongs to another job.
     pub is_foreign: bool,
-    table: TableSchema,
+    pub table: TableSchema,
 }
 
 impl SharedTableWriter {
     /// The target may have rows of it: it belongs to another job, or the job writes it into this table already. `known` are the job's tables as
     /// the target has them.
     pub(crate) fn may_have_rows(&self, known: &[TableSchema]) -> bool {
-        let target = folded(&self.table.on_target().name);
-        let is_it = |known: &TableSchema| known.name == self.table.name && folded(&known.on_target().name) == target;
+        let target = folded(self.table.target_name());
+        let is_it = |known: &TableSchema| known.name == self.table.name && folded(known.target_name()) == target;
         self.is_foreign || known.iter().any(is_it)
     }
 }
@@ -62,9 +62,27 @@ pub(crate) async fn others(
     tables: &[TableSchema],
     table: &TableSchema,
 ) -> Result<Vec<SharedTableWriter>, Error> {
-    let target = folded(&table.on_target().name);
-    let is_it = |other: &TableSchema| folded(&other.on_target().name) == target;
-    let own = tables.iter().filter(|other| other.name != table.name && is_it(other));
+    writers_of(
+        session,
+        meta,
+        job,
+        tables.iter().filter(|other| other.name != table.name),
+        table.target_name(),
+    )
+    .await
+}
+
+/// Returns those of `tables`, and the tables of other jobs, that go into this table of the target.
+pub(crate) async fn writers_of<'a>(
+    session: &mut Session,
+    meta: &Meta,
+    job: &JobId,
+    tables: impl Iterator<Item = &'a TableSchema>,
+    target: &TableName,
+) -> Result<Vec<SharedTableWriter>, Error> {
+    let folded_target = folded(target);
+    let is_it = |other: &TableSchema| folded(other.target_name()) == folded_target;
+    let own = tables.filter(|other| is_it(other));
     let mut writers: Vec<SharedTableWriter> = own
         .map(|other| SharedTableWriter {
             who: format!("table {} of this job", other.name),
@@ -76,7 +94,7 @@ pub(crate) async fn others(
         "SELECT job, definition FROM {} WHERE job <> {} AND LOWER({TARGET_NAME}) = {} ORDER BY job, ordinal",
         meta.table("table_definition"),
         quote::text(&job.name.0),
-        quote::text(&target)
+        quote::text(&folded_target)
     );
     for (job, text) in session.rows::<(String, String)>(sql).await? {
         // A definition that another version wrote and this one cannot read is ignored.
@@ -91,7 +109,7 @@ pub(crate) async fn others(
             });
         }
     }
-    let is_same = |writer: &SharedTableWriter| writer.table.on_target().name == table.on_target().name;
+    let is_same = |writer: &SharedTableWriter| writer.table.target_name() == target;
     if !writers.iter().all(is_same) && !inspect::folds_names(session).await? {
         writers.retain(is_same);
     }
@@ -118,7 +136,7 @@ pub(crate) fn check(table: &TableSchema, others: &[SharedTableWriter]) -> Result
 
 /// A statement that would take the others' rows along. `other` is what `other_owner` returned.
 pub(crate) fn whole_table(ddl: &Ddl, table: &TableSchema, other: &str) -> Error {
-    let target = table.on_target().name.clone();
+    let target = table.target_name();
     Error::NotReplicable {
         gtid: ddl.gtid.to_string(),
         found: redactable!("`{}`, while {other} into {target} too", ddl.excerpt()),
@@ -142,6 +160,21 @@ pub(crate) fn whole_table_of_two_sites(ddl: &Ddl, table: &TableSchema) -> Error 
     }
 }
 
+/// Returns the error for a schema change after which a job with a loop guard would have to copy a table again.
+pub(crate) fn copy_over_own_site(ddl: &Ddl, table: &TableSchema) -> Error {
+    Error::NotReplicable {
+        gtid: ddl.gtid.to_string(),
+        found: ddl.excerpt().map(|statement| {
+            format!(
+                "`{statement}`, after which {} needs a new copy that would lose the writes of the target's own site",
+                table.target_name()
+            )
+        }),
+        expected: "a change that gives the same rows on both sites".into(),
+        fix: "stop the writes on one site, purge the jobs of both directions, and set them up again (docs/two-way.md)".into(),
+    }
+}
+
 /// Returns the error for a job with a loop guard, which must never copy a table again.
 pub(crate) fn no_copy_over_own_site(table: &TableSchema) -> Error {
     Error::Unsuitable {
@@ -154,7 +187,7 @@ pub(crate) fn no_copy_over_own_site(table: &TableSchema) -> Error {
 
 /// The copy of a table cannot begin anew while others have rows in it. `other` is what `other_owner` returned.
 pub(crate) fn no_reset(table: &TableSchema, other: &str) -> Error {
-    let target = table.on_target().name.clone();
+    let target = table.target_name();
     Error::Unsuitable {
         object: format!("table {target} of the target"),
         found: format!(

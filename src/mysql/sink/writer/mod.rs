@@ -18,6 +18,7 @@ use crate::core::job::spec::{ExistingTable, MysqlSink};
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::row::change::{Change, Row};
 use crate::core::scope::job_scope::JobScope;
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::{Chunk, CopyPlan};
 use crate::core::stream::origin::Origin;
@@ -33,7 +34,6 @@ use crate::mysql::sink::conflicts::local_writes::{LocalWrites, lock_statements};
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::conflict_store::RecordedConflicts;
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure, STRICT};
-use crate::mysql::sink::rows::old_range::OldRange;
 use crate::mysql::sink::rows::row_events::is_row_event;
 use crate::mysql::sink::rows::statement::CheckedStatement;
 use crate::mysql::sink::tables::cascade_check;
@@ -54,12 +54,6 @@ pub(crate) mod replay;
 const LOCK_TRIES: u32 = 5;
 /// Between two heartbeats during long work; other peers wait 3 s for one.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
-/// Maximum old rows that one transaction deletes, which takes a second or two. If a chunk replaces more, the excess is deleted in
-/// earlier transactions.
-const CLEARED_ROWS_MAX: u64 = 50_000;
-/// Old rows that one statement deletes. It has two minutes, and a slow disk with many indexes may need some milliseconds for each row.
-const CLEARED_AT_ONCE: u64 = 5_000;
-
 /// A table of the target before its copy.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MadeTable {
@@ -250,6 +244,13 @@ impl TransactionWriter {
         self.tables.name_all(&mut self.owner, &self.progress.get().tables).await
     }
 
+    /// Reads again how the target has the tables with these numbers, after their definitions changed.
+    pub(crate) async fn refresh_tables(&mut self, changed: &[usize]) -> Result<(), Error> {
+        self.tables
+            .refresh(&mut self.owner, &mut self.session, &self.progress.get().tables, changed)
+            .await
+    }
+
     /// Names a table for the groups that follow. Its definition is only kept in the target by `start`.
     pub(crate) async fn name_table(&mut self, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
         self.tables.name(&mut self.owner, id, table).await
@@ -272,6 +273,7 @@ impl TransactionWriter {
         tables: Vec<TableSchema>,
         copy: &[CopyPlan],
         scope: JobScope,
+        catalog: Catalog,
     ) -> Result<Seq, Error> {
         create::check_pair(source_uuid, self.owner.server_uuid())?;
         self.owner.set_source(source_uuid);
@@ -303,6 +305,7 @@ impl TransactionWriter {
             position: BinlogPosition::default(),
             copy,
             tables,
+            catalog,
             scope: Some(Box::new(scope)),
             next_scope: None,
             skips: GtidSet::default(),
@@ -486,13 +489,6 @@ impl TransactionWriter {
         let sql = Arc::clone(&self.tables.get(chunk.table)?.sql);
         let limits = self.session.limits();
         let removing = match self.progress.old_rows(chunk) {
-            OldRows::Replaced => {
-                let old = OldRange::of(&sql, chunk)?;
-                let steps = self.shorten(&old).await? / CLEARED_AT_ONCE;
-                let mut removing: Vec<CheckedStatement> = (0..steps).map(|_| old.delete_some(CLEARED_AT_ONCE)).collect();
-                removing.push(old.delete());
-                removing
-            }
             OldRows::Merged | OldRows::Published => sql.make_way(chunk.rows.iter(), limits)?,
             OldRows::None | OldRows::Emptied | OldRows::Dropped => Vec::new(),
         };
@@ -518,23 +514,6 @@ impl TransactionWriter {
                     .await
             }
             Err(failure) => Err(self.owner.explain(failure, &statements).await),
-        }
-    }
-
-    /// Deletes old rows in steps that are committed each by itself, until one transaction can take what is left. Returns how many that are.
-    async fn shorten(&mut self, old: &OldRange) -> Result<u64, Error> {
-        loop {
-            let found = self.session.session().first::<u64>(old.count(CLEARED_ROWS_MAX)).await;
-            self.session.rollback().await?;
-            let found = found?.unwrap_or(0);
-            if found <= CLEARED_ROWS_MAX {
-                return Ok(found);
-            }
-            let statements = [old.delete_some(CLEARED_AT_ONCE)];
-            let next = self.progress.next();
-            if let Err(failure) = self.try_commit(&statements, &[], next, 0).await {
-                return Err(self.owner.explain(failure, &statements).await);
-            }
         }
     }
 

@@ -18,9 +18,11 @@ use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::reader_event::ReaderEvent;
+use crate::core::stream::schema_change::DdlStep;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::details::DetailReader;
 use crate::mysql::source::binlog::event::{self, Damaged, FLAG_IGNORABLE, Query, Verb, kind};
+use crate::mysql::source::binlog::ghost_rows::GHOST;
 use crate::mysql::source::binlog::hidden_writes::{self, Doubt, OtherTables};
 use crate::mysql::source::binlog::origin_mark;
 use crate::mysql::source::binlog::prepared::PreparedTransactions;
@@ -285,6 +287,13 @@ impl Assembler {
             return Ok(self.note_progress(id, event_kind, body));
         }
         let name = &table.schema.name;
+        if table.id == GHOST {
+            match rows_event::changes(event_kind, body, table) {
+                Ok(changes) => self.scope.ghost_rows().add(name, &changes),
+                Err(_) => self.scope.ghost_rows().forget(name),
+            }
+            return Ok(None);
+        }
         let changes = match rows_event::changes(event_kind, body, table) {
             Ok(changes) => changes,
             Err(RowsError::Incomplete(_)) if self.is_observing => return Ok(None),
@@ -398,8 +407,13 @@ impl Assembler {
             Effect::None { .. } => self.commit(end),
             Effect::SchemaChange(_) if open.has_changes => Err(self.broken("a schema change behind rows of its transaction")),
             Effect::SchemaChange(mut ddl) => {
+                // Servers before 8.0.21 log CREATE TABLE … SELECT between BEGIN and COMMIT.
+                if let Some(DdlStep::Create { has_rows, .. }) = ddl.steps.last_mut() {
+                    *has_rows |= open.is_in_body;
+                }
                 if let Some(details) = &self.details {
-                    (ddl.author, ddl.statement) = (Some(details.author()), statement.text().to_vec());
+                    ddl.author = Some(details.author());
+                    ddl.executed_text = Some(std::mem::replace(&mut ddl.statement, statement.text().to_vec()));
                 }
                 self.open = None;
                 Ok(Some(ReaderEvent::Ddl(ddl)))
@@ -798,7 +812,7 @@ mod tests {
         assert_eq!(ddl.gtid.to_string(), "11111111-1111-1111-1111-111111111111:7");
         assert_eq!((ddl.position.offset, ddl.session.default_schema.as_str()), (200, "s"));
         assert_eq!(ddl.statement, b"ALTER TABLE t ADD c INT");
-        assert!(matches!(&ddl.steps[..], [DdlStep::Execute { table }] if table.table == "t"));
+        assert!(matches!(&ddl.steps[..], [DdlStep::Execute { table, .. }] if table.table == "t"));
     }
 
     fn xa_prepare(is_one_phase: bool, name: &[u8]) -> Event {

@@ -9,6 +9,7 @@ pub(crate) mod event;
 pub(crate) mod extent;
 #[cfg(fuzzing)]
 pub mod fuzz_entry;
+mod ghost_rows;
 pub mod heartbeat;
 pub(crate) mod hidden_writes;
 pub mod offline;
@@ -20,7 +21,6 @@ pub(crate) mod prepared_search;
 pub(crate) mod query_session;
 pub mod reader;
 pub(crate) mod recording;
-pub(super) mod row_metadata;
 pub(crate) mod rows_event;
 pub(crate) mod scope;
 pub(crate) mod start_position;

@@ -242,6 +242,7 @@ mod tests {
             merge: false,
             left_out: Vec::new(),
             plain_columns: vec!["c1".into()],
+            parents: Vec::new(),
         }));
         let read = |event_kind: u8, body: &[&[u8]]| {
             rows_event::changes(event_kind, &[&HEAD[..], &body.concat()].concat(), &plain).map_err(|error| error.to_string())

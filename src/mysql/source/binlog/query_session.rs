@@ -8,6 +8,8 @@ use crate::mysql::source::binlog::event::ByteCursor;
 
 /// Count of schemas above which the server lists none.
 const SCHEMAS_MAX: usize = 254;
+/// `OPTION_NO_FOREIGN_KEY_CHECKS` in the flags of the session.
+const NO_FOREIGN_KEY_CHECKS: usize = 1 << 26;
 
 /// Reads the status variables (mysql: `libs/mysql/binlog/event/statement_events.h`); `seconds` is the event's time.
 pub(crate) fn read(status: &[u8], default_schema: &str, seconds: u32) -> DdlSession {
@@ -32,8 +34,10 @@ pub(crate) fn updated_schemas(status: &[u8]) -> Option<Vec<String>> {
 /// Reads one variable. `None` at the end, or at a variable that this version does not know.
 fn take_one(cursor: &mut ByteCursor<'_>, session: &mut DdlSession, updated: &mut Option<Vec<String>>) -> Option<()> {
     match cursor.uint(1)? {
-        // Flags.
-        0 => cursor.skip(4),
+        0 => {
+            session.ignores_foreign_keys = cursor.uint(4)? & NO_FOREIGN_KEY_CHECKS != 0;
+            Some(())
+        }
         1 => {
             session.sql_mode = cursor.uint(8)? as u64;
             Some(())
@@ -102,7 +106,7 @@ fn take_one(cursor: &mut ByteCursor<'_>, session: &mut DdlSession, updated: &mut
             session.explicit_timestamps = Some(cursor.uint(1)? != 0);
             Some(())
         }
-        // sql_require_primary_key and default_table_encryption: they refuse or complete a CREATE, and its outcome is copied as it is.
+        // sql_require_primary_key and default_table_encryption: the source has checked the first, and logs the effect of the second.
         19 | 20 => cursor.skip(1),
         18 => {
             session.utf8mb4_collation = u16::try_from(cursor.uint(2)?).ok();
@@ -140,6 +144,7 @@ mod tests {
                 explicit_timestamps: Some(false),
                 time_names: Some(4),
                 auto_increment: Some([10, 2]),
+                ignores_foreign_keys: true,
             }
         );
         assert_eq!(session.reading().client_collation, 28);

@@ -30,9 +30,10 @@ use crate::mysql::source::binlog::recording::Replayed;
 pub use crate::mysql::source::binlog::scope::Scope;
 use crate::mysql::source::binlog::system_zone;
 use crate::mysql::source::session;
+use crate::mysql::source::session::has_unlogged_cascades;
 
 /// Longest wait for the first event: the server scans a binlog file for the position (0.2 s per 300 MB, measured).
-pub(in crate::mysql::source) const FIRST_EVENT_LIMIT: Duration = Duration::from_secs(60);
+const FIRST_EVENT_LIMIT: Duration = Duration::from_secs(60);
 /// Heartbeats that may be missed before the stream counts as dead.
 const HEARTBEATS_MISSED_MAX: u32 = 3;
 /// Shortest silence after which a stream counts as dead, however frequent its heartbeats are: a server under load is late.
@@ -222,7 +223,7 @@ impl BinlogReader {
     /// The schema change that waited for its time zone. `None` if none waits.
     async fn settle_time_zone(&mut self) -> Result<Option<Box<Ddl>>, Error> {
         let Some(ddl) = &self.unzoned else { return Ok(None) };
-        let table = self.assembler.scope().executed_table(ddl);
+        let table = self.assembler.scope().altered_table(ddl);
         let settled = system_zone::settle(&self.database, ddl, table).await;
         self.is_over = settled.is_err();
         let (settled, ddl) = (settled?, self.unzoned.take());
@@ -292,11 +293,12 @@ impl BinlogReader {
 }
 
 /// Returns the scope, knowing how this server spells names and which versioned comments it executes.
-pub(in crate::mysql::source) async fn scope_on_server(session: &mut Session, scope: Scope) -> Result<Scope, Error> {
+async fn scope_on_server(session: &mut Session, scope: Scope) -> Result<Scope, Error> {
     let folding: Option<u32> = session.first("SELECT @@GLOBAL.lower_case_table_names").await?;
     let version: Option<String> = session.first("SELECT VERSION()").await?;
     let version = version.as_deref().and_then(versioned_comment::number).unwrap_or(0);
-    Ok(scope.on_server(folding.unwrap_or(0) != 0, version))
+    let scope = scope.on_server(folding.unwrap_or(0) != 0, version);
+    Ok(scope.with_unlogged_cascades(has_unlogged_cascades(session).await?))
 }
 
 /// Connects, and asks for everything that is not in `options.from`.

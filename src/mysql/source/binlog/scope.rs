@@ -9,19 +9,24 @@ use std::sync::Arc;
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 
-use crate::core::ddl::ddl_plan::{self, TableRole};
+use crate::core::ddl::ddl_plan::{self, DdlPosition, TableRole};
+use crate::core::ddl::rewrite::{self, IgnoredKeys};
 use crate::core::ddl::scope::{ReplicatedNames, Touch, changes_rows};
-use crate::core::ddl::statement::{self, DdlStatement};
+use crate::core::ddl::statement::{self, DdlStatement, TableBody};
 use crate::core::row::cascade::referenced;
 use crate::core::row::layout::RowLayout;
 use crate::core::scope::selection::Chosen;
 use crate::core::scope::wanted::Wanted;
 use crate::core::sql::token::Reading;
 use crate::core::sql::versioned_comment;
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::progress::CopyRow;
 use crate::core::stream::schema_change::{Ddl, DdlKind, DdlSession, DdlStep};
+use crate::core::table::foreign_key;
+use crate::core::table::reshape::name_after;
 use crate::core::table::schema::{Column, SchemaId, TableName, TableSchema};
+use crate::mysql::source::binlog::ghost_rows::{GHOST, GhostRows};
 use crate::mysql::source::binlog::query_session::updated_schemas;
 
 /// The tables that a reader decodes. Rows of all others are skipped.
@@ -37,6 +42,9 @@ pub struct Scope {
     is_folding: bool,
     /// The server's version as a number; 0 if it is not known.
     version: u32,
+    has_unlogged_cascades: bool,
+    catalog: Catalog,
+    ghost_rows: GhostRows,
 }
 
 #[derive(Debug)]
@@ -88,8 +96,6 @@ pub(crate) enum Meaning {
     ElsewhereWithRows,
     /// It changes tables of the job: the target must take these steps.
     Steps(DdlKind, Vec<DdlStep>),
-    /// It may give a schema with tables of the job another default character set.
-    Schema(String),
     /// It may concern a replicated table and cannot be carried out.
     Refused(Touch),
 }
@@ -101,21 +107,46 @@ impl Scope {
 
     /// The scope of these tables in a job that selects `wanted`. `copy` tells which of them were inspected after the job began.
     pub fn of(tables: Vec<(SchemaId, TableSchema)>, copy: &[CopyRow], wanted: Option<Wanted>) -> Self {
+        Self::default().next(
+            tables.iter().map(|(id, schema)| (*id, schema)),
+            copy,
+            wanted,
+            Catalog::default(),
+        )
+    }
+
+    /// Returns the scope after a schema change. It shares the unchanged tables with this one.
+    pub(crate) fn next<'a>(
+        &self,
+        tables: impl Iterator<Item = (SchemaId, &'a TableSchema)> + Clone,
+        copy: &[CopyRow],
+        wanted: Option<Wanted>,
+        catalog: Catalog,
+    ) -> Self {
+        let mut children: HashMap<&TableName, Vec<&TableSchema>> = HashMap::new();
+        for (_, child) in tables.clone() {
+            for cascade in &child.cascades {
+                children.entry(&cascade.parent).or_default().push(child);
+            }
+        }
+        let since: HashMap<&TableName, &GtidSet> = copy.iter().map(|row| (&row.table, &row.since)).collect();
         let mut names_known = wanted.as_ref().map(|wanted| wanted.exact.clone()).unwrap_or_default();
         let mut schemas: HashMap<String, HashMap<String, Arc<ScopeTable>>> = HashMap::new();
-        let of = |(_, schema): &(SchemaId, TableSchema)| referenced(schema, tables.iter().map(|(_, schema)| schema));
-        let referenced: Vec<_> = tables.iter().map(of).collect();
-        for ((id, schema), referenced) in tables.into_iter().zip(referenced) {
+        for (id, schema) in tables {
             let name = schema.name.clone();
-            if !names_known.contains(&name) {
-                names_known.push(name.clone());
-            }
-            let row = copy.iter().find(|row| row.table == name);
-            let since = row.map(|row| row.since.clone()).unwrap_or_default();
-            let table = Arc::new(ScopeTable {
-                referenced,
-                ..ScopeTable::new(id, schema, since)
+            let since = since.get(&name).copied().cloned().unwrap_or_default();
+            let referenced = referenced(schema, children.get(&name).into_iter().flatten().copied());
+            let is_same = |old: &&Arc<ScopeTable>| {
+                old.id == id && old.since == since && old.referenced == referenced && old.schema == *schema
+            };
+            let unchanged = self.known(&name).filter(is_same).cloned();
+            let table = unchanged.unwrap_or_else(|| {
+                Arc::new(ScopeTable {
+                    referenced,
+                    ..ScopeTable::new(id, schema.clone(), since)
+                })
             });
+            names_known.push(name.clone());
             schemas.entry(name.schema).or_default().insert(name.table, table);
         }
         Self {
@@ -123,8 +154,9 @@ impl Scope {
             schemas,
             wanted,
             names_known,
-            is_folding: false,
-            version: 0,
+            catalog,
+            ghost_rows: self.ghost_rows.clone(),
+            ..Self::default()
         }
     }
 
@@ -138,6 +170,24 @@ impl Scope {
         }
     }
 
+    #[must_use]
+    pub(crate) fn with_unlogged_cascades(self, has_unlogged_cascades: bool) -> Self {
+        Self {
+            has_unlogged_cascades,
+            ..self
+        }
+    }
+
+    /// Adds to a schema change what the scope knows about its surroundings.
+    pub(crate) fn annotate(&self, ddl: &mut Ddl) {
+        ddl.ghost_rows = self.ghost_rows.follow(ddl, &self.catalog);
+        ddl.has_unlogged_cascades = self.has_unlogged_cascades;
+        ddl.schema_collation = ddl
+            .defined_table()
+            .and_then(|table| self.catalog.collation(&table.schema))
+            .map(str::to_owned);
+    }
+
     /// A statement as the server executed it: comments for its version are part of it.
     pub(crate) fn executed<'a>(&self, text: &'a [u8], reading: Reading) -> Cow<'a, [u8]> {
         match std::str::from_utf8(text) {
@@ -148,16 +198,35 @@ impl Scope {
         }
     }
 
+    /// Servers before 9.0 ignore `REFERENCES` in a column definition.
+    pub(crate) fn without_inline_keys(&self, text: &[u8], reading: Reading) -> Vec<u8> {
+        match self.version {
+            ..90_000 => rewrite::without_ignored_keys(text, reading, IgnoredKeys::Inline),
+            _ => text.to_vec(),
+        }
+    }
+
     pub(crate) fn find(&self, schema: &[u8], table: &[u8]) -> Option<&Arc<ScopeTable>> {
         // Names in table maps are UTF-8; one that is not cannot be in scope.
         let schema = std::str::from_utf8(schema).ok()?;
         self.schemas.get(schema)?.get(std::str::from_utf8(table).ok()?)
     }
 
+    /// Returns a ghost table, whose rows are only counted.
+    pub(crate) fn find_ghost(&self, schema: &[u8], table: &[u8]) -> Option<ScopeTable> {
+        let mut ghosts = self.catalog.ghosts().iter().map(|ghost| &ghost.definition);
+        let ghost = ghosts.find(|ghost| ghost.name.schema.as_bytes() == schema && ghost.name.table.as_bytes() == table)?;
+        Some(ScopeTable::new(GHOST, ghost.clone(), GtidSet::default()))
+    }
+
+    pub(super) fn ghost_rows(&self) -> &GhostRows {
+        &self.ghost_rows
+    }
+
     /// What a statement with these status variables is to the job: it defines tables, changes rows in statement format, or does
     /// something else.
     pub(crate) fn meaning(&self, text: &[u8], status: &[u8], session: &DdlSession, gtid: &Gtid) -> Meaning {
-        let Some(statement) = statement::read(text, session.reading(), &session.default_schema) else {
+        let Some(mut statement) = statement::read(text, session.reading(), &session.default_schema) else {
             if changes_rows(text) {
                 return match self.names.touched_by_rows(updated_schemas(status).as_deref()) {
                     Touch::No => Meaning::Elsewhere,
@@ -169,15 +238,30 @@ impl Scope {
                 touch => Meaning::Refused(touch),
             };
         };
-        let has_rows = matches!(statement, DdlStatement::CreateTable(_)) && text.trim_ascii_end().ends_with(b"START TRANSACTION");
-        let statement = self.by_key(statement.with_names(&|name| self.spelled(name)));
-        if let DdlStatement::AlterDatabase(schema) = &statement {
-            return self.schema_of_job(schema).map_or(Meaning::Elsewhere, Meaning::Schema);
+        let has_rows = matches!(
+            statement,
+            DdlStatement::CreateTable {
+                body: TableBody::ColumnsAndRows,
+                ..
+            }
+        );
+        for name in statement.tables_mut() {
+            *name = self.spelled(name.clone());
+        }
+        if let Some(schema) = statement.database_mut() {
+            *schema = self.spelled_schema(schema);
         }
         let kind = statement.kind();
-        let known: Vec<TableName> = self.tables().map(|table| table.schema.name.clone()).collect();
-        let steps = ddl_plan::steps(statement, &known, &|name| self.role(&self.spelled(name.clone()), gtid));
-        let steps = self.possible(steps);
+        let position = DdlPosition {
+            text,
+            session,
+            catalog: &self.catalog,
+            role: &|name| self.role(name, gtid),
+            is_parent: &|name| self.tables().any(|table| foreign_key::parents(&table.schema).contains(name)),
+            tables_in: &|schema| self.tables_in(schema),
+        };
+        let steps = self.possible(ddl_plan::steps(statement, &position));
+        let kind = self.kind_of_swap(&steps).unwrap_or(kind);
         match (steps.is_empty(), has_rows) {
             (false, _) => Meaning::Steps(kind, steps),
             (true, true) => Meaning::ElsewhereWithRows,
@@ -185,31 +269,56 @@ impl Scope {
         }
     }
 
-    /// A schema that has tables of the job, as the server spells it.
-    fn schema_of_job(&self, schema: &str) -> Option<String> {
-        let is_it = |known: &&String| *known == schema || self.is_folding && known.to_lowercase() == schema.to_lowercase();
-        self.schemas.keys().find(is_it).cloned()
-    }
-
-    /// The statement with regard to the table's key: without one the target would give the rows other numbers, so they are copied again.
-    fn by_key(&self, statement: DdlStatement) -> DdlStatement {
-        match statement {
-            DdlStatement::NumberRows { table, .. } if self.is_keyless(&table) => DdlStatement::ReplaceRows(vec![table]),
-            other => other,
+    fn spelled_schema(&self, schema: &str) -> String {
+        if !self.is_folding {
+            return schema.to_owned();
         }
+        let folded = schema.to_lowercase();
+        self.schemas
+            .keys()
+            .find(|known| known.to_lowercase() == folded)
+            .cloned()
+            .unwrap_or(folded)
     }
 
-    /// The table to which a statement gives another definition, as it is before.
-    pub(crate) fn executed_table(&self, ddl: &Ddl) -> Option<&TableSchema> {
-        let Some(DdlStep::Execute { table }) = ddl.steps.first() else {
+    fn tables_in(&self, schema: &str) -> Option<Vec<TableName>> {
+        let Some(tables) = self.schemas.get(schema) else {
+            return self.wanted.as_ref()?.has_schema(schema).then(Vec::new);
+        };
+        let mut names: Vec<TableName> = tables.values().map(|table| table.schema.name.clone()).collect();
+        names.sort();
+        Some(names)
+    }
+
+    /// To `on_ddl`, the swap of an online tool counts as an `ALTER TABLE`.
+    fn kind_of_swap(&self, steps: &[DdlStep]) -> Option<DdlKind> {
+        let DdlStep::Swap { table, ghost } = steps.last()? else {
             return None;
         };
-        Some(&self.find(table.schema.as_bytes(), table.table.as_bytes())?.schema)
+        let new = &self.catalog.ghost(ghost)?.definition.columns;
+        let keeps_columns = self
+            .known(table)?
+            .schema
+            .columns
+            .iter()
+            .all(|old| new.iter().any(|new| new.name == old.name));
+        Some(if keeps_columns {
+            DdlKind::AlterTable
+        } else {
+            DdlKind::DropColumn
+        })
     }
 
-    fn is_keyless(&self, name: &TableName) -> bool {
-        let table = self.find(name.schema.as_bytes(), name.table.as_bytes());
-        table.is_some_and(|table| table.schema.key.is_none())
+    /// Returns the table or ghost table that a statement alters, as it is before.
+    pub(crate) fn altered_table(&self, ddl: &Ddl) -> Option<&TableSchema> {
+        let name = ddl.defined_table()?;
+        self.known(name)
+            .map(|table| &table.schema)
+            .or_else(|| Some(&self.catalog.ghost(name)?.definition))
+    }
+
+    fn known(&self, name: &TableName) -> Option<&Arc<ScopeTable>> {
+        self.schemas.get(&name.schema)?.get(&name.table)
     }
 
     pub(crate) fn choice(&self, name: &TableName) -> Option<Chosen> {
@@ -219,7 +328,7 @@ impl Scope {
     /// The steps that are possible: tables that change between rules by which their rows are others come anew.
     fn possible(&self, steps: Vec<DdlStep>) -> Vec<DdlStep> {
         let way = |name: &TableName| self.choice(name).map(|chosen| chosen.way());
-        let Some(DdlStep::Rename { pairs, moved }) = steps.first() else {
+        let Some(DdlStep::Rename { pairs, moved }) = steps.iter().find(|step| matches!(step, DdlStep::Rename { .. })) else {
             return steps;
         };
         if moved
@@ -228,22 +337,26 @@ impl Scope {
         {
             return steps;
         }
-        let last = |before: &TableName| {
-            let follow = |name: TableName, (from, to): &(TableName, TableName)| if name == *from { to.clone() } else { name };
-            pairs.iter().fold(before.clone(), follow)
-        };
         let (staying, leaving): (Vec<_>, Vec<_>) = moved.iter().cloned().partition(|(_, to)| to.is_some());
         let mut possible = Vec::new();
         if !leaving.is_empty() {
             possible.push(DdlStep::Rename {
-                pairs: leaving.iter().map(|(from, _)| (from.clone(), last(from))).collect(),
+                pairs: leaving
+                    .iter()
+                    .map(|(from, _)| (from.clone(), name_after(from, pairs)))
+                    .collect(),
                 moved: leaving,
             });
         }
         possible.extend(staying.iter().map(|(from, _)| DdlStep::Drop { table: from.clone() }));
         let comes = |to: TableName| DdlStep::Replace { table: to, by: None };
         possible.extend(staying.into_iter().filter_map(|(_, to)| to).map(comes));
-        possible.extend(steps.iter().skip(1).cloned());
+        possible.extend(
+            steps
+                .iter()
+                .filter(|step| !matches!(step, DdlStep::Rename { .. } | DdlStep::Execute { .. }))
+                .cloned(),
+        );
         possible
     }
 
@@ -258,7 +371,7 @@ impl Scope {
     }
 
     fn role(&self, name: &TableName, gtid: &Gtid) -> TableRole {
-        match self.find(name.schema.as_bytes(), name.table.as_bytes()) {
+        match self.known(name) {
             Some(table) if table.since.contains(gtid) => TableRole::Covered,
             Some(_) => TableRole::Known,
             None if self.choice(name).is_some() => TableRole::Missing,
@@ -285,6 +398,7 @@ impl Scope {
 mod tests {
     use super::*;
     use crate::core::row::layout::tests::table_of;
+    use crate::core::stream::schema_change::RowEffect;
     use crate::core::table::schema::ColumnKind;
 
     fn name(table: &str) -> TableName {
@@ -316,7 +430,13 @@ mod tests {
 
     #[test]
     fn statements_before_a_table_was_inspected_are_ignored() {
-        let execute = Meaning::Steps(DdlKind::AlterTable, vec![DdlStep::Execute { table: name("t") }]);
+        let execute = Meaning::Steps(
+            DdlKind::AlterTable,
+            vec![DdlStep::Execute {
+                table: name("t"),
+                rows: RowEffect::Derived,
+            }],
+        );
         assert_eq!(meaning(&scope(), "ALTER TABLE t ADD c INT", 5), Meaning::Elsewhere);
         assert_eq!(meaning(&scope(), "ALTER TABLE t ADD c INT", 6), execute);
     }
@@ -336,25 +456,14 @@ mod tests {
     }
 
     #[test]
-    fn rows_of_a_table_without_a_key_are_copied_again_when_the_server_numbers_them() {
-        let text = "ALTER TABLE t MODIFY id INT AUTO_INCREMENT, ADD PRIMARY KEY (id)";
-        let execute = Meaning::Steps(DdlKind::AlterTable, vec![DdlStep::Execute { table: name("t") }]);
-        assert_eq!(meaning(&scope(), text, 9), execute, "by its key");
-        let keyless = TableSchema {
-            key: None,
-            ..table_of(vec![ColumnKind::Year], 1)
-        };
-        let replace = DdlStep::Replace {
-            table: name("t"),
-            by: None,
-        };
-        let scope = Scope::new(vec![(SchemaId(0), keyless)]);
-        assert_eq!(meaning(&scope, text, 9), Meaning::Steps(DdlKind::AlterTable, vec![replace]));
-    }
-
-    #[test]
     fn the_defaults_of_a_schema_matter_when_it_has_tables_of_the_job() {
-        let schema = Meaning::Schema("s".into());
+        let schema = Meaning::Steps(
+            DdlKind::AlterTable,
+            vec![DdlStep::AlterSchema {
+                schema: "s".into(),
+                collation: "latin1_swedish_ci".into(),
+            }],
+        );
         assert_eq!(meaning(&scope(), "ALTER DATABASE CHARACTER SET latin1", 9), schema);
         assert_eq!(meaning(&scope(), "CREATE DATABASE x", 9), Meaning::Elsewhere);
     }
@@ -366,7 +475,7 @@ mod tests {
         let steps = |kind| Meaning::Steps(kind, vec![DdlStep::Drop { table: name("t") }]);
         assert_eq!(meaning(&scope().on_server(true, 0), dropped, 9), steps(DdlKind::DropTable));
         let all = meaning(&scope().on_server(true, 0), "DROP DATABASE S", 9);
-        assert_eq!(all, steps(DdlKind::DropDatabase));
+        assert!(matches!(all, Meaning::Steps(DdlKind::DropDatabase, steps) if steps[0] == DdlStep::Drop { table: name("t") }));
         assert_eq!(meaning(&scope(), "DROP DATABASE S", 9), Meaning::Elsewhere);
     }
 

@@ -4,18 +4,16 @@
 //! characters may be of another set than UTF-8. Only the source can convert those, so `client_charset` asks it before the statement is read.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 
 use crate::core::ddl::rewrite;
 use crate::core::ddl::scope::Touch;
-use crate::core::ddl::table_history::{TableEvent, TableHistory};
 use crate::core::redactable::Redactable;
 use crate::core::sql::client_charset::is_to_be_written_anew;
 use crate::core::sql::token::Reading;
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
-use crate::core::stream::schema_change::{Ddl, DdlKind, DdlSession, DdlStep};
+use crate::core::stream::schema_change::{Ddl, DdlSession};
 use crate::mysql::source::binlog::event::{Query, excerpt};
 use crate::mysql::source::binlog::query_session;
 use crate::mysql::source::binlog::scope::{Meaning, Scope};
@@ -102,33 +100,20 @@ impl<'a> Statement<'a> {
         self
     }
 
-    /// What the statement does to the columns and the key of one table.
-    pub(crate) fn effect_on(&self, scope: &Scope, history: &TableHistory) -> Option<TableEvent> {
-        let text = scope.executed(&self.text, self.session.reading());
-        history.event_of(&text, &self.session, &|name| scope.spelled(name))
-    }
-
     /// What the statement does to the tables in `scope`, as transaction `gtid` that ends at `position`.
     pub(crate) fn effect(&self, scope: &Scope, gtid: &Gtid, commit_us: u64, position: BinlogPosition) -> Effect {
         let text = scope.executed(&self.text, self.session.reading());
-        let (kind, steps, mut schemas) = match scope.meaning(&text, &self.status, &self.session, gtid) {
+        let (kind, steps) = match scope.meaning(&text, &self.status, &self.session, gtid) {
             Meaning::Elsewhere => return Effect::None { has_rows: false },
             Meaning::ElsewhereWithRows => return Effect::None { has_rows: true },
             Meaning::Refused(touch) => return Effect::Refused(touch),
-            Meaning::Steps(kind, steps) => (kind, steps, BTreeMap::new()),
-            Meaning::Schema(schema) => (DdlKind::AlterTable, Vec::new(), BTreeMap::from([(schema, String::new())])),
+            Meaning::Steps(kind, steps) => (kind, steps),
         };
-        if let Some(DdlStep::Rename { pairs, .. }) = steps.first() {
-            schemas.extend(pairs.iter().map(|(_, to)| (to.schema.clone(), String::new())));
-        }
-        let is_run_again = matches!(steps.first(), Some(DdlStep::Execute { .. }));
-        let statement = if is_run_again {
-            let (reading, schema) = (self.session.reading(), &self.session.default_schema);
-            rewrite::portable(&text, reading, schema, &|name| scope.spelled(name))
-        } else {
-            text.into_owned()
-        };
-        Effect::SchemaChange(Box::new(Ddl {
+        let effective = scope.without_inline_keys(&text, self.session.reading());
+        let statement = rewrite::portable(&effective, self.session.reading(), &self.session.default_schema, &|name| {
+            scope.spelled(name)
+        });
+        let mut ddl = Box::new(Ddl {
             gtid: gtid.clone(),
             commit_us,
             position,
@@ -136,11 +121,16 @@ impl<'a> Statement<'a> {
             session: self.session.clone(),
             kind,
             steps,
-            schemas,
+            executed_text: None,
+            schema_collation: None,
+            has_unlogged_cascades: false,
+            ghost_rows: None,
             indexes: None,
             author: None,
             resolution: None,
             origin: Origin::of_statement(&String::from_utf8_lossy(&self.text)).unwrap_or_default(),
-        }))
+        });
+        scope.annotate(&mut ddl);
+        Effect::SchemaChange(ddl)
     }
 }

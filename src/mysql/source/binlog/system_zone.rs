@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 use crate::core::ddl::time_zone::{Moment, ZoneUse, offset_text};
 use crate::core::job::spec::DatabaseSpec;
-use crate::core::stream::schema_change::{Ddl, DdlStep};
-use crate::core::table::schema::TableSchema;
+use crate::core::stream::catalog::CatalogChange;
+use crate::core::stream::schema_change::{Ddl, DdlStep, RowEffect};
+use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -24,18 +25,36 @@ const LAST_S: u32 = 2_145_000_000;
 pub(crate) struct Settled {
     statement: Vec<u8>,
     time_zone: Option<String>,
-    /// No offset is right for all rows: the table is copied again.
-    is_copied: bool,
+    gap: Option<ZoneGap>,
+}
+
+/// What another server cannot reproduce with a single offset.
+#[derive(Clone, Copy, Debug)]
+enum ZoneGap {
+    Rows,
+    Definition,
 }
 
 impl Settled {
     pub(crate) fn apply(self, ddl: &mut Ddl) {
         ddl.statement = self.statement;
         ddl.session.time_zone = self.time_zone;
-        if self.is_copied
-            && let Some(DdlStep::Execute { table }) = ddl.steps.first().cloned()
-        {
-            ddl.steps[0] = DdlStep::Replace { table, by: None };
+        let Some(gap) = self.gap else { return };
+        match (&mut ddl.steps[..], gap) {
+            ([DdlStep::Execute { table, .. }] | [.., DdlStep::Create { table, .. }], ZoneGap::Definition) => {
+                ddl.steps = vec![DdlStep::Replace {
+                    table: table.clone(),
+                    by: None,
+                }];
+            }
+            ([DdlStep::Execute { rows, .. }, ..], _) => *rows = RowEffect::Unpredictable,
+            (
+                [DdlStep::Catalog(CatalogChange::GhostAltered { ghost } | CatalogChange::GhostCreated { ghost, .. })],
+                ZoneGap::Definition,
+            ) => {
+                ddl.steps = vec![DdlStep::Catalog(CatalogChange::GhostDropped { ghost: ghost.clone() })];
+            }
+            _ => {}
         }
     }
 }
@@ -43,7 +62,7 @@ impl Settled {
 /// The statement is run again, in a zone that has a name.
 pub(crate) fn is_needed(ddl: &Ddl) -> bool {
     let is_named = |zone: &String| !zone.starts_with(['+', '-']);
-    ddl.session.time_zone.as_ref().is_some_and(is_named) && matches!(ddl.steps.first(), Some(DdlStep::Execute { .. }))
+    ddl.session.time_zone.as_ref().is_some_and(is_named) && ddl.defined_table().is_some()
 }
 
 /// Asks the source what the zone is to the statement about this table.
@@ -62,17 +81,18 @@ async fn settled(session: &mut Session, ddl: &Ddl, table: Option<&TableSchema>, 
     let as_it_is = |time_zone: Option<String>| Settled {
         statement: ddl.statement.clone(),
         time_zone,
-        is_copied: false,
+        gap: None,
     };
     if let Some(offset) = steady_offset(session).await? {
         return Ok(as_it_is(Some(offset)));
     }
     let unsettled = || Settled {
-        is_copied: name == "SYSTEM",
+        gap: (name == "SYSTEM").then_some(ZoneGap::Definition),
         ..as_it_is(Some(name.clone()))
     };
-    let found = table.and_then(|table| ZoneUse::of(&ddl.statement, ddl.session.reading(), table));
-    let Some(found) = found.filter(|found| !found.converts_rows) else {
+    let new_table = TableSchema::new(TableName::new("", ""), Vec::new(), 0);
+    let found = ZoneUse::of(&ddl.statement, ddl.session.reading(), table.unwrap_or(&new_table));
+    let Some(found) = found.filter(|found| !found.converts_rows || name == "SYSTEM") else {
         return Ok(unsettled());
     };
     let mut statement = ddl.statement.clone();
@@ -95,6 +115,7 @@ async fn settled(session: &mut Session, ddl: &Ddl, table: Option<&TableSchema>, 
     Ok(match only.and_then(|seconds| offset_text(*seconds)) {
         Some(offset) => Settled {
             statement,
+            gap: found.converts_rows.then_some(ZoneGap::Rows),
             ..as_it_is(Some(offset))
         },
         None => unsettled(),

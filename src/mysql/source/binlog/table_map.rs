@@ -74,7 +74,11 @@ impl TableMaps {
             return Ok(());
         }
         let map = TableMapEvent::read(body)?;
-        let table = scope.find(map.schema, map.table).cloned().or_else(|| progress_table(&map));
+        let table = scope
+            .find(map.schema, map.table)
+            .cloned()
+            .or_else(|| progress_table(&map))
+            .or_else(|| ghost_table(scope, &map));
         // The table was inspected later than this transaction: its rows come with the copy, and its definition may be newer than this map.
         let is_covered = |table: &Arc<ScopeTable>| of.is_some_and(|(gtid, _)| table.since.contains(gtid));
         if table.as_ref().is_some_and(is_covered) {
@@ -102,6 +106,15 @@ impl TableMaps {
     }
 }
 
+fn ghost_table(scope: &Scope, map: &TableMapEvent<'_>) -> Option<Arc<ScopeTable>> {
+    let ghost = scope.find_ghost(map.schema, map.table)?;
+    if check(&ghost.schema, map).is_err() {
+        scope.ghost_rows().forget(&ghost.schema.name);
+        return None;
+    }
+    Some(Arc::new(ghost))
+}
+
 /// The table of peer's progress. `None` if the map is of another one.
 fn progress_table(map: &TableMapEvent<'_>) -> Option<Arc<ScopeTable>> {
     let table = (map.table == origin_mark::TABLE_NAME).then(|| Arc::clone(&origin_mark::PROGRESS_TABLE))?;
@@ -117,15 +130,13 @@ pub(crate) fn table_id(body: &[u8]) -> Result<u64, Damaged> {
 }
 
 /// The content of a table map event, not checked yet.
-pub(in crate::mysql::source) struct TableMapEvent<'a> {
-    pub schema: &'a [u8],
-    pub table: &'a [u8],
-    pub types: &'a [u8],
-    pub metadata: &'a [u8],
-    /// A bit per column, set if it may be NULL.
-    pub nullable: &'a [u8],
+struct TableMapEvent<'a> {
+    schema: &'a [u8],
+    table: &'a [u8],
+    types: &'a [u8],
+    metadata: &'a [u8],
     /// The fields of the optional metadata by their numbers.
-    pub optional: [Option<&'a [u8]>; 12],
+    optional: [Option<&'a [u8]>; 12],
 }
 
 /// The field of the optional metadata with a bit per numeric column, set for UNSIGNED.
@@ -133,12 +144,12 @@ const SIGNEDNESS: usize = 1;
 
 impl<'a> TableMapEvent<'a> {
     /// Whether the numeric column with this index among the numeric ones is UNSIGNED; `None` if the server does not log that.
-    pub(crate) fn is_unsigned(&self, numeric_at: usize) -> Option<bool> {
+    fn is_unsigned(&self, numeric_at: usize) -> Option<bool> {
         let byte = self.optional[SIGNEDNESS]?.get(numeric_at / 8);
         Some(byte.is_some_and(|byte| byte & (0x80 >> (numeric_at % 8)) != 0))
     }
 
-    pub(crate) fn read(body: &'a [u8]) -> Result<Self, Damaged> {
+    fn read(body: &'a [u8]) -> Result<Self, Damaged> {
         Self::read_parts(body).ok_or(Damaged("table map event"))
     }
 
@@ -156,7 +167,8 @@ impl<'a> TableMapEvent<'a> {
         let types = cursor.take(columns)?;
         let length = cursor.packed()?;
         let metadata = cursor.take(length)?;
-        let nullable = cursor.take(columns.div_ceil(8))?;
+        // Which columns are nullable.
+        cursor.skip(columns.div_ceil(8))?;
         let mut optional = [None; 12];
         while !cursor.rest().is_empty() {
             let field = cursor.uint(1)?;
@@ -171,7 +183,6 @@ impl<'a> TableMapEvent<'a> {
             table,
             types,
             metadata,
-            nullable,
             optional,
         })
     }
@@ -249,14 +260,14 @@ impl std::fmt::Debug for Brief<'_> {
     }
 }
 
-pub(super) fn is_numeric(kind: u8) -> bool {
+fn is_numeric(kind: u8) -> bool {
     matches!(
         kind,
         TYPE_SHORT_DECIMAL..=TYPE_DOUBLE | TYPE_LONGLONG | TYPE_INT24 | TYPE_YEAR | TYPE_DECIMAL
     )
 }
 
-pub(super) fn metadata_bytes(kind: u8) -> usize {
+fn metadata_bytes(kind: u8) -> usize {
     match kind {
         TYPE_FLOAT | TYPE_DOUBLE | TYPE_TIMESTAMP2 | TYPE_DATETIME2 | TYPE_TIME2 | TYPE_VECTOR | TYPE_JSON | TYPE_BLOB
         | TYPE_GEOMETRY => 1,
@@ -303,41 +314,6 @@ fn fits(kind: &ColumnKind, found: u8, meta: &[u8]) -> bool {
         }
         _ => false,
     }
-}
-
-/// The kind that a type byte and its metadata name, as far as they tell it: a number is signed, a string is binary, and ENUM and SET have no
-/// labels. `None` if the type is unknown.
-pub(super) fn logged_kind(found: u8, meta: &[u8]) -> Option<ColumnKind> {
-    use ColumnKind as K;
-    let int = |bytes| K::Int { bytes, unsigned: false };
-    Some(match (found, meta) {
-        (TYPE_TINY..TYPE_LONG, _) => int(found),
-        (TYPE_INT24, _) => int(3),
-        (TYPE_LONG, _) => int(4),
-        (TYPE_LONGLONG, _) => int(8),
-        (TYPE_DECIMAL, &[precision @ 1..=65, scale]) if scale <= precision => K::Decimal { precision, scale },
-        (TYPE_FLOAT, _) => K::Float,
-        (TYPE_DOUBLE, _) => K::Double,
-        (TYPE_BIT, &[rest @ 0..8, whole @ 0..=8]) => K::Bit { bits: whole * 8 + rest },
-        (TYPE_YEAR, _) => K::Year,
-        (TYPE_DATE | TYPE_NEWDATE, _) => K::Date,
-        (TYPE_TIME2, &[fsp @ 0..=6]) => K::Time { fsp },
-        (TYPE_DATETIME2, &[fsp @ 0..=6]) => K::DateTime { fsp },
-        (TYPE_TIMESTAMP2, &[fsp @ 0..=6]) => K::Timestamp { fsp },
-        (TYPE_STRING, [TYPE_ENUM, _]) => K::Enum { members: Vec::new() },
-        (TYPE_STRING, [TYPE_SET, _]) => K::Set { members: Vec::new() },
-        (TYPE_STRING, &[high, low]) => K::Binary {
-            bytes: string_bytes(high, low),
-        },
-        (TYPE_VARCHAR, &[low, high]) => K::VarBinary {
-            bytes_max: u16::from_le_bytes([low, high]).into(),
-        },
-        (TYPE_BLOB, &[length_bytes @ 1..=4]) => K::Blob { length_bytes },
-        (TYPE_JSON, _) => K::Json,
-        (TYPE_GEOMETRY, _) => K::Geometry,
-        (TYPE_VECTOR, _) => K::Vector,
-        _ => return None,
-    })
 }
 
 /// The length of a CHAR or BINARY column. Its bits 8 and 9 hide, inverted, in bits 4 and 5 of the first byte of the metadata.

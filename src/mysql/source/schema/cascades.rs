@@ -4,10 +4,13 @@
 //! Read into each definition by `inspect`, on a source and on a target. The rules are asked by `tables` when a job starts and by
 //! `mysql::stages::source_start` when it goes on. Changes nothing.
 
+use crate::core::scope::online_tool::is_of_online_tool;
+use crate::core::table::mapping::TableMap;
 use crate::core::table::schema::{Cascade, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::source::session::has_unlogged_cascades;
 
 /// The foreign keys of a table with CASCADE or SET NULL.
 pub(crate) async fn read(session: &mut Session, name: &TableName) -> Result<Vec<Cascade>, Error> {
@@ -33,18 +36,10 @@ pub(crate) async fn read(session: &mut Session, name: &TableName) -> Result<Vec<
             }),
         }
     }
-    if !cascades.is_empty() && are_unlogged(session).await? {
+    if !cascades.is_empty() && has_unlogged_cascades(session).await? {
         cascades.iter_mut().for_each(|cascade| cascade.is_unlogged = true);
     }
     Ok(cascades)
-}
-
-/// What the server's engine changes for a foreign key is in no log: servers before 9.6, and later ones with native foreign keys.
-pub(crate) async fn are_unlogged(session: &mut Session) -> Result<bool, Error> {
-    let native = session
-        .first::<(String, String)>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
-        .await?;
-    Ok(native.is_none_or(|(_, value)| value != "OFF"))
 }
 
 /// The foreign keys of which the target cannot do by itself what the source's engine did and did not log, each as an `Unsuitable`: child
@@ -54,14 +49,21 @@ pub(crate) async fn unfit(
     tables: &[TableSchema],
     is_chosen: impl Fn(&TableName) -> bool,
 ) -> Result<Vec<Error>, Error> {
-    if tables.iter().all(|table| table.cascades.is_empty()) || !are_unlogged(session).await? {
+    if tables.iter().all(|table| table.cascades.is_empty()) || !has_unlogged_cascades(session).await? {
         return Ok(Vec::new());
     }
-    let each = tables
-        .iter()
-        .flat_map(|table| table.cascades.iter().map(move |cascade| (table, cascade)));
+    Ok(unfit_among(tables.iter(), tables, is_chosen))
+}
+
+/// Returns the same for some of the job's tables, without asking whether the source logs its cascades.
+pub(crate) fn unfit_among<'a>(
+    children: impl Iterator<Item = &'a TableSchema>,
+    tables: &[TableSchema],
+    is_chosen: impl Fn(&TableName) -> bool,
+) -> Vec<Error> {
+    let each = children.flat_map(|table| table.cascades.iter().map(move |cascade| (table, cascade)));
     let refusal = |(table, cascade)| Some(refused(table, cascade, &why_unfit(table, cascade, tables, &is_chosen)?));
-    Ok(each.filter_map(refusal).collect())
+    each.filter_map(refusal).collect()
 }
 
 /// Fails when there is one.
@@ -84,11 +86,24 @@ fn why_unfit(
     tables: &[TableSchema],
     is_chosen: impl Fn(&TableName) -> bool,
 ) -> Option<String> {
+    // An online tool has renamed the parent, and is about to point the key at the new table.
+    if is_of_online_tool(&cascade.parent.table) && !is_chosen(&cascade.parent) {
+        return None;
+    }
+    let is_whole = |map: &TableMap| map.has_all_rows() && map.columns.is_empty();
     let parent = tables.iter().find(|table| table.name == cascade.parent);
     match parent {
-        _ if child.map.is_some() => Some("the job does not carry the table as it is".into()),
-        Some(parent) if parent.map.is_some() => Some(format!("the job does not carry {} as it is", parent.name)),
+        Some(parent) if !parent.map.as_deref().is_none_or(is_whole) => {
+            Some(format!("the job does not carry {} as it is", parent.name))
+        }
         None if !is_chosen(&cascade.parent) => Some(format!("{} is not in the job", cascade.parent)),
+        _ if child
+            .map
+            .as_deref()
+            .is_some_and(|map| !is_whole(map) || map.parent(&cascade.parent).is_none()) =>
+        {
+            Some("the job does not carry the table as it is".into())
+        }
         Some(_) | None => None,
     }
 }
@@ -101,12 +116,11 @@ fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
             cascade.constraint, cascade.parent
         )
         .into(),
-        expected:
-            "both tables in the job with all rows and columns, under their names, no kind skipped: then the target cascades by \
+        expected: "both tables in the job with all rows and columns, no kind skipped: then the target cascades by \
                    itself; or a foreign key with RESTRICT; or a server from 9.6 on, which logs what it cascades"
-                .into(),
+            .into(),
         fix: format!(
-            "add {} to the job and take `where`, `columns`, `to`, `merge` and `filter.skip` off both, leave {} out, or start the server \
+            "add {} to the job and take `where`, `columns`, `to.columns`, `merge` and `filter.skip` off both, leave {} out, or start the server \
              from 9.6 on without innodb_native_foreign_keys",
             cascade.parent, child.name
         ),

@@ -35,10 +35,28 @@ pub(crate) async fn read(
     columns: &[Column],
     create_sql: &str,
 ) -> Result<BTreeMap<usize, String>, Error> {
+    let mut values = literals(session, columns, create_sql).await?;
+    ask_floats(session, name, columns, &mut values).await?;
+    Ok(encoded(columns, &values))
+}
+
+/// Returns the same for a definition that the server may no longer have. A FLOAT default with many digits is unknown.
+pub(crate) async fn of_definition(
+    session: &mut Session,
+    columns: &[Column],
+    create_sql: &str,
+) -> Result<BTreeMap<usize, String>, Error> {
+    Ok(encoded(columns, &literals(session, columns, create_sql).await?))
+}
+
+async fn literals(session: &mut Session, columns: &[Column], create_sql: &str) -> Result<BTreeMap<usize, Value>, Error> {
     let literal = |(at, column): (usize, &Column)| Some((at, value(column, literal_default(create_sql, &column.name)?)));
     let mut values: BTreeMap<usize, Value> = columns.iter().enumerate().filter_map(literal).collect();
     convert(session, columns, create_sql, &mut values).await?;
-    ask_floats(session, name, columns, &mut values).await?;
+    Ok(values)
+}
+
+fn encoded(columns: &[Column], values: &BTreeMap<usize, Value>) -> BTreeMap<usize, String> {
     let mut defaults = BTreeMap::new();
     let text = |at: usize, value: &Value| {
         let mut bytes = Vec::new();
@@ -58,7 +76,7 @@ pub(crate) async fn read(
             defaults.insert(at, text(at, &nothing(&column.kind)));
         }
     }
-    Ok(defaults)
+    defaults
 }
 
 /// Puts texts into the character sets of their columns, which only the server knows. Constants: it looks at no table.

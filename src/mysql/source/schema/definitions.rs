@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::TablesRead;
-use crate::core::scope::selection::Chosen;
+use crate::core::scope::selection::{Chosen, EmptyRules};
 use crate::core::sql::token::{Escapes, SqlToken, tokens};
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::schema::{TableName, TableSchema};
@@ -148,7 +148,9 @@ async fn choice(session: &mut Session, spec: &JobSpec, which: Which<'_>) -> Resu
         Which::All => None,
         Which::Some(tables) => Some(inspect::collations(session, tables).await?),
     };
-    let mut chosen = tables::chosen(session, spec).await?.map_err(tables::first)?;
+    let mut chosen = tables::chosen(session, spec, EmptyRules::Accepted)
+        .await?
+        .map_err(tables::first)?;
     chosen.retain(|chosen| only.as_ref().is_none_or(|only| only.contains_key(&chosen.name)));
     Ok(chosen)
 }

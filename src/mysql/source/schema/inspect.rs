@@ -10,7 +10,7 @@ use mysql_async::prelude::FromValue;
 use crate::core::disposition::Disposition;
 use crate::core::table::definition;
 use crate::core::table::exact_text;
-use crate::core::table::schema::{Column, ColumnKind, RowKey, TableName, TableSchema};
+use crate::core::table::schema::{Column, ColumnKind, RowKey, TableName, TableSchema, TableState};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -238,6 +238,7 @@ async fn table(session: &mut Session, name: &TableName, catalogue: &mut Catalogu
         name: name.clone(),
         columns,
         map: None,
+        state: TableState::default(),
         has_secondary_unique: indexes.keys().any(|index| Some(index) != used.as_ref()),
         key,
         schema_collation: None,

@@ -5,6 +5,5 @@ pub(crate) mod defaults;
 pub mod definitions;
 pub mod inspect;
 mod labels;
-pub(crate) mod lookahead;
 pub(crate) mod schema_changes;
 pub(crate) mod tables;

@@ -74,6 +74,10 @@ impl SchemaChanges {
         })
     }
 
+    pub(crate) fn after(at: BinlogPosition) -> Self {
+        Self { at }
+    }
+
     /// The statements since the last question; `None` if the server cannot show them, so that any definition may have changed.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::core::fault::Faults;
 use crate::core::job::spec::JobSpec;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
-use crate::core::scope::selection::{self, Chosen, SYSTEM_SCHEMAS, choose, choose_one};
+use crate::core::scope::selection::{self, Chosen, EmptyRules, SYSTEM_SCHEMAS, choose, choose_one};
 use crate::core::scope::table_map::map_of;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::patterns::compile_patterns;
@@ -23,12 +23,16 @@ use crate::mysql::source::schema::inspect;
 ///
 /// # Errors
 /// The query failed; what is wrong with the choice itself is the inner result.
-pub(crate) async fn chosen(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<Chosen>, Faults>, Error> {
+pub(crate) async fn chosen(
+    session: &mut Session,
+    spec: &JobSpec,
+    empty: EmptyRules,
+) -> Result<Result<Vec<Chosen>, Faults>, Error> {
     compile_patterns(&spec.selection).await.map_err(Error::unsuitable)?;
     let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
     let found = if is_exact { Vec::new() } else { candidates(session).await? };
     let protected = ProtectedSchemas::of_job(spec.sink.meta_schema());
-    Ok(choose(&spec.tables, &spec.selection, &found).and_then(|chosen| {
+    Ok(choose(&spec.tables, &spec.selection, &found, empty).and_then(|chosen| {
         let refused = chosen.iter().filter_map(|table| protected.allow(&table.to).err());
         Faults(refused.collect()).or(chosen)
     }))
@@ -49,7 +53,7 @@ pub(crate) async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &Tab
     let Some(chosen) = choose_one(&spec.tables, &spec.selection, name) else {
         return Ok(None);
     };
-    if !table_exists(session, name).await? {
+    if !base_table_exists(session, name).await? {
         require_visible(session, name).await?;
         return Ok(None);
     }
@@ -59,6 +63,16 @@ pub(crate) async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &Tab
     let protected = ProtectedSchemas::of_job(spec.sink.meta_schema());
     protected.allow(&chosen.to).map_err(Error::unsuitable)?;
     Ok(Some(chosen))
+}
+
+/// `RENAME TABLE` also renames views, which are not replicated.
+async fn base_table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {
+    let sql = format!(
+        "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {} AND TABLE_TYPE <> 'VIEW'",
+        quote::text(&name.schema),
+        quote::text(&name.table)
+    );
+    Ok(session.first::<u32>(sql).await?.is_some())
 }
 
 /// A table that the account may not read looks like one that is gone, and the target's would go too. Only a statement about it tells the two
@@ -75,8 +89,12 @@ async fn require_visible(session: &mut Session, name: &TableName) -> Result<(), 
 ///
 /// # Errors
 /// As `inspect::tables`; what is wrong with the choice itself is the inner result, all of it.
-pub(crate) async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Result<Vec<TableSchema>, Faults>, Error> {
-    let chosen = match chosen(session, spec).await? {
+pub(crate) async fn mapped(
+    session: &mut Session,
+    spec: &JobSpec,
+    empty: EmptyRules,
+) -> Result<Result<Vec<TableSchema>, Faults>, Error> {
+    let chosen = match chosen(session, spec, empty).await? {
         Ok(chosen) => chosen,
         Err(faults) => return Ok(Err(faults)),
     };
@@ -84,7 +102,7 @@ pub(crate) async fn mapped(session: &mut Session, spec: &JobSpec) -> Result<Resu
         Ok(tables) => tables,
         Err(faults) => return Ok(Err(faults)),
     };
-    cascades::check(session, &tables, |name| chosen.iter().any(|table| table.name == *name)).await?;
+    check_cascades(session, spec, &tables).await?;
     Ok(Ok(tables))
 }
 
@@ -100,14 +118,14 @@ pub(crate) async fn definitions_of(
     let names: Vec<TableName> = chosen.iter().map(|table| table.name.clone()).collect();
     let mut tables = inspect::tables(session, &names).await?;
     let collations = schema_collations(session).await?;
-    let mut all = Faults::default();
+    let (mut all, wanted) = (Faults::default(), spec.scope().wanted());
     for (table, chosen) in tables.iter_mut().zip(chosen) {
         table.schema_collation = collations.get(&table.name.schema).cloned();
         if !spec.sink.repeats_cascades() {
             // Only a MySQL target can repeat a cascade. `peer check` warns of the rows that other targets do not get.
             table.cascades.clear();
         }
-        match map_of(table, chosen, &spec.selection.skip) {
+        match map_of(table, chosen, &wanted) {
             Ok(map) => table.map = map.map(Box::new),
             Err(faults) => all.0.extend(faults),
         }
@@ -129,7 +147,7 @@ pub(crate) async fn check_cascades(session: &mut Session, spec: &JobSpec, tables
 /// # Errors
 /// As `mapped`; the first fault of the choice as `Unsuitable`.
 pub(crate) async fn resolved(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableSchema>, Error> {
-    mapped(session, spec).await?.map_err(first)
+    mapped(session, spec, EmptyRules::Accepted).await?.map_err(first)
 }
 
 /// Preflight shows all of them; here they are only met when the source changed since.
@@ -142,6 +160,13 @@ pub(crate) fn first(faults: Faults) -> Error {
 pub(crate) async fn schema_collations(session: &mut Session) -> Result<BTreeMap<String, String>, Error> {
     let sql = "SELECT SCHEMA_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA";
     Ok(session.rows::<(String, String)>(sql).await?.into_iter().collect())
+}
+
+/// Returns the default collations of the schemas that the job's rules can match.
+pub(crate) async fn wanted_collations(session: &mut Session, spec: &JobSpec) -> Result<BTreeMap<String, String>, Error> {
+    let (mut collations, wanted) = (schema_collations(session).await?, spec.scope().wanted());
+    collations.retain(|schema, _| wanted.has_schema(schema));
+    Ok(collations)
 }
 
 pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Result<bool, Error> {

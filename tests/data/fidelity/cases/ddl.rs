@@ -176,9 +176,8 @@ fn whole_tables() -> Vec<Case> {
             .write("CREATE TABLE x_{schema}.other (id INT PRIMARY KEY)")
             .write("CREATE TABLE u LIKE t")
             .write("DROP TABLE x_{schema}.other, u")
-            .write("RENAME TABLE t TO x_{schema}.t")
-            .write("CREATE TABLE t (id INT PRIMARY KEY)")
-            .write("INSERT INTO t VALUES (3)")
+            .write("CREATE TABLE x_{schema}.u AS SELECT * FROM t")
+            .write("RENAME TABLE x_{schema}.u TO u")
             .write("DROP DATABASE x_{schema}"),
         with_t("ddl_emptied")
             .write("INSERT INTO t VALUES (2, 'two')")

@@ -1,0 +1,440 @@
+//! The tables, copies and catalog of a job while the steps of one schema change are applied to them.
+//!
+//! A sink works on this excerpt of its progress, which holds only the tables that the change concerns, and commits the resulting
+//! `ProgressEdit`.
+
+use std::collections::BTreeSet;
+
+use crate::core::ddl::rewrite::column_changes;
+use crate::core::fault::Fault;
+use crate::core::scope::table_map::with_map;
+use crate::core::scope::wanted::Wanted;
+use crate::core::stream::catalog::{Catalog, CatalogChange, GhostTable, OnlineTool};
+use crate::core::stream::gtid_set::Gtid;
+use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::stream::progress_edit::ProgressEdit;
+use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
+use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::{foreign_key, reshape};
+
+#[derive(Clone, Debug)]
+pub struct DdlOutcome {
+    gtid: Gtid,
+    entries: Vec<Entry>,
+    /// The indexes in `Progress::tables` and `Progress::copy` of the tables that left the job.
+    removed: Vec<(Option<usize>, Option<usize>)>,
+    catalog: Catalog,
+    exclusive_target_schemas: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug)]
+struct Entry {
+    table: TableSchema,
+    copy: Option<CopyRow>,
+    /// Indexes in `Progress::tables` and `Progress::copy`; `None` for a new element.
+    indexes: (Option<usize>, Option<usize>),
+}
+
+impl Entry {
+    fn of(progress: &Progress, at: usize) -> Self {
+        let table = progress.tables[at].clone();
+        let copy_at = progress.copy.iter().position(|row| row.table == table.name);
+        Self {
+            copy: copy_at.map(|at| progress.copy[at].clone()),
+            table,
+            indexes: (Some(at), copy_at),
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.copy.as_ref().is_none_or(|row| row.is_done)
+    }
+
+    fn is_ahead(&self, gtid: &Gtid) -> bool {
+        self.copy.as_ref().is_some_and(|row| row.since.contains(gtid))
+    }
+
+    /// Restarts the copy. A complete table that must lose its rows gets a staging table, so that readers never see it incomplete.
+    fn copy_again(&mut self, old_rows: OldRows) {
+        self.table.state.is_staged |= old_rows.is_due() && self.is_complete();
+        self.table.state.is_replayed &= !old_rows.is_due();
+        let old = self
+            .copy
+            .take()
+            .unwrap_or_else(|| CopyRow::begun(self.table.name.clone(), None));
+        self.copy = Some(CopyRow {
+            cursor: None,
+            rows: 0,
+            is_done: false,
+            lacks_indexes: old.lacks_indexes && old_rows != OldRows::Dropped,
+            old_rows: if old.old_rows == OldRows::Dropped {
+                OldRows::Dropped
+            } else {
+                old_rows
+            },
+            ..old
+        });
+    }
+}
+
+impl DdlOutcome {
+    /// Takes the tables that the steps name, those that share a table of the target with them, the children of renamed tables
+    /// and columns, and the tables that have a staging table.
+    pub fn begin(progress: &Progress, ddl: &Ddl, wanted: &Wanted) -> Self {
+        let names: BTreeSet<&TableName> = ddl.steps.iter().flat_map(DdlStep::tables).collect();
+        let targets: Vec<TableName> = names.iter().filter_map(|name| Some(wanted.choice(name)?.to)).collect();
+        let renames = ddl
+            .steps
+            .iter()
+            .any(|step| matches!(step, DdlStep::Rename { .. } | DdlStep::Repoint { .. }))
+            || !renamed_columns(ddl).is_empty();
+        let is_concerned = |table: &TableSchema| {
+            let target = table.target_name();
+            let shares = |other: &TableName| {
+                other.table.eq_ignore_ascii_case(&target.table) && other.schema.eq_ignore_ascii_case(&target.schema)
+            };
+            names.contains(&table.name)
+                || table.state.is_staged
+                || targets.iter().any(shares)
+                || (renames && foreign_key::parents(table).iter().any(|parent| names.contains(parent)))
+        };
+        let indexes = (0..progress.tables.len()).filter(|at| is_concerned(&progress.tables[*at]));
+        Self {
+            entries: indexes.map(|at| Entry::of(progress, at)).collect(),
+            gtid: ddl.gtid.clone(),
+            removed: Vec::new(),
+            catalog: progress.catalog.clone(),
+            exclusive_target_schemas: exclusive_target_schemas(progress, ddl),
+        }
+    }
+
+    /// For `DdlStep::AlterSchema`: the schemas of the target that have tables of the altered schema, and of no other.
+    pub fn exclusive_target_schemas(&self) -> &BTreeSet<String> {
+        &self.exclusive_target_schemas
+    }
+
+    pub fn forget_ghost(&mut self, ghost: &TableName) {
+        self.catalog.forget(ghost);
+    }
+
+    pub fn tables(&self) -> impl Iterator<Item = &TableSchema> {
+        self.entries.iter().map(|entry| &entry.table)
+    }
+
+    pub fn table(&self, name: &TableName) -> Option<&TableSchema> {
+        self.entry(name).map(|entry| &entry.table)
+    }
+
+    pub fn copy(&self, name: &TableName) -> Option<&CopyRow> {
+        self.entry(name)?.copy.as_ref()
+    }
+
+    /// Whether the job has copied the table, or never had to.
+    pub fn is_complete(&self, name: &TableName) -> bool {
+        self.entry(name).is_some_and(Entry::is_complete)
+    }
+
+    pub fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    /// Adds a table or replaces its definition.
+    pub fn put(&mut self, table: TableSchema) {
+        match self.entry_mut(&table.name) {
+            Some(entry) => entry.table = table,
+            None => {
+                self.catalog.forget(&table.name);
+                self.entries.push(Entry {
+                    table,
+                    copy: None,
+                    indexes: (None, None),
+                });
+            }
+        }
+    }
+
+    pub fn remove(&mut self, name: &TableName) {
+        self.catalog.forget(name);
+        let removed = self.entries.extract_if(.., |entry| entry.table.name == *name);
+        self.removed.extend(removed.map(|entry| entry.indexes));
+    }
+
+    /// Applies a `DdlStep::Replace` whose table the source no longer has. It exists at this position of the log, though.
+    pub fn remove_vanished(&mut self, name: &TableName) {
+        self.remove(name);
+        self.catalog.add_skipped(name);
+    }
+
+    /// Whether the table's definition was read on the source after this schema change, and so already shows its effect.
+    pub fn is_ahead(&self, name: &TableName) -> bool {
+        self.entry(name).is_some_and(|entry| entry.is_ahead(&self.gtid))
+    }
+
+    /// Starts the copy of a known table from its beginning.
+    pub fn copy_again(&mut self, name: &TableName, old_rows: OldRows) {
+        if let Some(entry) = self.entry_mut(name) {
+            entry.copy_again(old_rows);
+        }
+    }
+
+    /// Adds or replaces a table that was looked up on the source, and starts its copy.
+    pub fn replace(&mut self, by: &Replacement, old_rows: OldRows) {
+        let name = &by.table.name;
+        self.catalog.forget(name);
+        let state = self.table(name).map(|known| known.state.clone());
+        self.put(TableSchema {
+            state: state.clone().unwrap_or_default(),
+            ..by.table.clone()
+        });
+        let Some(entry) = self.entry_mut(name) else { return };
+        if state.is_none() {
+            entry.copy = Some(CopyRow::begun(name.clone(), None));
+        }
+        entry.copy_again(old_rows);
+        if let Some(row) = &mut entry.copy {
+            (row.since, row.rows_estimate) = (by.since.clone(), by.rows_estimate);
+        }
+    }
+
+    /// Applies `DdlStep::Rename`. Foreign keys follow their parents, also out of the job.
+    ///
+    /// # Errors
+    /// The rule for a new name does not match the columns of the table.
+    pub fn rename(
+        &mut self,
+        pairs: &[(TableName, TableName)],
+        moved: &[(TableName, Option<TableName>)],
+        wanted: &Wanted,
+    ) -> Result<(), Vec<Fault>> {
+        for (from, to) in moved {
+            self.catalog.forget(from);
+            if to.is_none() {
+                self.remove(from);
+            }
+        }
+        let after = |name: &TableName| reshape::name_after(name, pairs);
+        let new_name = |name: &TableName| {
+            if moved.iter().any(|(from, _)| from == name) {
+                after(name)
+            } else {
+                name.clone()
+            }
+        };
+        self.move_tables(wanted, new_name, |_, parent| after(parent))
+    }
+
+    /// Applies `DdlStep::Repoint`.
+    ///
+    /// # Errors
+    /// As `rename`.
+    pub fn repoint(&mut self, pairs: &[(TableName, TableName)], wanted: &Wanted) -> Result<(), Vec<Fault>> {
+        let parent_after = |child: &TableName, parent: &TableName| {
+            let pair = pairs.iter().find(|(from, _)| from == parent && from != child);
+            pair.map_or(parent, |(_, to)| to).clone()
+        };
+        self.move_tables(wanted, TableName::clone, parent_after)
+    }
+
+    fn move_tables(
+        &mut self,
+        wanted: &Wanted,
+        name_after: impl Fn(&TableName) -> TableName,
+        parent_after: impl Fn(&TableName, &TableName) -> TableName,
+    ) -> Result<(), Vec<Fault>> {
+        let moved =
+            |table: &TableSchema| reshape::moved(table, &name_after(&table.name), |parent| parent_after(&table.name, parent));
+        for entry in self.entries.iter_mut().filter(|entry| !entry.is_ahead(&self.gtid)) {
+            let left_out = entry.table.map.as_ref().map_or(&[][..], |map| &map.left_out);
+            entry.table = with_map(moved(&entry.table), wanted, left_out)?;
+            entry.copy.iter_mut().for_each(|row| row.table.clone_from(&entry.table.name));
+        }
+        for ghost in self.catalog.ghosts_mut() {
+            ghost.definition = moved(&ghost.definition);
+        }
+        Ok(())
+    }
+
+    /// Lets the foreign keys of other tables follow the columns that `ddl` renames in `parent`.
+    pub fn follow_columns(&mut self, parent: &TableName, ddl: &Ddl) {
+        let renamed = renamed_columns(ddl);
+        let is_child = |entry: &&mut Entry| entry.table.name != *parent && !entry.is_ahead(&ddl.gtid);
+        let tables = self.entries.iter_mut().filter(is_child).map(|entry| &mut entry.table);
+        for child in tables.chain(self.catalog.ghosts_mut().iter_mut().map(|ghost| &mut ghost.definition)) {
+            reshape::follow_parent_columns(child, parent, &renamed);
+        }
+    }
+
+    pub fn set_collation(&mut self, schema: &str, collation: &str) {
+        self.catalog.set_collation(schema, Some(collation));
+    }
+
+    /// Records that a table changed in a way that its ghost tables do not share.
+    pub fn outdate_ghosts(&mut self, original: &TableName) {
+        for ghost in self.catalog.ghosts_mut() {
+            ghost.is_outdated |= ghost.original == *original;
+        }
+    }
+
+    /// Applies `DdlStep::Catalog`. `definition` is the one that the statement gives a ghost table. Without it the ghost table is
+    /// forgotten, and is looked up on the source if it replaces its original.
+    pub fn note(&mut self, change: &CatalogChange, ddl: &Ddl, definition: Option<TableSchema>) {
+        let catalog = &mut self.catalog;
+        match change {
+            CatalogChange::Collation { schema, collation } => catalog.set_collation(schema, collation.as_deref()),
+            CatalogChange::Skipped { table } => catalog.add_skipped(table),
+            CatalogChange::GhostDropped { ghost } => catalog.forget(ghost),
+            CatalogChange::GhostTool { ghost, tool } => catalog
+                .ghost_mut(ghost)
+                .into_iter()
+                .for_each(|ghost| ghost.tool.clone_from(tool)),
+            CatalogChange::GhostOutdated { ghost } => catalog
+                .ghost_mut(ghost)
+                .into_iter()
+                .for_each(|ghost| ghost.is_outdated = true),
+            CatalogChange::OriginalGone { ghost } => catalog
+                .ghost_mut(ghost)
+                .into_iter()
+                .for_each(|ghost| ghost.is_original_gone = true),
+            CatalogChange::GhostCreated { original, tool, .. } => definition.into_iter().for_each(|definition| {
+                catalog.add_ghost(GhostTable {
+                    definition,
+                    original: original.clone(),
+                    tool: tool.clone(),
+                    touched_columns: Vec::new(),
+                    is_outdated: false,
+                    is_original_gone: false,
+                });
+            }),
+            CatalogChange::GhostAltered { ghost } => {
+                match (
+                    catalog.ghost_mut(ghost),
+                    definition,
+                    column_changes(&ddl.statement, ddl.session.reading()),
+                ) {
+                    (Some(ghost), Some(definition), Some(changes)) => {
+                        // pt-online-schema-change alters the table before it creates its triggers and copies the first row.
+                        ghost.is_outdated |= changes.removes_rows || matches!(ghost.tool, Some(OnlineTool::PtOsc { .. }));
+                        let renamed = changes.renamed.into_iter().filter(|(old, new)| old != new);
+                        ghost
+                            .touched_columns
+                            .extend(renamed.flat_map(<[String; 2]>::from).chain(changes.dropped));
+                        ghost.definition = definition;
+                    }
+                    _ => catalog.forget(ghost),
+                }
+            }
+        }
+    }
+
+    /// Returns the changes to `progress`, which must be the one that `begin` was given.
+    pub fn finish(mut self, progress: &Progress) -> ProgressEdit {
+        self.copy_children_again(progress);
+        let mut edit = ProgressEdit::of(progress);
+        for Entry { table, copy, indexes } in self.entries {
+            edit.tables.set(&progress.tables, indexes.0, table);
+            copy.into_iter().for_each(|row| edit.copy.set(&progress.copy, indexes.1, row));
+        }
+        edit.tables.remove(
+            &progress.tables,
+            self.removed.iter().filter_map(|indexes| indexes.0).collect(),
+        );
+        edit.copy
+            .remove(&progress.copy, self.removed.iter().filter_map(|indexes| indexes.1).collect());
+        edit.catalog = Some(self.catalog).filter(|catalog| *catalog != progress.catalog);
+        edit
+    }
+
+    /// The target can repeat an unlogged cascade only from a parent that it has completely. So a child must have no rows there
+    /// before its parents are copied, and one that has rows is copied again (docs/algorithms/copy.md#cascades).
+    fn copy_children_again(&mut self, progress: &Progress) {
+        let is_unfinished = |outcome: &Self, name: &TableName| match outcome.entry(name) {
+            Some(entry) => !entry.is_complete(),
+            None if outcome.catalog.is_skipped(name) => true,
+            None => progress
+                .copy
+                .iter()
+                .enumerate()
+                .any(|(at, row)| !row.is_done && row.table == *name && !outcome.has_copy_index(at)),
+        };
+        // Each round restarts one table that had rows, so there are at most as many rounds as tables.
+        loop {
+            let has_unfinished_parent = |table: &TableSchema| {
+                let mut parents = table
+                    .cascades
+                    .iter()
+                    .filter(|cascade| cascade.is_unlogged && cascade.parent != table.name);
+                parents.any(|cascade| is_unfinished(self, &cascade.parent))
+            };
+            let is_due = |entry: &Entry| {
+                entry.copy.as_ref().is_none_or(|row| row.is_done || row.cursor.is_some()) && has_unfinished_parent(&entry.table)
+            };
+            if let Some(at) = self.entries.iter().position(is_due) {
+                self.entries[at].copy_again(OldRows::Emptied);
+                continue;
+            }
+            let restarted: Vec<&TableName> = self
+                .entries
+                .iter()
+                .filter(|entry| !entry.is_complete())
+                .map(|entry| &entry.table.name)
+                .collect();
+            let is_child = |at: &usize| {
+                progress.tables[*at]
+                    .cascades
+                    .iter()
+                    .any(|cascade| restarted.contains(&&cascade.parent))
+                    && !self.has_table_index(*at)
+            };
+            let children: Vec<Entry> = (0..progress.tables.len())
+                .filter(is_child)
+                .map(|at| Entry::of(progress, at))
+                .collect();
+            if children.is_empty() {
+                return;
+            }
+            self.entries.extend(children);
+        }
+    }
+
+    fn indexes(&self) -> impl Iterator<Item = &(Option<usize>, Option<usize>)> {
+        self.entries.iter().map(|entry| &entry.indexes).chain(&self.removed)
+    }
+
+    fn has_table_index(&self, at: usize) -> bool {
+        self.indexes().any(|indexes| indexes.0 == Some(at))
+    }
+
+    fn has_copy_index(&self, at: usize) -> bool {
+        self.indexes().any(|indexes| indexes.1 == Some(at))
+    }
+
+    fn entry(&self, name: &TableName) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.table.name == *name)
+    }
+
+    fn entry_mut(&mut self, name: &TableName) -> Option<&mut Entry> {
+        self.entries.iter_mut().find(|entry| entry.table.name == *name)
+    }
+}
+
+fn renamed_columns(ddl: &Ddl) -> Vec<(String, String)> {
+    let mut renamed = column_changes(&ddl.statement, ddl.session.reading())
+        .unwrap_or_default()
+        .renamed;
+    renamed.retain(|(old, new)| old != new);
+    renamed
+}
+
+fn exclusive_target_schemas(progress: &Progress, ddl: &Ddl) -> BTreeSet<String> {
+    let [DdlStep::AlterSchema { schema, .. }] = &ddl.steps[..] else {
+        return BTreeSet::new();
+    };
+    let targets = |is_own: bool| -> BTreeSet<&String> {
+        let tables = progress
+            .tables
+            .iter()
+            .filter(|table| (table.name.schema == *schema) == is_own);
+        tables.map(|table| &table.target_name().schema).collect()
+    };
+    targets(true).difference(&targets(false)).copied().cloned().collect()
+}

@@ -1,0 +1,151 @@
+//! What a job must remember from the binary log besides its own tables, in order to interpret later statements.
+//!
+//! The catalog is part of `Progress`, and changes in the same commit as the table definitions (docs/algorithms/ddl.md#catalog).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::table::schema::{TableName, TableSchema};
+
+/// Maximum number of ghost tables and of skipped tables. The oldest entry is forgotten first.
+const ENTRIES_MAX: usize = 256;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Catalog {
+    /// Default collations of the source schemas that the job's rules can match.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    collations: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ghosts: Vec<GhostTable>,
+    /// Tables whose `CREATE TABLE` was skipped. They may exist on the source, so `IF NOT EXISTS` proves nothing about them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    skipped: Vec<TableName>,
+}
+
+/// The table that gh-ost or pt-online-schema-change fills in order to replace a table of the job. Its rows are not replicated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GhostTable {
+    pub definition: TableSchema,
+    /// The table that it will replace.
+    pub original: TableName,
+    /// `None` if the log does not show that a tool keeps the rows of the two tables equal.
+    pub tool: Option<OnlineTool>,
+    /// Columns that were dropped or renamed in it, under the old and the new names. The tools differ in whether they copy those.
+    pub touched_columns: Vec<String>,
+    /// The original was altered or truncated after the ghost table was created, or lacks values that only the source can compute.
+    pub is_outdated: bool,
+    /// The source no longer has the original: the tool swaps the tables in two statements, and has run the first.
+    pub is_original_gone: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnlineTool {
+    GhOst,
+    /// pt-online-schema-change, with the name of its INSERT trigger.
+    PtOsc {
+        trigger: String,
+    },
+}
+
+/// A step of a schema change that affects only the catalog.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CatalogChange {
+    /// `None` if the schema was dropped, or its collation is unknown.
+    Collation {
+        schema: String,
+        collation: Option<String>,
+    },
+    GhostCreated {
+        ghost: TableName,
+        original: TableName,
+        like: Option<TableName>,
+        tool: Option<OnlineTool>,
+    },
+    GhostAltered {
+        ghost: TableName,
+    },
+    GhostTool {
+        ghost: TableName,
+        tool: Option<OnlineTool>,
+    },
+    /// The target cannot compute the values of a column that the ghost table got.
+    GhostOutdated {
+        ghost: TableName,
+    },
+    OriginalGone {
+        ghost: TableName,
+    },
+    GhostDropped {
+        ghost: TableName,
+    },
+    Skipped {
+        table: TableName,
+    },
+}
+
+impl Catalog {
+    pub fn new(collations: BTreeMap<String, String>) -> Self {
+        Self {
+            collations,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn collation(&self, schema: &str) -> Option<&str> {
+        self.collations.get(schema).map(String::as_str)
+    }
+
+    pub(crate) fn set_collation(&mut self, schema: &str, collation: Option<&str>) {
+        match collation {
+            Some(collation) => self.collations.insert(schema.to_owned(), collation.to_owned()),
+            None => self.collations.remove(schema),
+        };
+    }
+
+    pub(crate) fn ghosts(&self) -> &[GhostTable] {
+        &self.ghosts
+    }
+
+    pub(crate) fn ghosts_mut(&mut self) -> &mut [GhostTable] {
+        &mut self.ghosts
+    }
+
+    pub(crate) fn ghost(&self, name: &TableName) -> Option<&GhostTable> {
+        self.ghosts.iter().find(|ghost| ghost.definition.name == *name)
+    }
+
+    pub(crate) fn ghost_mut(&mut self, name: &TableName) -> Option<&mut GhostTable> {
+        self.ghosts.iter_mut().find(|ghost| ghost.definition.name == *name)
+    }
+
+    pub(crate) fn add_ghost(&mut self, ghost: GhostTable) {
+        self.forget(&ghost.definition.name);
+        push_bounded(&mut self.ghosts, ghost);
+    }
+
+    pub(crate) fn is_skipped(&self, table: &TableName) -> bool {
+        self.skipped.contains(table)
+    }
+
+    pub(crate) fn add_skipped(&mut self, table: &TableName) {
+        self.forget(table);
+        push_bounded(&mut self.skipped, table.clone());
+    }
+
+    /// Removes every entry about this table, and the ghost tables that would replace it.
+    pub(crate) fn forget(&mut self, table: &TableName) {
+        self.ghosts
+            .retain(|ghost| ghost.definition.name != *table && ghost.original != *table);
+        self.skipped.retain(|skipped| skipped != table);
+    }
+}
+
+fn push_bounded<T>(entries: &mut Vec<T>, entry: T) {
+    if entries.len() == ENTRIES_MAX {
+        entries.remove(0);
+    }
+    entries.push(entry);
+}

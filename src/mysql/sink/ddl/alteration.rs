@@ -1,0 +1,385 @@
+//! Decides how the target follows a change of a table's definition (docs/algorithms/ddl.md#alter).
+//!
+//! In order of preference: run the source's own statement; run an `ALTER TABLE` that is generated from two definitions; or copy
+//! the table again. Planning changes only shadow tables.
+
+use crate::core::ddl::online_change;
+use crate::core::ddl::rewrite;
+use crate::core::ddl::rewrite::ColumnChanges;
+use crate::core::disposition::Disposition;
+use crate::core::redactable::Redactable;
+use crate::core::stable_hash::hex256;
+use crate::core::stream::progress::OldRows;
+use crate::core::stream::schema_change::{DdlSession, DdlStep, RowEffect};
+use crate::core::table::definition::without_counter;
+use crate::core::table::difference::ColumnOutcome;
+use crate::core::table::mapping::{TableMap, is_same};
+use crate::core::table::schema::TableSchema;
+use crate::core::table::shards::{self, ShardChange};
+use crate::core::table::{difference, fit, reshape};
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::ddl::context::{DdlContext, DdlMode, TargetStatement};
+use crate::mysql::sink::ddl::mapped;
+use crate::mysql::sink::ddl::shadow::Shadows;
+use crate::mysql::sink::tables::ddl_session;
+use crate::mysql::source::schema::inspect;
+use mysql_async::prelude::Queryable;
+use tracing::{info, warn};
+
+/// `sql_mode` bits that change how a text is read: REAL_AS_FLOAT, PIPES_AS_CONCAT, ANSI_QUOTES, IGNORE_SPACE,
+/// NO_BACKSLASH_ESCAPES, HIGH_NOT_PRECEDENCE. Definitions are printed without them.
+const READING_BITS: u64 = 1 | 1 << 1 | 1 << 2 | 1 << 3 | 1 << 20 | 1 << 29;
+/// STRICT_ALL_TABLES, NO_AUTO_VALUE_ON_ZERO and ALLOW_INVALID_DATES: no value is changed silently, and zero dates are accepted.
+const LOSSLESS_MODE: u64 = 1 << 22 | 1 << 19 | 1 << 25;
+
+#[derive(Debug)]
+pub(super) struct Alteration {
+    /// The source's table afterwards; `None` if it is read from the target once the statement has run.
+    pub table: Option<TableSchema>,
+    /// `None` if the target's table stays as it is.
+    pub statement: Option<TargetStatement>,
+    /// Set if the table is copied again afterwards.
+    pub copy: Option<OldRows>,
+}
+
+/// What is known about earlier attempts at the same statement.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EarlierAttempts {
+    /// The statement also renames the table, and that is done.
+    pub is_renamed: bool,
+    /// An operator has resumed the job, which had paused at this statement.
+    pub is_approved: bool,
+}
+
+/// Plans `DdlStep::Execute` or `DdlStep::Swap`.
+pub(super) async fn plan(
+    session: &mut Session,
+    at: &DdlContext,
+    step: &DdlStep,
+    earlier: EarlierAttempts,
+) -> Result<Alteration, Error> {
+    let before = at.known(step.tables()[0])?;
+    let others = match before.map {
+        Some(_) if at.mode == DdlMode::Apply => other_shards(session, at, before).await?,
+        _ => Vec::new(),
+    };
+    let has_all_rows =
+        at.outcome.is_complete(&before.name) && before.map.as_deref().is_none_or(TableMap::has_all_rows) && others.is_empty();
+    let is_derived = matches!(step, DdlStep::Execute { rows, .. } if !rows.needs_copy(before, has_all_rows));
+    let removes_rows =
+        rewrite::column_changes(&at.ddl.statement, at.ddl.session.reading()).is_some_and(|changes| changes.removes_rows);
+    if removes_rows && at.mode == DdlMode::Apply && !before.is_archive() {
+        at.require_sole_writer(session, before).await?;
+    }
+    let keeps_partitions = removes_rows && before.is_archive();
+    if is_derived
+        && !keeps_partitions
+        && others.is_empty()
+        && !earlier.is_renamed
+        && is_mirror(session, at, before).await?
+        && let Some(statement) = at.source_statement(&at.chosen(&before.name)?)
+    {
+        return Ok(Alteration {
+            table: None,
+            statement: Some(statement),
+            copy: None,
+        });
+    }
+    let mut change = SourceChange::of(session, at, step, before, is_derived).await?;
+    if matches!(step, DdlStep::Swap { .. }) && change.doubt.is_none() && at.mode == DdlMode::Apply {
+        change.doubt = row_count_doubt(session, at, before, has_all_rows).await?;
+    }
+    let unchanged = |table| Alteration {
+        table: Some(table),
+        statement: None,
+        copy: None,
+    };
+    match at.mode {
+        _ if keeps_partitions => return Ok(unchanged(change.after)),
+        DdlMode::Returning => return Ok(unchanged(change.after)),
+        DdlMode::Skip if change.doubt.is_some() => return Err(at.not_skippable()),
+        DdlMode::Skip => return Ok(unchanged(mapped::skipped(at, before, change.after, &change.columns)?)),
+        DdlMode::Apply => {}
+    }
+    let mut copy = None;
+    if let Some(reason) = change
+        .doubt
+        .as_deref()
+        .or(before.state.is_staged.then_some("its staging table has the old definition"))
+    {
+        at.require_sole_writer(session, before).await?;
+        info!(table = %before.name, reason = %Redactable::sensitive(reason), "the table is copied again");
+        if !before.is_archive() || before.state.is_staged {
+            return Ok(Alteration {
+                copy: Some(OldRows::Dropped),
+                ..unchanged(change.after)
+            });
+        }
+        change.require_mergeable(at, step, before)?;
+        copy = Some(OldRows::Merged);
+    }
+    let statement = match change.statement(session, at, step, before, &others, earlier).await {
+        Err(error) if may_copy_instead(session, at, step, &error).await? => {
+            return Ok(Alteration {
+                copy: Some(OldRows::Dropped),
+                ..unchanged(change.after)
+            });
+        }
+        statement => statement?,
+    };
+    Ok(Alteration {
+        table: Some(change.after),
+        statement,
+        copy,
+    })
+}
+
+/// Compares the number of rows in the ghost table with the target's. `has_all_rows` says that the two must be equal.
+async fn row_count_doubt(
+    session: &mut Session,
+    at: &DdlContext,
+    table: &TableSchema,
+    has_all_rows: bool,
+) -> Result<Option<String>, Error> {
+    let is_comparable = has_all_rows && !at.has_loop_guard && table.cascades.iter().all(|cascade| !cascade.is_unlogged);
+    let Some(expected) = at.ddl.ghost_rows.filter(|_| is_comparable) else {
+        warn!(table = %table.name, "the rows of an online schema change cannot be counted; `peer verify` shows whether the tool left any out");
+        return Ok(None);
+    };
+    let sql = format!("SELECT COUNT(*) FROM {}", quote::table(table.target_name()));
+    let counting = session.within(ddl_session::STATEMENT_LIMIT, "a count of rows", async |conn| {
+        conn.query_first::<u64, _>(sql).await
+    });
+    let found = counting.await?.unwrap_or_default();
+    Ok((found != expected).then(|| format!("the new table has {expected} rows, and the old one {found}")))
+}
+
+/// Whether a table can be copied again because the `ALTER TABLE` that replaces an online tool is impossible or was refused.
+pub(super) async fn may_copy_instead(
+    session: &mut Session,
+    at: &DdlContext,
+    step: &DdlStep,
+    error: &Error,
+) -> Result<bool, Error> {
+    let DdlStep::Swap { table, .. } = step else { return Ok(false) };
+    if error.disposition() != Disposition::Fatal || error.is_missing_right() {
+        return Ok(false);
+    }
+    ddl_session::prepare(session).await?;
+    let before = at.known(table)?;
+    let may_copy = !before.is_archive() && at.require_sole_writer(session, before).await.is_ok();
+    if may_copy {
+        info!(%table, %error, "the table cannot be altered in place, and is copied again");
+    }
+    Ok(may_copy)
+}
+
+/// Returns the other shards of a merged table. Jobs alter such a table one at a time, until their sessions end after the commit.
+async fn other_shards(session: &mut Session, at: &DdlContext, table: &TableSchema) -> Result<Vec<(String, TableSchema)>, Error> {
+    let name = quote::text(&hex256(format!("shards\n{}", table.target_name()).to_lowercase().as_bytes())[..60]);
+    while session
+        .first::<Option<i64>>(format!("SELECT GET_LOCK({name}, 10)"))
+        .await?
+        .flatten()
+        != Some(1)
+    {}
+    let others = at.other_writers(session, &table.name, table.target_name()).await?;
+    Ok(others
+        .into_iter()
+        .map(|other| (other.who, other.table.live_on_target().into_owned()))
+        .collect())
+}
+
+/// Whether the target's table will show the source's definition after the source's statement has run on it.
+async fn is_mirror(session: &mut Session, at: &DdlContext, table: &TableSchema) -> Result<bool, Error> {
+    // A filter must be checked against the new columns before anything is changed.
+    let has_filter = table.map.as_ref().is_some_and(|map| map.filter.is_some());
+    if at.mode != DdlMode::Apply
+        || at.has_loop_guard
+        || has_filter
+        || table.state.is_staged
+        || !DdlContext::has_source_form(table)
+    {
+        return Ok(false);
+    }
+    let there = table.on_target();
+    let found = inspect::known_columns(session, std::slice::from_ref(&there.name))
+        .await?
+        .remove(&there.name);
+    Ok(!found.is_some_and(|found| fit::is_wider(&there.columns, &found)))
+}
+
+/// What a statement does to the source's table.
+struct SourceChange {
+    after: TableSchema,
+    columns: ColumnChanges,
+    /// Why altering the target's table might give other rows than the source has.
+    doubt: Option<String>,
+}
+
+impl SourceChange {
+    async fn of(
+        session: &mut Session,
+        at: &DdlContext,
+        step: &DdlStep,
+        before: &TableSchema,
+        is_derived: bool,
+    ) -> Result<Self, Error> {
+        let (after, columns, doubt) = if let DdlStep::Swap { ghost, .. } = step {
+            let ghost = at
+                .outcome
+                .catalog()
+                .ghost(ghost)
+                .ok_or_else(|| at.refused("its ghost table is not known", "a known one"))?;
+            let after = reshape::renamed(&ghost.definition, &before.name);
+            let doubt = online_change::doubt(ghost, &before.with_plain_columns(), &after);
+            (
+                after,
+                ColumnChanges {
+                    dropped: ghost.touched_columns.clone(),
+                    ..ColumnChanges::default()
+                },
+                doubt,
+            )
+        } else {
+            let columns = rewrite::column_changes(&at.ddl.statement, at.ddl.session.reading());
+            let columns =
+                columns.ok_or_else(|| at.refused("a column's name in it cannot be read", "names that this peer can read"))?;
+            let mut shadows = Shadows::hold(session, &at.meta).await?;
+            let after = shadows.after(before, &at.ddl).await?;
+            shadows.release().await?;
+            (
+                after,
+                columns,
+                (!is_derived).then(|| "the new values depend on more than the old rows".to_owned()),
+            )
+        };
+        let after = at.completed(after, &mapped::left_out(before, &columns))?;
+        Ok(Self { after, columns, doubt })
+    }
+
+    /// A new copy can be merged into an archive only if its keys still identify the same rows, and no kept value is dropped.
+    fn require_mergeable(&self, at: &DdlContext, step: &DdlStep, before: &TableSchema) -> Result<(), Error> {
+        let is_numbered = matches!(
+            step,
+            DdlStep::Execute {
+                rows: RowEffect::Numbered | RowEffect::Renumbered,
+                ..
+            }
+        );
+        if is_numbered || before.key.is_none() || before.key_names() != self.after.key_names() {
+            return Err(at.endangers_archive(before, "the rows get other keys"));
+        }
+        let is_reused = |name: &&String| self.after.columns.iter().any(|column| is_same(&column.name, name));
+        match self
+            .columns
+            .dropped
+            .iter()
+            .find(is_reused)
+            .filter(|_| matches!(step, DdlStep::Swap { .. }))
+        {
+            Some(name) => Err(at.endangers_archive(
+                before,
+                &format!("the log does not show where the values of `{name}` come from"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns what to run on the target; `None` if its table needs no change.
+    async fn statement(
+        &mut self,
+        session: &mut Session,
+        at: &DdlContext,
+        step: &DdlStep,
+        before: &TableSchema,
+        others: &[(String, TableSchema)],
+        earlier: EarlierAttempts,
+    ) -> Result<Option<TargetStatement>, Error> {
+        if earlier.is_renamed {
+            return Ok(None);
+        }
+        let is_swap = matches!(step, DdlStep::Swap { .. });
+        let has_source_form =
+            others.is_empty() && DdlContext::has_source_form(before) && DdlContext::has_source_form(&self.after);
+        if !is_swap && (has_source_form || self.columns.is_partition_work) {
+            let statement = at.source_statement(&at.chosen(&before.name)?);
+            return statement
+                .map(Some)
+                .ok_or_else(|| at.refused("it cannot be written for the target's table", "a name in ASCII there"));
+        }
+        self.after.state.is_replayed = false;
+        let source = &at.ddl.session;
+        let run_as = DdlSession {
+            default_schema: String::new(),
+            sql_mode: if is_swap || !others.is_empty() {
+                LOSSLESS_MODE
+            } else {
+                source.sql_mode & !READING_BITS
+            },
+            collations: None,
+            explicit_timestamps: None,
+            ..source.clone()
+        };
+        let (mut old, mut new) = (
+            without_counter_of(before.on_target().into_owned()),
+            without_counter_of(self.after.on_target().into_owned()),
+        );
+        let mut columns = mapped::column_outcomes(at, before, &self.after, &self.columns)?;
+        if !others.is_empty() {
+            let target = without_counter_of(inspect::tables(session, std::slice::from_ref(&old.name)).await?.remove(0));
+            ddl_session::prepare(session).await?;
+            let change = ShardChange {
+                target: &target,
+                before: &old,
+                after: &new,
+                columns: &columns,
+                others,
+                is_accepted: earlier.is_approved,
+            };
+            let merged = shards::merge(&change).map_err(|contradiction| Error::ShardsDisagree {
+                gtid: at.ddl.gtid.to_string(),
+                statement: at.ddl.excerpt(),
+                reason: format!("table {} {}", before.name, contradiction.reason).into(),
+            })?;
+            self.after.state.retired_columns = merged.retired_columns;
+            (old, new.create_sql, columns) = (target, merged.create_sql, merged.columns);
+        }
+        generated_alter(session, at, (&old, &new), &columns, run_as).await
+    }
+}
+
+fn without_counter_of(table: TableSchema) -> TableSchema {
+    TableSchema {
+        create_sql: without_counter(&table.create_sql),
+        ..table
+    }
+}
+
+/// Returns the `ALTER TABLE` that turns one table of the target into another, after trying it on a shadow table.
+async fn generated_alter(
+    session: &mut Session,
+    at: &DdlContext,
+    (old, new): (&TableSchema, &TableSchema),
+    columns: &[ColumnOutcome],
+    run_as: DdlSession,
+) -> Result<Option<TargetStatement>, Error> {
+    const EXPECTED: &str = "a change that can be written for the target's table";
+    let clauses =
+        difference::clauses(&old.create_sql, &new.create_sql, columns).map_err(|reason| at.refused(&reason, EXPECTED))?;
+    let Some(clauses) = clauses else { return Ok(None) };
+    let text = format!("ALTER TABLE {} {clauses}", quote::table(&old.name));
+    let mut shadows = Shadows::hold(session, &at.meta).await?;
+    let is_right = shadows.make_of(old, &text, new, &run_as).await;
+    shadows.give_up(&old.name).await?;
+    if !is_right? {
+        return Err(at.refused(&format!("`{text}` makes something else of it"), EXPECTED));
+    }
+    Ok(Some(TargetStatement {
+        text: at.with_staged_parents(text),
+        session: run_as,
+        parents: Vec::new(),
+    }))
+}

@@ -1,0 +1,143 @@
+//! Staging tables: a table that is copied again is filled next to the live one, and the two are swapped atomically.
+//!
+//! Readers of the target always find a complete table, which is as of the start of the copy until the swap. Every function can be
+//! repeated after a crash (docs/algorithms/copy.md#staging).
+
+use tracing::warn;
+
+use crate::core::table::foreign_key::constraint_of;
+use crate::core::table::foreign_key::with_lines;
+use crate::core::table::mapping::retired_name;
+use crate::core::table::mapping::staging_name;
+use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::{definition, reshape};
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::ownership::meta::Meta;
+use crate::mysql::sink::tables::{create, ddl_session};
+use crate::mysql::source::schema::inspect;
+use crate::mysql::source::schema::tables::table_exists;
+
+/// Creates the empty staging table of `table`. With `keeps_form` it gets the columns and indexes that the live table has, which
+/// may be more than the source's. `there` are the job's tables on the target.
+pub(super) async fn create(
+    session: &mut Session,
+    meta: &Meta,
+    table: &TableSchema,
+    keeps_form: bool,
+    there: &[TableSchema],
+) -> Result<(), Error> {
+    let mut wanted = table.live_on_target().into_owned();
+    let staging = staging_name(&wanted.name);
+    create::drop_table(session, meta, &staging).await?;
+    if table_exists(session, &wanted.name).await? {
+        let live = inspect::create_sql(session, &wanted.name).await?.unwrap_or_default();
+        release_constraints(session, &wanted, &live).await?;
+        if keeps_form {
+            wanted.create_sql = with_constraints_of(&live, &wanted.create_sql);
+        }
+    }
+    create::make(session, &reshape::renamed(&wanted, &staging), there).await
+}
+
+/// Constraint names are unique in a schema, and a foreign key of the stale table must not hinder changes of its parent.
+pub(super) async fn release_constraints(session: &mut Session, wanted: &TableSchema, live: &str) -> Result<(), Error> {
+    let needed = definition::constraints(&wanted.create_sql);
+    let drop = |line: &str| {
+        let (name, body) = constraint_of(line)?;
+        let kind = if body.starts_with("CHECK") {
+            needed.contains(&name).then_some("CHECK")?
+        } else {
+            "FOREIGN KEY"
+        };
+        Some(format!("DROP {kind} {}", quote::identifier(&name)))
+    };
+    let drops: Vec<String> = definition::definition_lines(live).into_iter().filter_map(drop).collect();
+    if drops.is_empty() {
+        return Ok(());
+    }
+    run(
+        session,
+        &format!("ALTER TABLE {} {}", quote::table(&wanted.name), drops.join(", ")),
+    )
+    .await
+}
+
+fn with_constraints_of(live: &str, wanted: &str) -> String {
+    let constraints = definition::definition_lines(wanted)
+        .into_iter()
+        .filter(|line| constraint_of(line).is_some());
+    let constraints: String = constraints.flat_map(|line| [",\n", line]).collect();
+    let mut merged = with_lines(live, |line| constraint_of(line).is_none().then(|| line.to_owned()));
+    merged.insert_str(merged.rfind("\n)").unwrap_or(merged.len()), &constraints);
+    merged
+}
+
+/// Replaces the live table with its complete staging table.
+pub(crate) async fn swap(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
+    let (staging, retired) = (staging_name(live), retired_name(live));
+    if table_exists(session, &staging).await? {
+        let retire = match table_exists(session, live).await? {
+            true => format!("{} TO {}, ", quote::table(live), quote::table(&retired)),
+            false => String::new(),
+        };
+        run(
+            session,
+            &format!("RENAME TABLE {retire}{} TO {}", quote::table(&staging), quote::table(live)),
+        )
+        .await?;
+    }
+    discard(session, meta, live, &retired).await
+}
+
+/// Drops the staging table of a table that leaves the job.
+pub(super) async fn abandon(session: &mut Session, meta: &Meta, live: &TableName) -> Result<(), Error> {
+    discard(session, meta, live, &staging_name(live)).await
+}
+
+/// Drops the staging table of a table that stays on the target without the job, and gives the live table its constraints back.
+pub(super) async fn give_up(session: &mut Session, meta: &Meta, table: &TableSchema) -> Result<(), Error> {
+    let table = table.live_on_target();
+    abandon(session, meta, &table.name).await?;
+    let Some(live) = inspect::create_sql(session, &table.name).await? else {
+        return Ok(());
+    };
+    let present = definition::constraints(&live);
+    for line in definition::definition_lines(&table.create_sql) {
+        let Some((name, _)) = constraint_of(line).filter(|(name, _)| !present.contains(name)) else {
+            continue;
+        };
+        match run(session, &format!("ALTER TABLE {} ADD {line}", quote::table(&table.name))).await {
+            // The live table may have an older definition.
+            Err(error @ Error::Server { .. }) => {
+                warn!(table = %table.name, constraint = %name, %error, "a constraint cannot be restored")
+            }
+            outcome => outcome?,
+        }
+    }
+    Ok(())
+}
+
+/// Drops `other`, and points the foreign keys that referred to it at `live`. A table adopts the dangling keys to each name that it
+/// takes, and keeps them when it is renamed, so one atomic rename there and back is enough.
+async fn discard(session: &mut Session, meta: &Meta, live: &TableName, other: &TableName) -> Result<(), Error> {
+    create::drop_table(session, meta, other).await?;
+    let sql = format!(
+        "SELECT 1 FROM information_schema.REFERENTIAL_CONSTRAINTS WHERE UNIQUE_CONSTRAINT_SCHEMA = {} AND REFERENCED_TABLE_NAME = {} LIMIT 1",
+        quote::text(&other.schema),
+        quote::text(&other.table)
+    );
+    if session.first::<u32>(sql).await?.is_none() || !table_exists(session, live).await? {
+        return Ok(());
+    }
+    run(
+        session,
+        &format!("RENAME TABLE {0} TO {1}, {1} TO {0}", quote::table(live), quote::table(other)),
+    )
+    .await
+}
+
+async fn run(session: &mut Session, sql: &str) -> Result<(), Error> {
+    ddl_session::statement(session, sql.as_bytes()).await
+}

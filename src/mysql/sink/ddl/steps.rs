@@ -1,0 +1,498 @@
+//! Carries out the steps of a schema change on the target, and records each in the outcome (docs/algorithms/ddl.md#steps).
+//!
+//! `run` has planned the one step that cannot be repeated, and knows whether an earlier owner executed it.
+
+use std::collections::BTreeMap;
+
+use crate::core::ddl::outcome::DdlOutcome;
+use crate::core::disposition::Disposition;
+use crate::core::scope::wanted::Way;
+use crate::core::stable_hash::hash64;
+use crate::core::stream::catalog::CatalogChange;
+use crate::core::stream::progress::OldRows;
+use crate::core::stream::schema_change::{DdlKind, DdlStep, Replacement, has_other_key};
+use crate::core::table::foreign_index::implicit_indexes;
+use crate::core::table::mapping::staging_name;
+use crate::core::table::reshape::name_after;
+use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::{definition, foreign_key};
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::ddl::alteration::Alteration;
+use crate::mysql::sink::ddl::context::{DdlContext, DdlMode, TargetStatement};
+use crate::mysql::sink::ddl::expectation::possible;
+use crate::mysql::sink::ddl::journal::Marker;
+use crate::mysql::sink::ddl::shadow::Shadows;
+use crate::mysql::sink::ddl::{alteration, foreign_indexes, mapped, staging};
+use crate::mysql::sink::tables::create::Content;
+use crate::mysql::sink::tables::{create, ddl_session, shared};
+use crate::mysql::source::schema::inspect;
+use crate::mysql::source::schema::tables::table_exists;
+use tracing::info;
+use tracing::warn;
+
+/// What `run` found out before the first step.
+#[derive(Debug, Default)]
+pub(super) struct StepPlan {
+    /// For `DdlStep::Execute` and `DdlStep::Swap`.
+    pub alteration: Option<Alteration>,
+    /// For `DdlStep::Exchange`; `None` if both tables are copied again instead.
+    pub exchange: Option<TargetStatement>,
+    /// An earlier owner or an operator has run that statement.
+    pub is_executed: bool,
+    /// An earlier owner has renamed the tables, and so has done all steps before that.
+    pub is_renamed: bool,
+}
+
+pub(super) struct Steps<'a> {
+    pub session: &'a mut Session,
+    pub at: &'a mut DdlContext,
+    pub marker: &'a Marker,
+    pub plan: StepPlan,
+    /// Set if the target answered the planned statement with an error, so that it was certainly not run.
+    pub is_refused: &'a mut bool,
+}
+
+impl Steps<'_> {
+    pub(super) async fn run(mut self) -> Result<(), Error> {
+        for step in self.at.ddl.steps.clone() {
+            Box::pin(self.step(&step)).await?;
+        }
+        Ok(())
+    }
+
+    fn applies(&self) -> bool {
+        self.at.mode == DdlMode::Apply
+    }
+
+    async fn step(&mut self, step: &DdlStep) -> Result<(), Error> {
+        match step {
+            DdlStep::Execute { table, .. } | DdlStep::Swap { table, .. } => self.alter(step, table).await,
+            DdlStep::Create { table, like, .. } => self.create(table, like.as_ref()).await,
+            DdlStep::Drop { table } => self.drop_table(table).await,
+            DdlStep::Truncate { table } => self.truncate(table).await,
+            DdlStep::Repoint { pairs } => self.repoint(pairs).await,
+            DdlStep::AlterSchema { schema, collation } => self.alter_schema(schema, collation).await,
+            DdlStep::Catalog(change) => self.note(change).await,
+            _ if self.at.mode == DdlMode::Skip => Err(self.at.not_skippable()),
+            DdlStep::Rename { pairs, moved } => self.rename(pairs, moved).await,
+            DdlStep::Replace { table, by: None } => {
+                self.drop_table(table).await?;
+                self.at.outcome.remove_vanished(table);
+                Ok(())
+            }
+            DdlStep::Replace { by: Some(by), .. } => self.replace(by).await,
+            DdlStep::Exchange { .. } | DdlStep::Recopy { .. } => self.exchange(step).await,
+        }
+    }
+
+    /// Runs the statement that the journal protects, unless it has run.
+    async fn execute(&mut self, table: &TableSchema, statement: &TargetStatement) -> Result<(), Error> {
+        if self.plan.is_executed {
+            return Ok(());
+        }
+        let outcome = foreign_indexes::alter_as(
+            self.session,
+            table.target_name(),
+            &implicit_indexes(table),
+            &statement.text,
+            &statement.session,
+        )
+        .await;
+        *self.is_refused = matches!(&outcome, Err(error @ Error::Server { .. }) if error.disposition() == Disposition::Fatal);
+        outcome
+    }
+
+    async fn alter(&mut self, step: &DdlStep, name: &TableName) -> Result<(), Error> {
+        let Alteration {
+            table,
+            statement,
+            mut copy,
+        } = self.plan.alteration.take().expect("every alteration is planned");
+        let before = self.at.known(name)?.clone();
+        if let Some(statement) = &statement {
+            match self.execute(&before, statement).await {
+                Err(error) if alteration::may_copy_instead(self.session, self.at, step, &error).await? => {
+                    copy = Some(OldRows::Dropped)
+                }
+                Err(error) => return Err(error),
+                Ok(()) if self.at.ddl.indexed_table().is_some() && !before.state.is_replayed => {
+                    foreign_indexes::follow(
+                        self.session,
+                        before.target_name(),
+                        &implicit_indexes(&before),
+                        self.at.ddl.indexes.as_deref(),
+                    )
+                    .await?;
+                }
+                Ok(()) if let (DdlStep::Swap { .. }, Some(table)) = (step, &table) => {
+                    foreign_indexes::restore_names(self.session, &table.on_target()).await?;
+                }
+                Ok(()) => {}
+            }
+        }
+        let after = match (table, statement) {
+            (Some(table), _) => table,
+            (None, statement) => {
+                self.at
+                    .read_back(
+                        self.session,
+                        &self.at.chosen(name)?,
+                        &statement.expect("a table or a statement"),
+                    )
+                    .await?
+            }
+        };
+        let is_half_copied = self.at.outcome.copy(name).is_some_and(|row| !row.is_done && row.rows > 0);
+        if self.applies() && copy.is_none() && is_half_copied && has_other_key(&before, &after) {
+            self.at.require_sole_writer(self.session, &before).await?;
+            let keeps_rows = self.at.outcome.copy(name).is_some_and(|row| row.old_rows == OldRows::Merged);
+            copy = Some(if keeps_rows { OldRows::Merged } else { OldRows::Emptied });
+        }
+        if after.columns != before.columns {
+            warn_of_zoned_columns(&after);
+        }
+        let outcome = &mut self.at.outcome;
+        outcome.put(after);
+        outcome.follow_columns(name, &self.at.ddl);
+        outcome.outdate_ghosts(name);
+        if let DdlStep::Swap { ghost, .. } = step {
+            outcome.forget_ghost(ghost);
+        }
+        copy.into_iter().for_each(|old_rows| outcome.copy_again(name, old_rows));
+        Ok(())
+    }
+
+    async fn create(&mut self, name: &TableName, like: Option<&TableName>) -> Result<(), Error> {
+        let chosen = self.at.chosen(name)?;
+        self.at.protected.allow(&chosen.to).map_err(Error::unsuitable)?;
+        let others = self.at.other_writers(self.session, name, &chosen.to).await?;
+        let is_alone = others.is_empty() && chosen.rule.as_ref().is_none_or(|rule| !rule.merge);
+        let is_mirror =
+            self.applies() && is_alone && like.is_none() && chosen.has_source_form() && chosen.way() == Way::default();
+        let table = if is_mirror && let Some(statement) = self.at.source_statement(&chosen) {
+            self.make_room(&chosen.to, self.at.ddl.schema_collation.clone()).await?;
+            ddl_session::run_as(self.session, &statement.text, &statement.session).await?;
+            let mut table = self.at.read_back(self.session, &chosen, &statement).await?;
+            table.state.is_replayed = true;
+            table
+        } else {
+            let table = self.shadow_created(name, like).await?;
+            let mut table = self.at.completed(table, &[])?;
+            table.state.implicit_indexes = like
+                .and_then(|model| self.at.outcome.table(model))
+                .map(implicit_indexes)
+                .unwrap_or_default();
+            if self.applies() {
+                shared::check(&table, &others)?;
+                if is_alone {
+                    self.make_room(&chosen.to, table.schema_collation.clone()).await?;
+                }
+                self.ensure(&table).await?;
+            }
+            table
+        };
+        warn_of_zoned_columns(&table);
+        self.at.outcome.put(table);
+        Ok(())
+    }
+
+    async fn shadow_created(&mut self, name: &TableName, like: Option<&TableName>) -> Result<TableSchema, Error> {
+        let model = like.map(|model| self.at.known(model)).transpose()?;
+        let mut shadows = Shadows::hold(self.session, &self.at.meta).await?;
+        let created = shadows.created(name, model, &self.at.ddl).await;
+        shadows.give_up(name).await?;
+        created
+    }
+
+    /// Makes sure that the schema exists and the name is free. A table with rows is never dropped for that.
+    async fn make_room(&mut self, name: &TableName, collation: Option<String>) -> Result<(), Error> {
+        if table_exists(self.session, name).await? {
+            if create::has_rows(self.session, name).await? {
+                return Err(self.at.name_is_taken(name));
+            }
+            create::drop_table(self.session, &self.at.meta, name).await?;
+        }
+        create::ensure_schema(self.session, &name.schema, collation.as_deref()).await
+    }
+
+    /// Creates the target's table, or checks the one that other shards already write.
+    async fn ensure(&mut self, table: &TableSchema) -> Result<(), Error> {
+        let there: Vec<TableSchema> = self.at.outcome.tables().map(|table| table.on_target().into_owned()).collect();
+        create::ensure(self.session, &table.on_target(), &there, Content::Any)
+            .await
+            .map(drop)
+    }
+
+    /// The tables are created or staged after the commit, by `scope_run::clear_tables`.
+    async fn replace(&mut self, by: &Replacement) -> Result<(), Error> {
+        let (name, target) = (&by.table.name, by.table.target_name());
+        self.at.protected.allow(target).map_err(Error::unsuitable)?;
+        if !self.applies() {
+            self.at.outcome.put(by.table.clone());
+            self.at.outcome.outdate_ghosts(name);
+            return Ok(());
+        }
+        let old_rows = match self.at.outcome.table(name) {
+            Some(known) if known.is_archive() => {
+                let differences = create::differences(self.session, &by.table.on_target()).await?;
+                if by.table.key.is_none() || !differences.is_empty() {
+                    return Err(self
+                        .at
+                        .endangers_archive(known, &format!("the target's table has {}", differences.join(", "))));
+                }
+                OldRows::Merged
+            }
+            Some(_) => OldRows::Dropped,
+            None => {
+                let others = self.at.other_writers(self.session, name, target).await?;
+                shared::check(&by.table, &others)?;
+                if others.is_empty() && !shared::is_merged(&by.table) {
+                    self.make_room(target, by.table.schema_collation.clone()).await?;
+                }
+                self.ensure(&by.table).await?;
+                OldRows::None
+            }
+        };
+        self.at.outcome.replace(by, old_rows);
+        Ok(())
+    }
+
+    async fn exchange(&mut self, step: &DdlStep) -> Result<(), Error> {
+        let statement = self.plan.exchange.take();
+        if let Some(statement) = &statement {
+            let table = self.at.known(step.tables()[0])?.clone();
+            self.execute(&table, statement).await?;
+        }
+        for name in step.tables() {
+            self.at.outcome.outdate_ghosts(name);
+            if statement.is_none() && self.applies() {
+                let table = self.at.known(name)?;
+                self.at.require_sole_writer(self.session, table).await?;
+                if table.is_archive() && table.key.is_none() {
+                    return Err(self.at.endangers_archive(table, "it has no key"));
+                }
+                let old_rows = if table.is_archive() {
+                    OldRows::Merged
+                } else {
+                    OldRows::Emptied
+                };
+                self.at.outcome.copy_again(name, old_rows);
+            }
+        }
+        Ok(())
+    }
+
+    async fn rename(&mut self, pairs: &[(TableName, TableName)], moved: &[(TableName, Option<TableName>)]) -> Result<(), Error> {
+        let mut after = self.at.outcome.clone();
+        after
+            .rename(pairs, moved, &self.at.wanted)
+            .map_err(|faults| self.at.violates_rules(&faults))?;
+        if self.applies() && !self.plan.is_renamed {
+            let mut departures = BTreeMap::new();
+            for (from, _) in moved.iter().filter(|(_, to)| to.is_none()) {
+                departures.insert(from, self.depart(from, &name_after(from, pairs), &after).await?);
+            }
+            let mut renames = Vec::new();
+            for (from, to) in mapped::renames(self.at, pairs, moved, &departures) {
+                self.at.protected.allow(&to).map_err(Error::unsuitable)?;
+                let owner = after.tables().find(|table| table.target_name().schema == to.schema);
+                create::ensure_schema(
+                    self.session,
+                    &to.schema,
+                    owner.and_then(|table| after.catalog().collation(&table.name.schema)),
+                )
+                .await?;
+                // An earlier step of the same statement may have decided on a staging table that does not exist yet.
+                let is_staging = self
+                    .at
+                    .outcome
+                    .tables()
+                    .any(|table| staging_name(table.target_name()) == from);
+                if !is_staging || table_exists(self.session, &from).await? {
+                    renames.push((from, to));
+                }
+            }
+            ddl_session::statement(self.session, self.marker.rename_statement(&renames).as_bytes()).await?;
+        }
+        // The target's keys followed their parents, but these definitions already show the names after all renames.
+        for child in after
+            .tables()
+            .filter(|child| self.applies() && after.is_ahead(&child.name))
+            .cloned()
+            .collect::<Vec<_>>()
+        {
+            let child = child.on_target();
+            for (name, key) in definition::foreign_keys(&child.create_sql) {
+                replace_foreign_key(self.session, self.at, &child.name, name, Some(key)).await?;
+            }
+        }
+        (self.at.outcome, self.plan.is_renamed) = (after, false);
+        Ok(())
+    }
+
+    /// Prepares a table that is renamed out of the job, and returns its future name on the target: a free one in its present
+    /// schema. The job will not see it dropped, so it loses its constraints, which could hinder the job's tables.
+    async fn depart(&mut self, name: &TableName, new: &TableName, after: &DdlOutcome) -> Result<TableName, Error> {
+        self.abandon_staging(name).await?;
+        let table = self.at.known(name)?.live_on_target().into_owned();
+        let live = inspect::create_sql(self.session, &table.name).await?.unwrap_or_default();
+        staging::release_constraints(self.session, &table, &live).await?;
+        let stem: String = new.table.chars().take(50).collect();
+        let mut free = TableName::new(&table.name.schema, &new.table);
+        let mut is_usable = new.schema == name.schema;
+        for number in 1.. {
+            if is_usable && after.tables().all(|other| *other.target_name() != free) && !table_exists(self.session, &free).await?
+            {
+                break;
+            }
+            (free.table, is_usable) = (format!("{stem}_peer{number}"), true);
+        }
+        info!(table = %table.name, to = %free, "a table is renamed out of the job, and stays on the target");
+        Ok(free)
+    }
+
+    /// Points the foreign keys of the target's children at the names that the source's refer to now, which may not exist there.
+    async fn repoint(&mut self, pairs: &[(TableName, TableName)]) -> Result<(), Error> {
+        let is_child = |child: &&TableSchema| {
+            foreign_key::parents(child)
+                .iter()
+                .any(|parent| pairs.iter().any(|(from, _)| from == parent))
+        };
+        let children: Vec<TableSchema> = self.at.outcome.tables().filter(is_child).cloned().collect();
+        let DdlContext { outcome, wanted, .. } = &mut *self.at;
+        outcome
+            .repoint(pairs, wanted)
+            .map_err(|faults| self.at.violates_rules(&faults))?;
+        for child in children.iter().filter(|_| self.at.mode != DdlMode::Returning) {
+            let (before, after) = (child.on_target(), self.at.known(&child.name)?.on_target());
+            if !table_exists(self.session, &before.name).await? {
+                continue;
+            }
+            let wanted = definition::foreign_keys(&after.create_sql);
+            for (name, _) in definition::foreign_keys(&before.create_sql)
+                .into_iter()
+                .filter(|key| !wanted.contains(key))
+            {
+                let new = wanted.iter().find(|(other, _)| *other == name).map(|(_, key)| *key);
+                replace_foreign_key(self.session, self.at, &before.name, name, new).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn drop_table(&mut self, name: &TableName) -> Result<(), Error> {
+        // After the rename of an earlier owner, the name belongs to another table.
+        if let Some(table) = self
+            .at
+            .outcome
+            .table(name)
+            .filter(|_| self.applies() && !self.plan.is_renamed)
+        {
+            if table.is_archive() && !matches!(self.at.ddl.kind, DdlKind::DropTable | DdlKind::DropDatabase) {
+                return Err(self
+                    .at
+                    .endangers_archive(table, "the source has no table left to merge into it"));
+            }
+            let target = table.target_name().clone();
+            self.at.protected.allow(&target).map_err(Error::unsuitable)?;
+            self.abandon_staging(name).await?;
+            create::drop_table(self.session, &self.at.meta, &target).await?;
+        }
+        self.at.outcome.remove(name);
+        Ok(())
+    }
+
+    async fn abandon_staging(&mut self, name: &TableName) -> Result<(), Error> {
+        match self.at.known(name)? {
+            table if table.state.is_staged => staging::abandon(self.session, &self.at.meta, table.target_name()).await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn truncate(&mut self, name: &TableName) -> Result<(), Error> {
+        self.at.outcome.outdate_ghosts(name);
+        if !self.applies() {
+            return Ok(());
+        }
+        let table = self.at.known(name)?;
+        let staging = table.state.is_staged.then(|| staging_name(table.target_name()));
+        for target in [table.target_name()].into_iter().chain(&staging) {
+            self.at.protected.allow(target).map_err(Error::unsuitable)?;
+            ddl_session::statement(self.session, format!("TRUNCATE TABLE {}", quote::table(target)).as_bytes()).await?;
+        }
+        Ok(())
+    }
+
+    async fn alter_schema(&mut self, schema: &str, collation: &str) -> Result<(), Error> {
+        self.at.outcome.set_collation(schema, collation);
+        if self.applies() {
+            for target in self.at.outcome.exclusive_target_schemas() {
+                create::set_collation(self.session, target, collation).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A ghost table that the target cannot create is forgotten. That stops the job only if it ever replaces its original.
+    async fn note(&mut self, change: &CatalogChange) -> Result<(), Error> {
+        let definition = match change {
+            CatalogChange::GhostCreated { ghost, like, .. } => possible(self.shadow_created(ghost, like.as_ref()).await)?,
+            CatalogChange::GhostAltered { ghost } if let Some(before) = self.at.outcome.catalog().ghost(ghost) => {
+                let mut shadows = Shadows::hold(self.session, &self.at.meta).await?;
+                let after = shadows.after(&before.definition, &self.at.ddl).await;
+                shadows.give_up(ghost).await?;
+                possible(after)?
+            }
+            _ => None,
+        };
+        if let (None, Some(ghost)) = (
+            &definition,
+            self.at.ddl.defined_table().filter(|_| self.at.ddl.steps.len() == 1),
+        ) {
+            warn!(%ghost, "the target refuses the definition of a ghost table; its original will be copied again");
+        }
+        self.at.outcome.note(change, &self.at.ddl, definition);
+        Ok(())
+    }
+}
+
+/// `peer check` gives this warning for the tables that a job starts with.
+fn warn_of_zoned_columns(table: &TableSchema) {
+    let table = table.on_target();
+    let zoned = definition::speaking_of(&table.create_sql, &create::zoned_columns(&table.columns));
+    for column in zoned.iter().filter(|found| !found.is_check) {
+        warn!(table = %table.name, column = %column.name, "a generated column depends on the time zone, and may differ on the target (PEER2046)");
+    }
+}
+
+/// Replaces a foreign key of the target with `new`, or drops it. One statement cannot drop and add the same name, so the key has
+/// a temporary name in between, which also lets the next owner finish the work. A key that the table lacks is not added.
+async fn replace_foreign_key(
+    session: &mut Session,
+    at: &DdlContext,
+    table: &TableName,
+    name: &str,
+    new: Option<&str>,
+) -> Result<(), Error> {
+    let temporary = format!("peer_{:016x}", hash64(&[table.table.as_bytes(), name.as_bytes()]));
+    for (from, to) in [(name, temporary.as_str()), (temporary.as_str(), name)] {
+        let found = inspect::create_sql(session, table).await?.unwrap_or_default();
+        if definition::foreign_keys(&found)
+            .iter()
+            .any(|(other, key)| *other == from && (from != name || Some(*key) != new))
+        {
+            let add = new
+                .map(|key| format!(", ADD CONSTRAINT {} {key}", quote::identifier(to)))
+                .unwrap_or_default();
+            let sql = format!(
+                "ALTER TABLE {} DROP FOREIGN KEY {}{add}",
+                quote::table(table),
+                quote::identifier(from)
+            );
+            ddl_session::statement(session, &at.with_staged_parents(sql)).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,54 @@
+//! Counts the rows that the binary log puts into ghost tables, so that the sink notices when a tool has left rows out
+//! (docs/algorithms/ddl.md#online-tools).
+//!
+//! The counts live as long as one subscription. A ghost table that was created before it has no count.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::core::row::change::Change;
+use crate::core::stream::catalog::{Catalog, CatalogChange};
+use crate::core::stream::schema_change::{Ddl, DdlStep};
+use crate::core::table::schema::{SchemaId, TableName};
+
+/// The ID of every ghost table. No table of a job has it.
+pub(crate) const GHOST: SchemaId = SchemaId(u32::MAX - 1);
+
+/// Clones share the counts, because each schema change starts a new reader.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GhostRows(Arc<Mutex<HashMap<TableName, i64>>>);
+
+impl GhostRows {
+    fn counts(&self) -> MutexGuard<'_, HashMap<TableName, i64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts the count of a new ghost table, or returns the count of the one that is swapped in.
+    pub(crate) fn follow(&self, ddl: &Ddl, catalog: &Catalog) -> Option<u64> {
+        let mut counts = self.counts();
+        counts.retain(|ghost, _| catalog.ghost(ghost).is_some());
+        match ddl.steps.last()? {
+            DdlStep::Catalog(CatalogChange::GhostCreated { ghost, .. }) => {
+                counts.insert(ghost.clone(), 0);
+                None
+            }
+            DdlStep::Swap { ghost, .. } => counts.get(ghost).copied()?.try_into().ok(),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn add(&self, ghost: &TableName, changes: &[Change]) {
+        let growth = |change: &Change| {
+            let (before, after) = change.images();
+            i64::from(after.is_some()) - i64::from(before.is_some())
+        };
+        if let Some(count) = self.counts().get_mut(ghost) {
+            *count += changes.iter().map(growth).sum::<i64>();
+        }
+    }
+
+    /// Gives up the count of a table whose rows cannot be decoded.
+    pub(crate) fn forget(&self, ghost: &TableName) {
+        self.counts().remove(ghost);
+    }
+}

@@ -1,0 +1,105 @@
+//! Schema changes that roll over the shards of one merged table.
+
+use std::time::Duration;
+
+use crate::support::job_bed::JobBed;
+use crate::support::servers::servers;
+use crate::support::wait::until;
+
+const SHARDS: [&str; 2] = ["s1", "s2"];
+
+fn rule(table: &str) -> String {
+    format!("[[tables]]\nschema = \"{{}}\"\ntable = \"{table}\"\nmerge = true\nto = {{ table = \"t\" }}\n")
+}
+
+/// Both shards in one job, or one job for each.
+fn merged(word: &str, rules: &[&str]) -> JobBed {
+    let mut bed = JobBed::new(word, &SHARDS);
+    bed.on_source(&["INSERT INTO {}.s1 VALUES (1, 'a')", "INSERT INTO {}.s2 VALUES (2, 'b')"]);
+    bed.cluster.add("one", "dc1", &[]);
+    for (number, tables) in rules.iter().enumerate() {
+        (bed.job.name, bed.job.extra) = (format!("{word}{number}"), bed.filled(&rule(tables)));
+        bed.submit_tables(&[]);
+        bed.await_state("streaming");
+    }
+    bed.await_rows(servers().target, "1a,2b");
+    bed
+}
+
+/// Waits until the merged table has the columns of the first shard, and the rows of all.
+fn await_union(bed: &JobBed, columns: &str, shards: &[&str]) {
+    let rows = |from: &str| format!("SELECT GROUP_CONCAT(CONCAT_WS('|', {columns}) ORDER BY id) FROM {from} shards");
+    let definition = |table: &str| {
+        format!(
+            "SELECT GROUP_CONCAT(CONCAT_WS(' ', column_name, column_type, is_nullable, column_default) ORDER BY ordinal_position) \
+             FROM information_schema.columns WHERE table_schema = '{{}}' AND table_name = '{table}'"
+        )
+    };
+    let union: Vec<String> = shards.iter().map(|shard| format!("SELECT * FROM {{}}.{shard}")).collect();
+    let expected = bed.text(&bed.source, &rows(&format!("({})", union.join(" UNION ALL "))));
+    until("the merged table follows its shards", Duration::from_secs(20), || {
+        assert_eq!(bed.status()["state"], "streaming", "{:#}", bed.status());
+        let has_columns = bed.text(&servers().target, &definition("t")) == bed.text(&bed.source, &definition("s1"));
+        (has_columns && bed.text(&servers().target, &rows("{}.t")) == expected).then_some(())
+    });
+}
+
+fn roll(bed: &JobBed) {
+    bed.on_source(&[
+        "ALTER TABLE {}.s1 ADD c INT NOT NULL AFTER id",
+        "ALTER TABLE {}.s1 ADD d VARCHAR(5) DEFAULT 'd', ADD KEY (c)",
+        "INSERT INTO {}.s1 VALUES (3, 30, 'c', 'x')",
+        "INSERT INTO {}.s2 VALUES (4, 'd')",
+        "ALTER TABLE {}.s2 ADD c INT NOT NULL AFTER id",
+        "INSERT INTO {}.s2 VALUES (6, 60, 'e')",
+        "ALTER TABLE {}.s2 ADD d VARCHAR(5) DEFAULT 'd', ADD KEY (c)",
+    ]);
+    await_union(bed, "id, c, v, d", &SHARDS);
+    bed.on_source(&[
+        "ALTER TABLE {}.s2 DROP c, MODIFY d VARCHAR(9) DEFAULT 'd'",
+        "INSERT INTO {}.s2 VALUES (8, 'f', 'long text')",
+        "INSERT INTO {}.s1 VALUES (5, 50, 'g', 'y')",
+        "ALTER TABLE {}.s1 MODIFY d VARCHAR(9) DEFAULT 'd'",
+        "ALTER TABLE {}.s1 DROP c",
+    ]);
+    await_union(bed, "id, v, d", &SHARDS);
+}
+
+#[test]
+fn p1_columns_come_with_the_first_shard_and_go_with_the_last() {
+    let bed = merged("shards", &["/s[0-9]/"]);
+    roll(&bed);
+    bed.on_source(&["CREATE TABLE {}.s3 LIKE {}.s1", "INSERT INTO {}.s3 VALUES (9, 'h', 'z')"]);
+    await_union(&bed, "id, v, d", &["s1", "s2", "s3"]);
+}
+
+#[test]
+fn p1_a_change_rolls_over_the_shards_of_two_jobs() {
+    roll(&merged("shardjobs", &SHARDS));
+}
+
+#[test]
+fn p9_contradictory_changes_pause_the_job_and_name_both_shards() {
+    for (word, second) in [
+        ("shardtype", "ALTER TABLE {}.s2 ADD c DATE"),
+        ("sharddefault", "ALTER TABLE {}.s2 ADD c INT DEFAULT 2"),
+        (
+            "shardagain",
+            "ALTER TABLE {}.s2 ADD c INT; ALTER TABLE {}.s2 DROP c; ALTER TABLE {}.s2 ADD c INT",
+        ),
+    ] {
+        let bed = merged(word, &["/s[0-9]/"]);
+        bed.on_source(&[
+            "ALTER TABLE {}.s1 ADD c INT",
+            second,
+            "INSERT INTO {}.s2 (id, v) VALUES (4, 'c')",
+        ]);
+        let status = bed.await_state("paused").to_string();
+        assert!(
+            status.contains(&bed.filled("table {}.s2 ")) && status.contains(&bed.filled("table {}.s1 of this job")),
+            "{status}"
+        );
+        bed.act("resume");
+        bed.await_rows(servers().target, "1a,2b,4c");
+    }
+}
