@@ -1,0 +1,8 @@
+@option renamed
+CREATE TABLE t (id INT PRIMARY KEY, v INT, s VARCHAR(20));
+INSERT INTO t VALUES (1,1,'a'),(2,2,'b'),(3,3,'c');
+@submit
+@sync
+CREATE TABLE c (id INT PRIMARY KEY, p INT REFERENCES t(id) ON DELETE CASCADE);
+INSERT INTO c VALUES (1,1),(2,2);
+DELETE FROM t WHERE id=1;

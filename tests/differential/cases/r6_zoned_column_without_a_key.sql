@@ -1,0 +1,5 @@
+CREATE TABLE t (id INT, at TIMESTAMP NULL, day DATE AS (DATE(at)) STORED);
+INSERT INTO t (id, at) VALUES (1, '2024-03-28 01:30:00');
+@submit
+@sync
+INSERT INTO t (id, at) VALUES (2, '2024-03-03 03:30:00'), (3, '2024-03-03 23:30:00');

@@ -1,0 +1,107 @@
+//! The tester's own servers, and blocking sessions on them.
+
+use std::str::Utf8Chunk;
+use std::sync::LazyLock;
+
+use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, Row, Value};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::support::servers::{self, Role, Server};
+
+pub static SOURCE: LazyLock<Server> = LazyLock::new(|| start(Role::Source, "source"));
+pub static TARGET: LazyLock<Server> = LazyLock::new(|| start(Role::Target, "target"));
+
+/// Starts a server that spends as little CPU time as possible on durability.
+pub fn start(role: Role, name: &str) -> Server {
+    let flags = [
+        // A server reads its current binary log from the beginning whenever a stream starts.
+        "--max-binlog-size=256K",
+        "--max-connections=1000",
+        "--innodb-sync-spin-loops=0",
+        "--innodb-log-writer-threads=OFF",
+        "--innodb-flush-log-at-trx-commit=0",
+        "--skip-innodb-doublewrite",
+        "--innodb-stats-persistent=OFF",
+        // DROP and TRUNCATE scan the buffer pool, and every index build allocates these buffers.
+        "--innodb-buffer-pool-size=64M",
+        "--innodb-ddl-threads=1",
+        "--innodb-parallel-read-threads=1",
+        "--innodb-sort-buffer-size=64K",
+        "--replica-parallel-workers=1",
+    ];
+    let server = servers::start_as(role, name, &flags);
+    Session::open(server).run("SET sql_log_bin = 0; ALTER INSTANCE DISABLE INNODB REDO_LOG");
+    server
+}
+
+/// The values of a row as text. Bytes that are not UTF-8 are escaped.
+pub type TextRow = Vec<Option<String>>;
+
+pub struct Session {
+    conn: Option<Conn>,
+    runtime: Runtime,
+}
+
+impl Session {
+    pub fn open(server: Server) -> Self {
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        let conn = Some(runtime.block_on(server.conn()));
+        let mut session = Self { conn, runtime };
+        session.run("SET NAMES utf8mb4, time_zone = '+00:00', sql_mode = ''");
+        session
+    }
+
+    pub fn try_run(&mut self, sql: &[u8]) -> mysql_async::Result<()> {
+        self.runtime.block_on(self.conn.as_mut().unwrap().query_drop(sql))
+    }
+
+    pub fn run(&mut self, sql: &str) {
+        self.try_run(sql.as_bytes()).unwrap_or_else(|error| panic!("{sql}: {error}"));
+    }
+
+    pub fn try_rows(&mut self, sql: &str) -> mysql_async::Result<Vec<TextRow>> {
+        let rows: Vec<Row> = self.runtime.block_on(self.conn.as_mut().unwrap().query(sql))?;
+        Ok(rows
+            .into_iter()
+            .map(|row| row.unwrap().into_iter().map(text).collect())
+            .collect())
+    }
+
+    /// Returns the first column of a result, without NULLs.
+    pub fn column(&mut self, sql: &str) -> Vec<String> {
+        let rows = self.try_rows(sql).unwrap_or_else(|error| panic!("{sql}: {error}"));
+        rows.into_iter().filter_map(|mut row| row.swap_remove(0)).collect()
+    }
+
+    pub fn value(&mut self, sql: &str) -> String {
+        self.column(sql).pop().unwrap_or_else(|| panic!("{sql}: no value"))
+    }
+
+    /// Lists the tables of a schema, which need not exist, without those of the online schema change tools.
+    pub fn tables(&mut self, schema: &str) -> Vec<String> {
+        let rows = self.try_rows(&format!("SHOW TABLES FROM {schema}")).unwrap_or_default();
+        rows.into_iter()
+            .flatten()
+            .flatten()
+            .filter(|name| !name.starts_with('_'))
+            .collect()
+    }
+
+    pub fn definition(&mut self, table: &str) -> mysql_async::Result<String> {
+        let mut rows = self.try_rows(&format!("SHOW CREATE TABLE {table}"))?;
+        Ok(rows[0].swap_remove(1).unwrap())
+    }
+}
+
+fn text(value: Value) -> Option<String> {
+    let Value::Bytes(bytes) = value else { return None };
+    let escaped = |chunk: Utf8Chunk<'_>| chunk.valid().to_owned() + &chunk.invalid().escape_ascii().to_string();
+    Some(bytes.utf8_chunks().map(escaped).collect())
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        let _ = self.runtime.block_on(self.conn.take().unwrap().disconnect());
+    }
+}

@@ -1,0 +1,410 @@
+//! One run of a migration: its schemas, its job, and the verdict.
+
+use std::fmt::{self, Display, Formatter};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use peer::core::stream::gtid_set::GtidSet;
+use serde_json::Value;
+
+use crate::broker::Broker;
+use crate::consumer::Consumer;
+use crate::contents::Contents;
+use crate::replica::{self, REPLICA};
+use crate::script::{Event, Options, Script, Step};
+use crate::session::{SOURCE, Session, TARGET};
+use crate::setting;
+use crate::support::peers::TestCluster;
+use crate::support::{accounts, guard};
+
+static BROKER: LazyLock<Broker> = LazyLock::new(Broker::shared);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Equal,
+    /// The native replica stopped, or differs from the source.
+    NoOracle(String),
+    /// The job reports that it has caught up, but the target differs.
+    Difference(String),
+    /// The job was refused, failed, or paused itself.
+    Stop {
+        code: String,
+        text: String,
+    },
+    Hang(String),
+}
+
+impl Verdict {
+    /// Failures of the same kind are counted together, and shrinking preserves the kind.
+    pub fn failure_kind(&self) -> Option<String> {
+        match self {
+            Self::Equal | Self::NoOracle(_) => None,
+            Self::Difference(text) => Some(format!("silent difference in {}", text.split([' ', ':']).next().unwrap())),
+            Self::Stop { code, .. } => Some(format!("stop {code}")),
+            Self::Hang(_) => Some("hang".to_owned()),
+        }
+    }
+
+    fn refusal(output: String) -> Self {
+        let json = &output[output.find('{').unwrap_or(0)..];
+        let answer = serde_json::Deserializer::from_str(json).into_iter::<Value>().next();
+        let error = &answer.and_then(Result::ok).unwrap_or_default()["error"];
+        match ["code", "what", "found"].map(|field| error[field].as_str()) {
+            [Some(code), Some(what), Some(found)] => Self::Stop {
+                code: format!("{code} (refused)"),
+                text: format!("{what}: {found}"),
+            },
+            _ => Self::Stop {
+                code: "(refused)".to_owned(),
+                text: output,
+            },
+        }
+    }
+}
+
+impl Display for Verdict {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Equal => write!(f, "equal"),
+            Self::NoOracle(text) => write!(f, "no oracle: {text}"),
+            Self::Difference(text) => write!(f, "SILENT DIFFERENCE in {text}"),
+            Self::Stop { code, text } => write!(f, "STOP {code}: {text}"),
+            Self::Hang(text) => write!(f, "HANG: {text}"),
+        }
+    }
+}
+
+/// Runs one trial at a time. Each worker has its own peer and meta schema, so that a kill affects no other trial.
+pub struct Worker {
+    cluster: TestCluster,
+    meta_schema: String,
+    source: Session,
+}
+
+impl Worker {
+    pub fn new(number: u64) -> Self {
+        let mut cluster = TestCluster::new("differential");
+        let level = std::env::var("DIFFERENTIAL_LOG").unwrap_or_else(|_| "warn".to_owned());
+        cluster.add_knowing("one", "dc1", &[("PEER_LOG", &level)]);
+        Self {
+            cluster,
+            meta_schema: format!("meta{number}"),
+            source: Session::open(*SOURCE),
+        }
+    }
+
+    pub fn begin(&mut self, options: Options) -> Trial<'_> {
+        static COUNT: AtomicU64 = AtomicU64::new(0);
+        let mut trial = Trial {
+            // The broker is shared with other test processes.
+            job: format!("d{}x{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed)),
+            log_start: self.cluster.any().log().len(),
+            worker: self,
+            writer: Session::open(*SOURCE),
+            script: Script {
+                options,
+                steps: Vec::new(),
+            },
+            is_latin1: false,
+            is_submitted: false,
+            is_paused: false,
+            failure: None,
+        };
+        for (_, schema) in trial.schemas(false) {
+            trial.writer.run(&format!("CREATE DATABASE {schema}"));
+        }
+        let settings = trial.filled("USE {a}; SET sql_mode = DEFAULT, time_zone = DEFAULT");
+        trial.writer.run(&settings);
+        trial
+    }
+
+    /// Returns the part of the script that the source accepted, and the verdict.
+    pub fn replay(&mut self, script: &Script) -> (Script, Verdict) {
+        let mut trial = self.begin(script.options);
+        for step in &script.steps {
+            match step {
+                Step::Job(event) => trial.event(event.clone()),
+                Step::Sql(statements) => drop(trial.run_step(statements)),
+            }
+        }
+        trial.finish()
+    }
+}
+
+pub struct Trial<'a> {
+    worker: &'a mut Worker,
+    job: String,
+    writer: Session,
+    /// The events so far, and the statements that the source accepted.
+    script: Script,
+    log_start: usize,
+    is_latin1: bool,
+    is_submitted: bool,
+    is_paused: bool,
+    /// After a failure, events are only recorded. The statements still run, because the replica may stop too.
+    failure: Option<Verdict>,
+}
+
+impl Trial<'_> {
+    pub fn script(&self) -> &Script {
+        &self.script
+    }
+
+    /// A second session on the source, which does not see uncommitted changes.
+    pub fn reader(&mut self) -> &mut Session {
+        &mut self.worker.source
+    }
+
+    /// Replaces the placeholders with the names of the schemas on the source.
+    pub fn filled(&self, text: &str) -> String {
+        let job = &self.job;
+        text.replace("{a}", &format!("{job}_a")).replace("{b}", &format!("{job}_b"))
+    }
+
+    /// Pairs each placeholder with the name of its schema.
+    pub fn schemas(&self, on_target: bool) -> Vec<(&'static str, String)> {
+        let options = self.script.options;
+        let suffix = if on_target && options.renamed { "_dr" } else { "" };
+        Vec::from_iter(options.schemas().iter().map(|name| (*name, self.filled(name) + suffix)))
+    }
+
+    /// Runs a statement as a new step. Returns whether the source accepted it.
+    pub fn run(&mut self, sql: &str) -> bool {
+        let is_accepted = self.execute(sql);
+        self.script.steps.extend(is_accepted.then(|| Step::Sql(vec![sql.to_owned()])));
+        is_accepted
+    }
+
+    /// Runs a statement as a part of the latest step.
+    pub fn append(&mut self, sql: &str) -> bool {
+        let is_accepted = self.execute(sql);
+        if is_accepted && let Some(Step::Sql(statements)) = self.script.steps.last_mut() {
+            statements.push(sql.to_owned());
+        }
+        is_accepted
+    }
+
+    /// Runs the statements up to the first that is refused: an online schema change must not swap in a table that it failed to fill.
+    fn run_step(&mut self, statements: &[String]) -> bool {
+        if !self.run(&statements[0]) {
+            return false;
+        }
+        let is_complete = statements[1..].iter().all(|sql| self.append(sql));
+        if !is_complete {
+            self.append("ROLLBACK");
+            self.append("SET NAMES utf8mb4, foreign_key_checks = 1");
+        }
+        is_complete
+    }
+
+    fn execute(&mut self, sql: &str) -> bool {
+        let sql = self.filled(sql);
+        let bytes = match self.is_latin1 {
+            true => sql.chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect(),
+            false => sql.clone().into_bytes(),
+        };
+        if let Some(charset) = sql.strip_prefix("SET NAMES ") {
+            self.is_latin1 = charset.starts_with("latin1");
+        }
+        match self.writer.try_run(&bytes) {
+            Ok(()) => true,
+            Err(mysql_async::Error::Server(error)) => {
+                if setting("REFUSED", 0) == 1 {
+                    println!("refused: {error}: {sql}");
+                }
+                false
+            }
+            Err(error) => panic!("{sql}: {error}"),
+        }
+    }
+
+    pub fn event(&mut self, event: Event) {
+        if self.failure.is_none() {
+            self.failure = self.perform(&event).err();
+        }
+        self.script.steps.push(Step::Job(event));
+    }
+
+    fn perform(&mut self, event: &Event) -> Result<(), Verdict> {
+        if self.is_submitted {
+            // A resume must not hide that the job has paused itself.
+            self.status()?;
+        }
+        match event {
+            Event::Submit if !self.is_submitted => {
+                self.command(&["submit", &self.job_file()])?;
+                self.is_submitted = true;
+            }
+            _ if !self.is_submitted => {}
+            Event::Started if !self.is_paused => {
+                self.await_status(|status| status["state"] == "copying" || status["state"] == "streaming")?;
+            }
+            Event::Sync if !self.is_paused => self.await_caught_up()?,
+            Event::Pause if !self.is_paused => {
+                self.command(&["pause", &self.job])?;
+                self.is_paused = true;
+            }
+            Event::Resume if self.is_paused => {
+                self.command(&["resume", &self.job])?;
+                self.is_paused = false;
+            }
+            Event::Kill => self.worker.cluster.restart_all(),
+            // A resync may be refused, for example if the job has not reached the table's CREATE yet.
+            Event::Resync(table) => drop(self.command(&["resync", &self.job, "--table", &self.filled(table), "--yes"])),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn command(&self, args: &[&str]) -> Result<Value, Verdict> {
+        self.worker.cluster.any().json(args).map_err(Verdict::refusal)
+    }
+
+    fn job_file(&self) -> String {
+        let end = |server, user| accounts::login(server, user) + &format!("host = \"127.0.0.1\"\nport = {}\n", server.port);
+        let sink = match self.script.options.kafka {
+            true => format!(
+                "kind = \"kafka\"\nbrokers = [\"{}\"]\nformat = \"canal-json\"\ncanal.enum_as = \"label\"\n\
+                 topic = \"{{prefix}}.rows\"\ntopics.partitions = 1\n",
+                BROKER.address()
+            ),
+            false => end(*TARGET, accounts::TARGET) + &format!("meta_schema = \"{}\"\n", self.worker.meta_schema),
+        };
+        let (job, source) = (&self.job, end(*SOURCE, accounts::SOURCE));
+        let mut text =
+            format!("name = \"{job}\"\n[source]\n{source}snapshot = {{ chunk_rows = 10, parallel = 1 }}\n[sink]\n{sink}");
+        for ((_, from), (_, to)) in self.schemas(false).iter().zip(&self.schemas(true)) {
+            text += &format!("[[tables]]\nschema = \"{from}\"\n");
+            if from != to {
+                text += &format!("to = {{ schema = \"{to}\" }}\n");
+            }
+        }
+        let path = guard::folder().join(format!("{}.toml", self.worker.meta_schema));
+        std::fs::write(&path, text).unwrap();
+        path.display().to_string()
+    }
+
+    /// Fails if the job has stopped by itself.
+    fn status(&self) -> Result<Value, Verdict> {
+        let status = self.worker.cluster.any().status(&self.job).map_err(Verdict::refusal)?;
+        match status["failure"]["code"].as_str() {
+            None => Ok(status),
+            Some(code) => Err(Verdict::Stop {
+                code: code.to_owned(),
+                text: status["failure"]["text"].as_str().unwrap_or_default().to_owned(),
+            }),
+        }
+    }
+
+    fn await_status(&self, is_wanted: impl Fn(&Value) -> bool) -> Result<(), Verdict> {
+        let deadline = Instant::now() + Duration::from_secs(setting("TIMEOUT", 120));
+        loop {
+            let status = self.status()?;
+            if is_wanted(&status) {
+                return Ok(());
+            }
+            if Instant::now() > deadline {
+                let fields = ["state", "headline", "errors", "copy"].map(|field| format!("{field} = {}", status[field]));
+                return Err(Verdict::Hang(fields.join("\n  ")));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Waits for the same condition as `peer wait`.
+    fn await_caught_up(&mut self) -> Result<(), Verdict> {
+        let executed = GtidSet::parse(&self.reader().value("SELECT @@gtid_executed")).unwrap();
+        self.await_status(|status| {
+            let applied = GtidSet::parse(status["position"]["applied"].as_str().unwrap_or_default()).unwrap();
+            let copy = &status["copy"];
+            let is_copied = !copy["tables"].is_null() && copy["tables_done"] == copy["tables"];
+            status["state"] == "streaming" && is_copied && executed.is_subset_of(&applied)
+        })
+    }
+
+    /// Judges the job, and removes it and its schemas.
+    pub fn finish(mut self) -> (Script, Verdict) {
+        let verdict = self.judge().err().unwrap_or(Verdict::Equal);
+        if verdict.failure_kind().is_some() && std::env::var_os("DIFFERENTIAL_LOG").is_some() {
+            println!("{}", &self.worker.cluster.any().log()[self.log_start..]);
+        }
+        if self.is_submitted {
+            self.command(&["purge", &self.job, "--yes"]).unwrap();
+        }
+        if matches!(verdict, Verdict::Hang(_)) {
+            self.worker.cluster.restart_all();
+        }
+        for (_, schema) in self.schemas(false) {
+            self.writer
+                .run(&format!("SET foreign_key_checks = 0; DROP DATABASE IF EXISTS {schema}"));
+        }
+        if !self.script.options.kafka {
+            let mut target = Session::open(*TARGET);
+            for (_, schema) in self.schemas(true) {
+                // The purged job may still hold locks. A schema that remains affects no other trial.
+                let sql = format!("SET foreign_key_checks = 0, lock_wait_timeout = 5; DROP DATABASE IF EXISTS {schema}");
+                let _ = target.try_run(sql.as_bytes());
+            }
+        }
+        (self.script, verdict)
+    }
+
+    fn judge(&mut self) -> Result<(), Verdict> {
+        for event in [Event::Submit, Event::Resume] {
+            self.failure = self.failure.take().or_else(|| self.perform(&event).err());
+        }
+        if self.script.options.kafka {
+            return self.await_no_difference(Self::consumer_difference);
+        }
+        let (expected, schemas) = (self.replica_contents()?, self.schemas(true));
+        let mut target = Session::open(*TARGET);
+        self.await_no_difference(|_| expected.difference(&Contents::read(&mut target, &schemas)))
+    }
+
+    /// A status report can predate a resync, and a broker shows a transaction shortly after its commit. A difference therefore
+    /// counts only if it persists while the job confirms two more transactions.
+    fn await_no_difference(&mut self, mut difference: impl FnMut(&mut Self) -> Option<String>) -> Result<(), Verdict> {
+        self.failure.take().map_or(Ok(()), Err)?;
+        let mut confirmations = 0;
+        loop {
+            self.await_caught_up()?;
+            match difference(self) {
+                None => return Ok(()),
+                Some(text) if confirmations == 2 => return Err(Verdict::Difference(text)),
+                Some(_) => confirmations += 1,
+            }
+            self.reader().run("DROP DATABASE IF EXISTS barrier");
+        }
+    }
+
+    /// Fails unless the replica is equal to the source.
+    fn replica_contents(&mut self) -> Result<Contents, Verdict> {
+        let (schemas, mut replica) = (self.schemas(false), Session::open(*REPLICA));
+        let executed = self.reader().value("SELECT @@gtid_executed");
+        if let Some(error) = replica::catch_up(&mut replica, &executed, &format!("{}_", self.job)) {
+            return Err(Verdict::NoOracle(format!("the replica stopped{error}")));
+        }
+        let contents = Contents::read(&mut replica, &schemas);
+        match Contents::read(self.reader(), &schemas).difference(&contents) {
+            Some(difference) => Err(Verdict::NoOracle(format!("the replica differs in {difference}"))),
+            None => Ok(contents),
+        }
+    }
+
+    fn consumer_difference(&mut self) -> Option<String> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let records = runtime.block_on(BROKER.read(&format!("{}.rows", self.job)));
+        let (mut consumer, schemas) = (Consumer::default(), self.schemas(false));
+        if std::env::var_os("DIFFERENTIAL_LOG").is_some() {
+            for record in &records {
+                let fields = ["type", "table", "sql", "data", "old"].map(|field| record.value[field].to_string());
+                println!("{}", fields.join(" "));
+            }
+        }
+        let contradiction = records.iter().find_map(|record| consumer.apply(&record.value).err());
+        contradiction.or_else(|| consumer.difference(self.reader(), &schemas))
+    }
+}
