@@ -14,6 +14,7 @@ mod chart;
 mod copy;
 mod latency;
 mod link;
+mod many_tables;
 mod measure;
 mod native;
 mod pauses;
@@ -120,6 +121,9 @@ async fn main() {
         if options.wants(&format!("latency-{rate}")) {
             latency::run(rate, &options, &builds, &mut report).await;
         }
+    }
+    if options.wants("many-tables") {
+        many_tables::run().await;
     }
     if options.wants("pauses") {
         pauses::run().await;
