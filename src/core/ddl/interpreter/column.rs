@@ -123,7 +123,7 @@ impl ColumnClause {
         conversion: Option<&SqlCollation>,
         session: &DdlSession,
     ) -> Result<ColumnDefinition> {
-        // After a character set, BINARY only stands in for a missing COLLATE. On its own, BINARY overrides everything.
+        // After a character set, BINARY applies only if COLLATE is missing. On its own, BINARY overrides everything.
         let has_charset = self.charset.charset.is_some();
         let mut declared = self.charset.collation(session)?.unwrap_or_else(|| table.clone());
         if self.has_binary_attribute && self.charset.collate.is_none() {

@@ -20,7 +20,7 @@ use crate::mysql::sink::writer::commit_queue::CommitQueue;
 use crate::mysql::sink::writer::replay::{ReplayedRows, RowConflicts, SourceTransaction, is_of_a_row};
 use crate::mysql::sink::writer::{HEARTBEAT_EVERY, TransactionWriter};
 
-/// A large transaction on the writer's connection. While that executes a part, a spare connection of the queue stands in for it.
+/// A large transaction on the writer's connection. While a part is executed there, the writer uses a spare one from the queue.
 #[derive(Debug)]
 pub struct MultipartTransaction<'a> {
     state: &'a mut MultipartState,

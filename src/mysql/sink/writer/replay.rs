@@ -1,4 +1,4 @@
-//! A group that does not fit, transaction by transaction, and in ever smaller batches until its conflicts are isolated.
+//! Applies a group with conflicts one transaction at a time, in ever smaller batches until the conflicting rows are isolated.
 //!
 //! The part of `writer` for the time after a count was wrong or the server refused a row; what failed is rolled back already. What fits is
 //! committed, each source transaction by itself. What does not is decided by the policy: decision, record and progress are committed
