@@ -304,7 +304,6 @@ fn a_pair_keeps_updates_and_isolates_a_concurrent_change() {
     let sites = Sites::new("updpair", None);
     let bed = &sites.bed;
     add_unique_key_and_json(bed);
-    bed.on_source(&[&format!("INSERT INTO {{}}.t (id) SELECT 1000 + n FROM {}", numbers(ROWS))]);
     for (from, start) in [(0, "snapshot"), (1, "now")] {
         let sink = format!(
             "loop = \"guard\"\nreverse_job = \"{}-{from}\"\non_conflict = \"newest\"",
@@ -313,6 +312,8 @@ fn a_pair_keeps_updates_and_isolates_a_concurrent_change() {
         sites.start(&sites.file_with((from, &format!("start = \"{start}\"")), (1 - from, &sink), ""));
     }
     update_in_every_way(bed);
+    bed.on_source(&[&format!("INSERT INTO {{}}.t (id) SELECT 1000 + n FROM {}", numbers(ROWS))]);
+    bed.await_equal(LIMIT);
     let before = savepoints(bed);
     for job in ["0-1", "1-0"] {
         sites.ask(&["stop", job, "--fence"]);

@@ -313,7 +313,8 @@ impl JobBed {
                 let (source, target) = (&self.source, &servers().target);
                 let found = self.runtime.block_on(difference(source, target, &self.schema.base, table));
                 let Some(difference) = found else { break };
-                assert!(start.elapsed() < limit, "after {limit:?}: {difference}\n{:#}", self.status());
+let statuses = || self.cluster.any().status(&self.job.name).unwrap_or_else(|_| self.ask(&["jobs"]));
+                assert!(start.elapsed() < limit, "after {limit:?}: {difference}\n{:#}", statuses());
                 std::thread::sleep(Duration::from_millis(200));
             }
         }
