@@ -1,7 +1,7 @@
 //! `peer` moves MySQL changes between sites: the library behind the one binary.
 //!
 //! Folders are layers; `docs/ARCHITECTURE.md` draws them and `tests/pure/tidy.rs` holds who may import whom.
-//! A module is `pub` only if tests, benchmarks or fuzz targets name it. In all others the compiler finds dead code.
+//! A module is `pub` only if tests or benchmarks name it. In all others the compiler finds dead code.
 
 #![warn(unreachable_pub)]
 
@@ -13,6 +13,8 @@ pub mod commands;
 pub mod config;
 pub mod core;
 pub mod flow;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
 pub mod gossip;
 pub mod kafka;
 pub mod mysql;

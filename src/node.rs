@@ -132,7 +132,7 @@ async fn run_config(config: Config, mode: &Mode, flags: &NodeFlags) -> Result<()
     let parts = Parts::start(&config, mode, &listeners, &ports).await?;
     if let Mode::Join { .. } = mode {
         let joined = joining::await_member(parts.me.endpoint(), &config.seeds).await;
-        joined.map_err(|error| CommandError::failed(error.fault()))?;
+        joined.map_err(CommandError::failed)?;
     }
     let run_file = listeners.run_file(&parts);
     let served = listeners.serve(&parts, &config, metrics)?;
@@ -189,6 +189,7 @@ async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
         },
         // Else it would go on alone with the jobs whose two databases it reaches.
         () = parts.me.endpoint().revocations().shut_out() => return Err(CommandError::failed(own_revocation())),
+        fault = parts.found_cloned() => return Err(CommandError::failed(fault)),
         component = parts.supervisor.failure() => {
             let found = format!("the component `{component}` failed; see the log");
             return Err(CommandError::local("peer", &found, "a peer that runs", "start it again; its state is on disk"));

@@ -16,6 +16,7 @@ use tracing::warn;
 use crate::actors::cluster_view::ClusterView;
 use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
+use crate::core::access::secret_policy::SecretUse;
 use crate::core::cutover::state::Cutover;
 use crate::core::disposition::Disposition;
 use crate::core::ids::{JobId, NodeId};
@@ -28,6 +29,7 @@ use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::lag::BEHIND_MS;
 use crate::core::stream::retention::BinlogReport;
 use crate::flow::error::FlowError;
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::extent;
 use crate::mysql::source::binlog::reader::ReaderOptions;
@@ -45,7 +47,12 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(600);
 
 /// Returns the peer that watches a job's binlog; `None` if the job needs none.
 pub(crate) fn watcher(record: &JobRecord, view: &ClusterView) -> Option<NodeId> {
-    let claim = record.claim.as_ref().filter(|_| needs_binlog(record))?;
+    source_peer(record, view).filter(|_| needs_binlog(record))
+}
+
+/// Returns the peer that last ran a job's source task, or the best one for it if that is dead.
+pub(crate) fn source_peer(record: &JobRecord, view: &ClusterView) -> Option<NodeId> {
+    let claim = record.claim.as_ref()?;
     let best = || {
         rank(&record.job_spec()?, Task::Source, &view.roster)
             .eligible
@@ -198,6 +205,7 @@ impl WatchedJob {
             return Ok(());
         };
         applied.union(&durable);
+        credentials::permit_use(&self.source.endpoint, SecretUse::Read)?;
         let extent = extent::read(&ReplicaSet::of(&self.source).choose().await?).await?;
         let kept = relay::reach(&self.peer.me().relays().of(&self.job), &extent.server_uuid, &applied);
         let was_warned = self.report.borrow().warning_ms(lag_ms).is_some();
@@ -239,6 +247,7 @@ impl WatchedJob {
     }
 
     async fn record_segment(&self, bytes_max: u64, from: GtidSet) -> Result<bool, FlowError> {
+        credentials::permit_use(&self.source.endpoint, SecretUse::Read)?;
         let (me, mut servers) = (self.peer.me(), ReplicaSet::of(&self.source));
         let (server, log) = (servers.choose().await?, me.relays().of(&self.job));
         // Two peers may record at once for a while. Each needs its own replica id, or the source would drop the other's

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::core::health::observed_lags::ObservedLags;
 use crate::core::health::summary::JobSummary;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::record::JobRecord;
@@ -20,6 +21,7 @@ pub struct ClusterView {
     /// Members, this peer first.
     pub roster: Arc<Roster>,
     pub facts: Arc<Vec<PeerFacts>>,
+    pub observed_lags: Arc<ObservedLags>,
 }
 
 impl ClusterView {
@@ -27,6 +29,7 @@ impl ClusterView {
         Self {
             roster: membership.roster().borrow().clone(),
             facts: membership.facts().borrow().clone(),
+            observed_lags: Arc::default(),
         }
     }
 
@@ -48,7 +51,7 @@ impl ClusterView {
 
     /// What is known of a job without asking its owner.
     pub fn summary<'a>(&'a self, record: &'a JobRecord) -> JobSummary<'a> {
-        JobSummary::new(record, &self.roster, self.sinks(&record.name).map(|(_, brief)| brief))
+        JobSummary::new(record, &self.roster, self.sinks(&record.name).map(|(_, brief)| brief)).with_observed(&self.observed_lags)
     }
 
     /// The peers to ask about a job: its owner, or without an owner every live peer, since each may have tried to run it.

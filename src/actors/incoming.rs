@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Deserialize;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -14,16 +15,21 @@ use tracing::{debug, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::peer_context::PeerContext;
-use crate::actors::requests::{check, health, remote_server, table_plan, target_state};
+use crate::actors::requests::{check, health, privileged, remote_server, table_plan, target_state};
 use crate::actors::tasks::better_placed::can_serve;
 use crate::actors::tasks::message::{SubscriptionId, TasksMsg};
-use crate::core::check::circular::guarded_jobs;
+use crate::core::check::guard_context::GuardContext;
+use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::ids::{JobId, NodeId};
+use crate::core::ids::{JobId, JobName, NodeId};
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::SourceStatus;
 use crate::core::member::find;
+use crate::flow::error::FlowError;
 use crate::gossip::{Leaving, table_sync};
+use crate::mysql::credentials;
+use crate::mysql::group_primaries::with_primaries;
 use crate::mysql::stages::prerequisites;
 use crate::mysql::stages::source_flow::SourceArgs;
 use crate::transport::endpoint::{IncomingStream, IncomingStreams};
@@ -32,7 +38,7 @@ use crate::transport::rate_limit::RateLimit;
 use crate::transport::stream::Stream;
 use crate::wire::error::WireError;
 use crate::wire::json::Json;
-use crate::wire::message::{Request, Response, StreamKind, Subscribe};
+use crate::wire::message::{Request, Response, SourceToSink, StreamKind, Subscribe};
 
 /// Streams served at once. Guess: many times what five peers with 64 tasks each need.
 const STREAMS_MAX: usize = 512;
@@ -98,6 +104,22 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         Err(_) => return warn!(%peer, "subscription did not come"),
     };
     let (spec, progress) = (request.spec.into_inner(), request.progress.into_inner());
+    let admitted = admit(own, &request.job, &spec).await;
+    let (auditor, sender, job, refusal) = (own.clone(), peer.clone(), request.job.clone(), admitted.clone().err());
+    let audited = privileged::audit(&auditor, &sender, "subscribe", job, refusal.as_ref());
+    if let Err(fault) = admitted {
+        let report = Json::new(FlowError::from(fault).report(own.wall_text()));
+        drop(
+            stream
+                .send(&SourceToSink::Failed {
+                    report,
+                    disposition: Disposition::Replace,
+                })
+                .await,
+        );
+        drop(stream.finish().await);
+        return audited.await;
+    }
     let subscription = SubscriptionId {
         incarnation: request.incarnation,
         epoch: request.epoch,
@@ -110,6 +132,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         name: request.job,
         incarnation: request.incarnation,
     };
+    let guard = GuardContext::of(&spec, own.jobs().view().records().map(AsRef::as_ref), with_primaries);
     let flow = SourceArgs {
         relay: spec.source.relay_bytes.map(|_| own.me().relays().of(&job)),
         job,
@@ -118,7 +141,7 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         progress,
         window_bytes: request.window_bytes,
         cluster_id: own.me().cluster_id().clone(),
-        guarded_jobs: guarded_jobs(own.jobs().view().records().map(AsRef::as_ref)),
+        guard,
         stream,
         budget_bytes: usize::try_from(own.me().window_bytes()).unwrap_or(usize::MAX),
         spill: own.me().spill().clone(),
@@ -131,6 +154,27 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         flow: Box::new(flow),
         status,
     });
+    audited.await;
+}
+
+/// A subscription must be for a job of this peer's table, and must log in as that job does.
+async fn admit(own: &PeerHandle, job: &JobName, spec: &JobSpec) -> Result<(), Fault> {
+    let (record, _) = privileged::known_job(own, job).await?;
+    let mut versions = record
+        .spec
+        .values()
+        .filter_map(|entry| JobSpec::deserialize(&entry.spec).ok());
+    if !versions.any(|known| known.source.servers() == spec.source.servers()) {
+        let found = format!("peer {} knows the job with another source", own.name());
+        return Err(Fault::new(
+            ErrorCode::NoPeerForDatabase,
+            format!("job {job}"),
+            found,
+            "the same version on all peers",
+            "No action needed after an update.",
+        ));
+    }
+    credentials::permit(spec, Task::Source).map_err(|error| error.fault())
 }
 
 /// Returns the rate limit that all jobs to the sink's datacenter share, and configures the stream's connection for that link.
@@ -147,7 +191,7 @@ fn rates(own: u64, shared: Option<RateLimit>) -> Vec<RateLimit> {
 async fn control(mut stream: Stream, own: &PeerHandle) {
     while let Ok(received) = timeout(CONTROL_IDLE_MAX, stream.recv::<Request>()).await {
         let response = match received {
-            Ok(request) => answer(request, own).await,
+            Ok(request) => answer_audited(request, stream.peer(), own).await,
             Err(TransportError::Wire {
                 source: WireError::Malformed { reason, .. },
                 ..
@@ -172,9 +216,28 @@ fn unreadable(peer: &str, reason: &str) -> Response {
     Response::Refused { fault: Json::new(fault) }
 }
 
-async fn answer(request: Request, own: &PeerHandle) -> Response {
-    match request {
+async fn answer_audited(request: Request, sender: &NodeId, own: &PeerHandle) -> Response {
+    let described = privileged::described(&request);
+    let response = answer(request, sender, own)
+        .await
+        .unwrap_or_else(|fault| Response::Refused { fault: Json::new(fault) });
+    if let Some((action, job)) = described {
+        let refusal = match &response {
+            Response::Refused { fault } => Some(&**fault),
+            _ => None,
+        };
+        privileged::audit(own, sender, action, job, refusal).await;
+    }
+    response
+}
+
+async fn answer(request: Request, sender: &NodeId, own: &PeerHandle) -> Result<Response, Fault> {
+    Ok(match request {
         Request::Ping => Response::Pong,
+        Request::CallBack { address } => Response::CalledBack {
+            is_reached: own.me().endpoint().reaches(sender, &address).await,
+            address: own.me().endpoint().advertise_addr().to_string(),
+        },
         Request::Version => Response::Version {
             version: env!("CARGO_PKG_VERSION").to_owned(),
         },
@@ -192,12 +255,34 @@ async fn answer(request: Request, own: &PeerHandle) -> Response {
         Request::Check { question } => Response::Checked {
             report: Json::new(check::answer(own.me(), question.into_inner()).await),
         },
-        Request::InspectTarget { job, incarnation, spec } => target_state::answer(job, incarnation, &spec).await,
-        Request::DigestRows { spec, table, rows } => own.verifications().digest_rows(own, &spec, &table, &rows).await,
+        Request::InspectTarget { job } => {
+            let (record, spec) = privileged::known_job(own, &job).await?;
+            target_state::answer(&record, &spec).await
+        }
+        Request::DigestRows {
+            job,
+            server,
+            table,
+            rows,
+        } => {
+            let (_, spec) = privileged::known_job(own, &job).await?;
+            own.verifications().digest_rows(own, &spec, &server, &table, &rows).await?
+        }
         Request::Verify { job, order } => own.verifications().answer(own, &job, order.into_inner()).await,
         Request::ShareAccess { tokens, seen } => own.access().answer(tokens.into_inner(), &seen).await,
         Request::ShareRevocations { list } => own.access().answer_revocations(list.into_inner()).await,
-        Request::OrderServer { servers, order } => remote_server::answer(servers.into_inner(), &order).await,
+        Request::OrderServer {
+            job,
+            is_source,
+            server,
+            order,
+        } => {
+            let task = if is_source { Task::Source } else { Task::Sink };
+            let answer = remote_server::answer(own, &job, task, server.as_ref(), &order).await?;
+            Response::ServerOrdered {
+                answer: Json::new(answer),
+            }
+        }
         Request::Vote { election, proposal } => own.elections().answer(election, proposal.into_inner()).await,
         Request::Health => Response::Health {
             health: Json::new(health::own(own)),
@@ -207,7 +292,7 @@ async fn answer(request: Request, own: &PeerHandle) -> Response {
             is_changed: own.drain().leave(Leaving::of(is_restart)),
         },
         Request::Status { job } => own.reports().answer(&job).await,
-    }
+    })
 }
 
 #[cfg(test)]

@@ -14,9 +14,10 @@ use crate::actors::cluster_view::ClusterView;
 use crate::actors::ports::Clock;
 use crate::actors::tasks::link_rates::LinkRates;
 use crate::config::cluster::Config;
-use crate::core::ids::{ClusterId, Generation, JobName, NodeId};
+use crate::core::health::observed_lags::ObservedLags;
+use crate::core::ids::{ClusterId, Generation, JobId, JobName, NodeId};
 use crate::core::job::spec::Task;
-use crate::core::member::Roster;
+use crate::core::member::{MemberState, Roster};
 use crate::core::ownership::first_sync::FirstSync;
 use crate::flow::sink::verify_feed::VerifyFeeds;
 use crate::flow::sink::window_budget::WindowBudget;
@@ -67,6 +68,7 @@ pub struct PeerContext {
     spill: SpillFolder,
     relays: RelayFolder,
     verify_feeds: VerifyFeeds,
+    observed_lags: watch::Sender<Arc<ObservedLags>>,
     clock: Clock,
 }
 
@@ -88,6 +90,7 @@ impl PeerContext {
             spill: args.spill,
             relays: args.relays,
             verify_feeds: VerifyFeeds::default(),
+            observed_lags: watch::Sender::default(),
             clock: args.clock,
         }
     }
@@ -184,7 +187,32 @@ impl PeerContext {
     }
 
     pub fn view(&self) -> ClusterView {
-        ClusterView::of(&self.membership)
+        ClusterView {
+            observed_lags: self.observed_lags.borrow().clone(),
+            ..ClusterView::of(&self.membership)
+        }
+    }
+
+    /// Remembers the lags that the sinks of peers that are alive publish now, and forgets the jobs that no longer exist.
+    pub(crate) fn observe_lags(&self, exists: impl Fn(&JobId) -> bool) {
+        let (facts, now_ms) = (self.membership.facts().borrow().clone(), self.wall_ms());
+        let tasks = facts
+            .iter()
+            .filter(|peer| peer.state == MemberState::Alive)
+            .flat_map(|peer| &peer.tasks);
+        self.observed_lags.send_modify(|lags| {
+            let lags = Arc::make_mut(lags);
+            for (name, brief) in tasks.filter_map(|task| Some((task.job.clone(), task.brief.as_ref()?))) {
+                let job = JobId {
+                    name,
+                    incarnation: brief.incarnation,
+                };
+                if let Some(lag_ms) = brief.lag_ms {
+                    lags.observe(job, lag_ms, now_ms);
+                }
+            }
+            lags.retain(exists);
+        });
     }
 
     /// Everybody, as seen from here.

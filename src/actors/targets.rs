@@ -5,12 +5,13 @@
 
 use tokio_util::sync::CancellationToken;
 
+use crate::core::access::secret_policy::SecretUse;
 use crate::core::apply::conflict::TargetInspection;
 use crate::core::check::report::{CheckQuestion, CheckReport, NotReached};
 use crate::core::disposition::Disposition;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobInstanceId};
-use crate::core::job::spec::SinkSpec;
+use crate::core::job::spec::{SinkSpec, Task};
 use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
 use crate::core::placement::reach::ServerLogin;
 use crate::flow::error::FlowError;
@@ -19,6 +20,7 @@ use crate::flow::sink::task::{self as sink_task, SinkArgs};
 use crate::kafka;
 use crate::kafka::ownership::KafkaOwnership;
 use crate::kafka::target::KafkaTarget;
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::preflight::{self, WallClock};
 use crate::mysql::sink::ownership::store::Ownership;
@@ -27,6 +29,7 @@ use crate::mysql::sink::target::Target;
 
 /// Runs a sink task, see [`sink_task::run`].
 pub(crate) async fn run_sink(args: SinkArgs, stop: CancellationToken) -> Result<(), FlowError> {
+    credentials::permit(&args.spec, Task::Sink)?;
     match args.spec.sink.kind.clone() {
         SinkSpec::Mysql(sink) => Box::pin(sink_task::run::<Target>(args, sink, stop)).await,
         SinkSpec::Kafka(sink) => Box::pin(sink_task::run::<KafkaTarget>(args, *sink, stop)).await,
@@ -81,14 +84,25 @@ pub(crate) async fn writers(question: &CheckQuestion) -> Result<CheckReport, Err
 pub(crate) struct TargetOwnership<'a>(pub &'a SinkSpec);
 
 macro_rules! of_kind {
-    ($self:ident.$method:ident($argument:ident)) => {
+    ($self:ident.$method:ident($argument:ident)) => {{
+        $self.permit().map_err(|error| error.fault())?;
         match $self.0 {
             SinkSpec::Mysql(sink) => Ownership::of(sink).$method($argument).await.map_err(|error| error.fault()),
             SinkSpec::Kafka(sink) => Box::pin(KafkaOwnership::of(sink).$method($argument))
                 .await
                 .map_err(|error| error.fault()),
         }
-    };
+    }};
+}
+
+impl TargetOwnership<'_> {
+    fn permit(self) -> Result<(), Error> {
+        let (target, meta) = (self.0.endpoint(), self.0.meta_schema());
+        match credentials::permit_use(target, SecretUse::Write)? {
+            Some(policy) if !policy.schemas().allows_meta(meta) => Err(credentials::forbidden_schema(target, meta)),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl OwnershipStore for TargetOwnership<'_> {

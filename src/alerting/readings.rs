@@ -11,7 +11,8 @@ use crate::core::alert::incident::{Incident, IncidentDismissal};
 use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
-use crate::core::cutover::state::Cutover;
+use crate::core::cutover::state::{Cutover, SourceBreach};
+use crate::core::error_code::ErrorCode;
 use crate::core::health::judgement::{ComparisonState, JobHealth, JobSituation};
 use crate::core::health::summary::JobSummary;
 use crate::core::ids::NodeId;
@@ -92,6 +93,9 @@ fn unlisted_peer(record: &JobRecord, roster: &[Member]) -> Option<AlertSubject> 
 type JobReadings = Vec<(AlertRule, Option<AlertReading>)>;
 
 fn of_job(job: &JobSummary<'_>, judged: &JobHealth, view: &ClusterView, health: &ClusterHealth, now_ms: u64) -> JobReadings {
+    if SourceBreach::of(job.record).is_some() {
+        return vec![(AlertRule::OldSource, Some(Present(Some(ErrorCode::ClosedSourceWritten))))];
+    }
     if judged.situation == JobSituation::Done || Cutover::has_retired(job.record) {
         return Vec::new();
     }
@@ -169,7 +173,7 @@ mod tests {
 
     #[test]
     fn only_a_token_that_was_made_to_last_is_watched() {
-        let json = r#"{"version":1,"is_removed":false,"digest":"","role":"viewer","author":"","at":"1970-01-01T00:01:00Z","expires_at":80}"#;
+        let json = r#"{"is_removed":false,"name":"ci","role":"viewer","author":"","at":"1970-01-01T00:01:00Z","expires_at":80}"#;
         let token = serde_json::from_str(json).unwrap();
         assert_eq!(of_token(&token, 10_000, 75_000), Some(TimeLeft(5_000)));
         assert_eq!(of_token(&token, 10_001, 75_000), None);
@@ -191,6 +195,7 @@ mod tests {
             is_self: true,
         };
         ClusterView {
+            observed_lags: Default::default(),
             roster: vec![member].into(),
             facts: vec![facts].into(),
         }

@@ -108,6 +108,9 @@ fn ask(client: &Client, mut command: Command, is_json: bool) -> Result<u8, Comma
         read_file(text)?;
     }
     confirm(&command)?;
+    if let Command::Switch(switch) = &mut command {
+        switch.announce_hook();
+    }
     let (json, answer) = final_answer(client, &mut command)?;
     if let (Command::Submit(submit), CommandAnswer::Submit(submitted)) = (&command, &answer)
         && submit.wait
@@ -254,7 +257,7 @@ mod tests {
     fn the_overview_fits_a_terminal_and_leaves_no_command_out() {
         let text = overview();
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
-        assert!(text.lines().count() <= 48, "{text}");
+        assert!(text.lines().count() <= 50, "{text}");
         for command in Cli::command().get_subcommands() {
             assert!(
                 text.contains(&format!("\n  {}", command.get_name())),

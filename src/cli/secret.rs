@@ -1,4 +1,4 @@
-//! `peer secret set`, `trust` and `list`: the passwords that this machine keeps for databases.
+//! `peer secret set`, `allow`, `trust` and `list`: the passwords that this machine keeps for databases.
 //!
 //! Works on the files of this machine alone and asks no peer: whoever may write the folder decides, not whoever reaches an address.
 //! A password is read from the terminal without being shown, or from standard input; it is never printed.
@@ -11,6 +11,8 @@ use clap::{Args, Subcommand};
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
 use crate::config::secrets::{ListedSecret, NewPassword, SecretError, SecretStore, fingerprint, parse_endpoint};
+use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
+use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::mysql::login::shown_certificate;
 use crate::node;
 use crate::node::flags::NodeFlags;
@@ -22,19 +24,45 @@ const PASSWORD_BYTES_MAX: u64 = 4 << 10;
 #[derive(Clone, Debug, Subcommand)]
 pub enum SecretCommand {
     /// Keep a password on this machine, for these databases only; it is typed or read from standard input
-    #[command(after_help = "Example: peer secret set orders-src --for 172.100.9.1:3306")]
+    #[command(after_help = "Example: peer secret set orders-src --for 172.100.9.1:3306 --use read")]
     Set {
         /// Its name, as jobs write it: password = { secret = "NAME" }
         name: String,
         /// A database that may have it, as jobs name it; may be repeated
         #[arg(long = "for", required = true, value_name = "HOST:PORT")]
         endpoints: Vec<String>,
+        /// What it may be used for: read (a source), write (a target), switch [default: read, or what it had]
+        #[arg(long = "use", value_name = "USE", value_delimiter = ',')]
+        uses: Vec<SecretUse>,
+        /// Use it only for this schema, whose name may end with *; may be repeated [default: all, or what it had]
+        #[arg(long = "schema", value_name = "SCHEMA")]
+        schemas: Vec<String>,
         /// What proves the server, sha256:…; without it the one is kept that the database shows now
         #[arg(long = "certificate", value_name = "SHA256")]
         certificates: Vec<String>,
         /// A file that holds the password, instead of asking for it
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
+        /// Where the peer is.
+        #[command(flatten)]
+        place: SecretPlace,
+    },
+    /// Add uses or schemas to a secret; `set` replaces them
+    #[command(after_help = "Example: peer secret allow orders-src --use write,switch")]
+    Allow {
+        /// Its name
+        name: String,
+        /// read, write or switch
+        #[arg(
+            long = "use",
+            value_name = "USE",
+            value_delimiter = ',',
+            required_unless_present = "schemas"
+        )]
+        uses: Vec<SecretUse>,
+        /// A schema, if the secret is limited to some; may be repeated
+        #[arg(long = "schema", value_name = "SCHEMA")]
+        schemas: Vec<String>,
         /// Where the peer is.
         #[command(flatten)]
         place: SecretPlace,
@@ -76,6 +104,8 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
         SecretCommand::Set {
             name,
             endpoints,
+            uses,
+            schemas,
             certificates,
             password_file,
             place,
@@ -92,9 +122,45 @@ pub(crate) fn run(command: &SecretCommand, is_json: bool) -> Result<(), CommandE
                     .unwrap_or_else(|| trusted_before(&store, name, &endpoints)),
                 given => given.iter().map(|text| certificate(text)).collect::<Result<_, _>>()?,
             };
-            let written = store.set(name, &endpoints, &certificates, password);
+            // Setting a new password must not widen what the secret allows.
+            let before = store
+                .list()
+                .into_iter()
+                .flatten()
+                .find(|secret| secret.name == *name)
+                .unwrap_or_default()
+                .policy;
+            let uses = if uses.is_empty() {
+                Vec::from_iter(before.uses().iter().copied())
+            } else {
+                uses.clone()
+            };
+            let schemas = if schemas.is_empty() {
+                before.schemas().clone()
+            } else {
+                AllowedSchemas::new(schemas.clone())
+            };
+            let policy = SecretPolicy::new(uses, schemas);
+            terminal::talk_line(&format!("The secret allows {policy}."));
+            let written = store.set(name, &endpoints, &certificates, &policy, password);
             let file = written.map_err(|error| refuse(name, &error))?;
             tell(name, &endpoints, &certificates, &file, is_json);
+            Ok(())
+        }
+        SecretCommand::Allow {
+            name,
+            uses,
+            schemas,
+            place,
+        } => {
+            let policy = store(place)?
+                .allow(name, uses, schemas)
+                .map_err(|error| refuse(name, &error))?;
+            terminal::line(&if is_json {
+                serde_json::json!(policy).to_string()
+            } else {
+                format!("The secret allows {policy}.")
+            });
             Ok(())
         }
         SecretCommand::Trust { name, place } => {
@@ -156,7 +222,7 @@ fn shown_by(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandErro
         let shown = runtime.block_on(shown_certificate(host, port.parse().unwrap_or_default()));
         terminal::talk_line(&match &shown {
             Ok(Some(digits)) => format!(
-                "{endpoint} shows the certificate sha256:{digits}; only a server that has it gets the password itself\n  \
+                "{endpoint} shows the certificate sha256:{digits}; the secret is used with no other server\n  \
                  on the database's machine `openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` must print the same"
             ),
             Ok(None) => {
@@ -196,10 +262,11 @@ fn line(secret: &ListedSecret) -> String {
         ""
     };
     format!(
-        "{:<20} for {}{proof}{}{}",
+        "{:<20} for {}{proof}{}: {}{}",
         secret.name,
         secret.endpoints.join(", "),
         file.unwrap_or_default(),
+        secret.policy,
         problem.unwrap_or_default()
     )
 }
@@ -210,17 +277,20 @@ fn refuse(name: &str, error: &SecretError) -> CommandError {
 
 /// The store of the peer that these flags, PEER_* and cluster.toml describe.
 fn store(place: &SecretPlace) -> Result<SecretStore, CommandError> {
-    let flags = NodeFlags {
-        config: place.config.clone(),
-        data_dir: place.data_dir.clone(),
-        ..NodeFlags::default()
-    };
-    let config = node::read_config(&flags)?;
     let is_named = place.config.is_some()
         || place.data_dir.is_some()
         || ["PEER_CONFIG", "PEER_DATA_DIR"]
             .iter()
             .any(|name| std::env::var_os(name).is_some());
+    let addressed = std::env::var_os("PEER_ADDRESS")
+        .map(PathBuf::from)
+        .filter(|folder| !is_named && folder.is_dir());
+    let flags = NodeFlags {
+        config: place.config.clone(),
+        data_dir: place.data_dir.clone().or(addressed),
+        ..NodeFlags::default()
+    };
+    let config = node::read_config(&flags)?;
     // A secret in a folder that no peer reads would only be missed later.
     if !is_named && !config.data_dir.exists() {
         return Err(CommandError::usage(

@@ -165,7 +165,7 @@ fn verdict(view: &StatusView, submitted: &SubmitView) -> Verdict {
         return Verdict::GoesOn;
     }
     match view.state {
-        JobPhase::Unplaced | JobPhase::Starting | JobPhase::Copying => Verdict::GoesOn,
+        JobPhase::Unplaced | JobPhase::Starting | JobPhase::Copying | JobPhase::Stalled => Verdict::GoesOn,
         JobPhase::Streaming | JobPhase::Done => Verdict::Arrived,
         JobPhase::Paused | JobPhase::Stopped | JobPhase::Held | JobPhase::Failed => Verdict::Stuck(stuck(view)),
     }

@@ -135,6 +135,19 @@ fn without_role(caller: &Caller, command: &str, role: Role) -> CommandError {
     CommandError::new(CommandErrorKind::Unauthenticated, fault)
 }
 
+pub(crate) fn too_many_changes(caller: &Caller) -> CommandError {
+    let found = format!("thousands of changes within a short time by {}", caller.describe());
+    let fix = "wait a minute for each further change, or ask an admin";
+    let fault = Fault::new(
+        ErrorCode::RoleForbids,
+        "the audit",
+        found,
+        "a rate that leaves room for older entries",
+        fix,
+    );
+    CommandError::new(CommandErrorKind::Forbidden, fault)
+}
+
 pub(crate) fn bad_token(refusal: &TokenRefusal) -> CommandError {
     let found = match refusal {
         TokenRefusal::Unknown => "no token of this cluster; it may have been removed".to_owned(),

@@ -11,14 +11,13 @@ use crate::actors::job_table::writer::{JobTableChange, JobTableError};
 use crate::commands::AnswerText;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::target::TargetView;
-use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, obstacle};
+use crate::core::cutover::state::{Cutover, CutoverPhase, obstacle};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::health::summary::Desired;
 use crate::core::ids::JobName;
 use crate::core::job::operations::OperationError;
 use crate::core::job::record::JobRecord;
-use crate::core::job::register::Register;
 
 /// Finds a job that is not purged.
 ///
@@ -35,11 +34,7 @@ pub fn living_job(peer: &PeerHandle, name: &JobName) -> Result<Arc<JobRecord>, C
 /// # Errors
 /// It is running, and not stuck for want of a server after its decision or an `--abort`.
 pub fn refuse_during_switch(record: &JobRecord) -> Result<(), CommandError> {
-    let is_over = |cutover: &Cutover| {
-        cutover.phase == CutoverPhase::Committed || CutoverAbort::of(record) == Some(CutoverAbort(cutover.number))
-    };
-    let is_stuck = |cutover: &Cutover| is_over(cutover) && cutover.fault.is_some();
-    if Cutover::of(record).is_none_or(|cutover| !cutover.phase.is_running() || is_stuck(&cutover)) {
+    if Cutover::all(record).all(|cutover| !cutover.phase.is_running() || cutover.is_stuck(record)) {
         return Ok(());
     }
     let fix = format!("wait for its end, or `peer switch {} --abort`", record.name);
@@ -56,7 +51,7 @@ pub fn refuse_during_switch(record: &JobRecord) -> Result<(), CommandError> {
 /// # Errors
 /// The cut-over is committed.
 pub fn refuse_after_switch(record: &JobRecord) -> Result<(), CommandError> {
-    if Cutover::of(record).is_none_or(|cutover| cutover.phase < CutoverPhase::Committed) {
+    if Cutover::current(record).is_none_or(|cutover| cutover.phase < CutoverPhase::Committed) {
         return Ok(());
     }
     Err(CommandError::exists(obstacle(
@@ -152,6 +147,7 @@ impl AnswerText for ChangeView {
             "stop" => "stopped",
             "restart" => "restarted",
             "purge" => "purged",
+            "resolve" => "resumed with that decision",
             "skip" if self.changed => {
                 "skips that transaction when it comes; `peer resume` goes on with a paused job, `peer restart` with a failed one"
             }

@@ -7,18 +7,20 @@
 //! Where their job writes must be theirs, too: not where a job writes that they may not touch, and not over rows that are there.
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::job_overlap::writers_of_cluster;
+use crate::actors::requests::job_overlap::{have_one_target, writers_of_cluster};
 use crate::actors::requests::table_plan::planned_tables;
 use crate::commands::arguments::JobText;
 use crate::commands::authorization::check_job;
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
+use crate::core::check::grants::literal_prefix;
 use crate::core::check::overlap::Own;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
-use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret, SinkSpec};
+use crate::core::job::spec::{DatabaseSpec, ExistingTable, JobSpec, Secret, SinkSpec, StartPoint};
+use crate::core::scope::selection::{NamePattern, TableRule, rules_of};
 
 /// Refuses a text whose job or databases are not the caller's, and gives it the passwords that are known. `is_change`: it is to be run.
 ///
@@ -91,6 +93,10 @@ fn existing_table(spec: &JobSpec) -> ExistingTable {
     spec.sink.as_mysql().map(|sink| sink.existing_table).unwrap_or_default()
 }
 
+fn drops_triggers(spec: &JobSpec) -> bool {
+    spec.sink.as_mysql().is_some_and(|sink| sink.drop_triggers)
+}
+
 /// Compares everything but two passwords that stand in the texts.
 fn is_same(wanted: &DatabaseSpec, known: &DatabaseSpec) -> bool {
     let are_texts = matches!((&wanted.password, &known.password), (Secret::Text(_), Secret::Text(_)));
@@ -108,6 +114,8 @@ fn writes_the_same(spec: &JobSpec, old: &JobSpec) -> bool {
         && spec.sink.endpoint() == old.sink.endpoint()
         && has_same_names(spec, old)
         && existing_table(spec) == existing_table(old)
+        && spec.source.start == old.source.start
+        && drops_triggers(spec) == drops_triggers(old)
         && (&spec.tables, &spec.selection) == (&old.tables, &old.selection)
 }
 
@@ -117,6 +125,12 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
     let refuse = |found: String| Err(not_theirs(&spec.name, found, caller));
     if !existing_table(spec).is_default() {
         return refuse("`existing_table` lets it write over rows that are on the target".to_owned());
+    }
+    if drops_triggers(spec) {
+        return refuse("`drop_triggers` lets it remove triggers from the target".to_owned());
+    }
+    if spec.sink.as_mysql().is_some() && !matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly) {
+        return refuse("its `start` makes no copy, so it takes over tables that have rows".to_owned());
     }
     let stays_under_prefix = match &spec.sink.kind {
         SinkSpec::Mysql(_) => true,
@@ -131,6 +145,16 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
     }
     if caller.jobs().is_everything() {
         return Ok(());
+    }
+    // A pattern takes up tables later, when nobody checks them. So all that it can match must be free now.
+    let table = peer.jobs().view();
+    let foreign = table
+        .records()
+        .filter(|record| !caller.covers(&record.name))
+        .filter_map(|record| record.job_spec());
+    let mut foreign = foreign.filter(|other| have_one_target(spec, other));
+    if foreign.any(|other| may_share_tables(spec, &other)) {
+        return refuse("its patterns can match tables that another job writes, now or later".to_owned());
     }
     let planned = planned_tables(peer.me(), spec).await;
     let named = Own::named(spec);
@@ -148,6 +172,36 @@ async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandEr
         Some(writer) => refuse(format!("another job writes {}", writer.target)),
         None => Ok(()),
     }
+}
+
+/// Whether a rule of `spec` without a fixed target table can lead into a schema that `other` writes.
+fn may_share_tables(spec: &JobSpec, other: &JobSpec) -> bool {
+    // The schema of the target, or its known prefix, and whether that is the whole name.
+    let schema = |rule: &TableRule| match (rule.to.schema.as_deref(), &rule.which.schema) {
+        (Some(to), _) => to
+            .split_once('$')
+            .map_or((to.to_lowercase(), true), |(prefix, _)| (prefix.to_lowercase(), false)),
+        (None, NamePattern::Exact(name)) => (name.to_lowercase(), true),
+        (None, NamePattern::Regex(regex)) => (literal_prefix(regex.text()).to_lowercase(), false),
+    };
+    let is_fixed = |rule: &TableRule| {
+        matches!(
+            (&rule.which.schema, &rule.which.table),
+            (NamePattern::Exact(_), Some(NamePattern::Exact(_)))
+        )
+    };
+    let theirs = Vec::from_iter(rules_of(&other.tables, &other.selection).iter().map(schema));
+    let rules = rules_of(&spec.tables, &spec.selection);
+    spec.sink.as_mysql().is_some()
+        && rules
+            .iter()
+            .filter(|rule| !is_fixed(rule))
+            .map(schema)
+            .any(|(own, is_whole)| {
+                theirs.iter().any(|(their, is_their_whole)| {
+                    own == *their || !is_whole && their.starts_with(&own) || !is_their_whole && own.starts_with(their)
+                })
+            })
 }
 
 fn unknown_databases(spec: &JobSpec, caller: &Caller) -> CommandError {

@@ -117,6 +117,11 @@ pub trait CommandRunner: Send + Sync + 'static {
     /// Writes an entry of the audit, and returns when it is durable. `is_stranger`: its caller was not let in.
     fn write_audit(&self, entry: AuditEntry, is_stranger: bool) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 
+    /// Counts a change towards the caller's share of the audit, and returns whether there is room for it.
+    fn admits_change(&self, _caller: &Caller) -> bool {
+        true
+    }
+
     fn readiness(&self) -> Readiness;
 }
 
@@ -148,6 +153,10 @@ impl CommandRunner for PeerHandle {
             ..entry
         };
         Box::pin(self.access().audit.write(entry, is_stranger))
+    }
+
+    fn admits_change(&self, caller: &Caller) -> bool {
+        self.access().audit.admits_change(caller)
     }
 
     fn readiness(&self) -> Readiness {
@@ -220,6 +229,7 @@ async fn run_audited(runner: &dyn CommandRunner, asking: &Asking, mut command: C
     let job = job.or_else(|| command.job_text().and_then(|text| text.job_name()));
     let entry = AuditEntry::of(caller, &name, &command.arguments(), reason).for_job(job);
     let answered = match admitted {
+        Ok(()) if !runner.admits_change(caller) => Err(authorization::too_many_changes(caller)),
         Ok(()) => run_in_time(runner, caller, command).await,
         Err(error) => Err(error),
     };
@@ -393,6 +403,7 @@ commands! {
         Stop(job::holds::Stop),
         Resume(job::holds::Resume),
         Restart(job::holds::Restart),
+        Resolve(job::resolve::ResolveConflict),
         Skip(job::skip::SkipTransaction),
         Resync(job::resync::Resync),
         Move(job::move_task::MoveTask),

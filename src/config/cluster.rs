@@ -22,6 +22,7 @@ use crate::core::size::show_size;
 
 /// Bounds of `limits.memory`. Below, one data frame (16 MiB) would not fit; above is a slip of the unit.
 const MEMORY_BYTES: (u64, u64) = (16 << 20, 1 << 40);
+const SPILL_BYTES: (u64, u64) = (1 << 20, 1 << 50);
 /// Bounds of `peer.capacity`. The upper one is a guess.
 const CAPACITY: (u64, u64) = (1, 10_000);
 
@@ -57,6 +58,8 @@ pub struct Config {
     pub advertise_peer: Option<SocketAddr>,
     /// Bytes of changes in flight in this process.
     pub memory_bytes: u64,
+    /// Bytes of each spill file with the unacknowledged changes of a two-way job.
+    pub spill_bytes: u64,
     pub links: LinkLimits,
     pub secrets: SecretStore,
     /// Who may use it from its own machine, and what it shows to others.
@@ -148,7 +151,7 @@ impl Reader<'_> {
         let peer = root.section("peer", &known, &mut self.faults);
         let listen = root.section("listen", &["peer", "admin", "http"], &mut self.faults);
         let advertise = root.section("advertise", &["peer"], &mut self.faults);
-        let limits = root.section("limits", &["memory", "link_rate", "congestion"], &mut self.faults);
+        let limits = root.section("limits", &["memory", "spill", "link_rate", "congestion"], &mut self.faults);
 
         let cluster_name = self.label(&cluster, "name", None, "default");
         let name = self.label(&peer, "name", overrides.name.as_ref(), host_name);
@@ -167,6 +170,9 @@ impl Reader<'_> {
         let memory_bytes = limits
             .size("memory", MEMORY_BYTES, "64 MiB", &mut self.faults)
             .unwrap_or(64 << 20);
+        let spill_bytes = limits
+            .size("spill", SPILL_BYTES, "4 GiB", &mut self.faults)
+            .unwrap_or(4 << 30);
         let links = LinkLimits::read(root, &limits, &mut self.faults);
         let secrets = self.secrets(root, &data_dir);
         let access = self.access(root);
@@ -187,6 +193,7 @@ impl Reader<'_> {
             listen_http: listen_http?,
             advertise_peer,
             memory_bytes,
+            spill_bytes,
             links,
             secrets,
             access,

@@ -48,7 +48,7 @@ fn the_shipped_file_shows_every_option() {
             keys("advertise"),
             keys("limits")
         ),
-        (3, 6, 3, 1, 3)
+        (3, 6, 3, 1, 4)
     );
     let link = table["link"]["beijing"].as_table().map_or(0, toml::Table::len);
     assert_eq!(link, 2);

@@ -17,7 +17,6 @@ pub(crate) struct Codes {
     pub kind: ErrorCode,
     pub value: ErrorCode,
     pub missing: ErrorCode,
-    pub later: ErrorCode,
 }
 
 /// Codes of cluster.toml, and of the flags and variables over it.
@@ -27,7 +26,6 @@ pub(crate) const CLUSTER: Codes = Codes {
     kind: ErrorCode::ClusterFileWrongType,
     value: ErrorCode::ClusterFileInvalidValue,
     missing: ErrorCode::ClusterFileMissingKey,
-    later: ErrorCode::ClusterFileUnsupportedOption,
 };
 
 pub(crate) const JOB: Codes = Codes {
@@ -36,7 +34,6 @@ pub(crate) const JOB: Codes = Codes {
     kind: ErrorCode::JobFileWrongType,
     value: ErrorCode::JobFileInvalidValue,
     missing: ErrorCode::JobFileMissingKey,
-    later: ErrorCode::JobFileUnsupportedOption,
 };
 
 /// Faults with the place they were found at.
@@ -125,16 +122,6 @@ impl FaultList {
                 Fault::new(self.codes.missing, object, "nothing", expected, fix),
             );
         }
-    }
-
-    /// A later version can do this.
-    pub(crate) fn later(&mut self, key: &str, at: usize, found: &str, allowed: &str) {
-        let object = self.object(key, at);
-        let found = format!("{found}: not yet in this version");
-        self.add(
-            at,
-            Fault::new(self.codes.later, object, found, allowed, format!("use {allowed}")),
-        );
     }
 
     /// A fault made elsewhere, at this place.

@@ -113,15 +113,6 @@ fn job(root: &Section<'_, '_>, faults: &mut FaultList) -> Option<JobSpec> {
     let verify = job_verify::verify(root, faults);
     if let (Some(source), Some(sink)) = (&source, mysql) {
         not_into_itself(root, source, sink, faults);
-        // After a failover the job back would write to another server than the one that the origins name.
-        if has_loop_guard && (source.may_fail_over() || sink.endpoint.group().is_some()) {
-            faults.later(
-                "sink.loop",
-                root.key_at("sink").unwrap_or_default(),
-                "`guard` with several `hosts` or a group",
-                "`refuse`",
-            );
-        }
     }
     let spec = JobSpec {
         name: name?,

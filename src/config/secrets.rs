@@ -4,6 +4,7 @@
 //! `secrets.folder` of cluster.toml, or two environment variables whose names begin with `secrets.variables`. `mysql::credentials` asks at
 //! each login, so that a changed password needs no restart; `peer secret` writes and lists the files. No text made here holds a password.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{Read, Write};
 use std::net::Ipv6Addr;
@@ -13,8 +14,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::core::access::secret_policy::{SecretPolicy, SecretUse};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::scope::allowed_schemas::AllowedSchemas;
 
 const SUFFIX: &str = ".toml";
 /// Most bytes of a secret's file and of a password file: a password has at most a few hundred.
@@ -33,6 +36,7 @@ pub struct KnownPassword {
     pub text: String,
     /// SHA-256 of their certificates, in hex. A job's text proves nothing here: whoever wrote it need not know the password.
     pub certificates: Vec<String>,
+    pub policy: SecretPolicy,
 }
 
 impl std::fmt::Debug for KnownPassword {
@@ -59,6 +63,14 @@ pub enum SecretError {
         /// Who would have got it.
         endpoint: String,
     },
+    #[error("the secret `{name}` of this machine allows {allowed}, but not {wanted}")]
+    Forbidden {
+        name: String,
+        allowed: String,
+        wanted: String,
+        /// The option of `peer secret allow` that adds it.
+        option: String,
+    },
     /// A file or folder that others can read or change, or that is not what it should be.
     #[error("`{}` is not used: {reason}", .path.display())]
     Unusable { path: PathBuf, reason: String, fix: String },
@@ -71,14 +83,20 @@ impl SecretError {
             Self::Missing { .. } => ErrorCode::SecretMissing,
             Self::NotFor { .. } => ErrorCode::SecretForOtherDatabase,
             Self::Unusable { .. } => ErrorCode::SecretUnusable,
+            Self::Forbidden { .. } => ErrorCode::SecretUseForbidden,
         }
     }
 
     pub fn fix(&self) -> String {
         match self {
             Self::Unusable { fix, .. } => fix.clone(),
+            Self::Forbidden { name, option, .. } => {
+                format!("if that is intended, run on each machine that has the secret: peer secret allow {name} {option}")
+            }
             Self::Missing { name, endpoint, .. } => {
-                format!("on each machine that may run the task: peer secret set {name} --for {endpoint}")
+                format!(
+                    "on each machine that may run the task, with --use write for a target: peer secret set {name} --for {endpoint}"
+                )
             }
             Self::NotFor { name, endpoint } => format!(
                 "`peer secret list` on this machine shows what `{name}` is for; if the job is right: peer secret set {name} --for {endpoint}"
@@ -89,6 +107,7 @@ impl SecretError {
     pub fn fault(&self, object: impl Into<String>) -> Fault {
         let expected = match self {
             Self::Missing { .. } | Self::NotFor { .. } => "a secret that is bound to this endpoint",
+            Self::Forbidden { .. } => "a secret that allows this use",
             Self::Unusable { .. } => "files that only the user who runs peer can read and change",
         };
         Fault::new(self.code(), object, self.to_string(), expected, self.fix())
@@ -116,6 +135,8 @@ pub struct ListedSecret {
     pub endpoints: Vec<String>,
     /// SHA-256 of the certificates that prove them.
     pub certificates: Vec<String>,
+    #[serde(flatten)]
+    pub policy: SecretPolicy,
     /// The file that holds the password; `None` if the secret's own file does.
     pub password_file: Option<PathBuf>,
     /// Why it cannot be used; `None` if it can.
@@ -128,10 +149,20 @@ struct SecretFile {
     endpoints: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     certificates: Vec<String>,
+    #[serde(default)]
+    uses: BTreeSet<SecretUse>,
+    #[serde(default, skip_serializing_if = "AllowedSchemas::is_unlimited")]
+    schemas: AllowedSchemas,
     #[serde(skip_serializing_if = "Option::is_none")]
     password: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     password_file: Option<PathBuf>,
+}
+
+impl SecretFile {
+    fn policy(&self) -> SecretPolicy {
+        SecretPolicy::new(self.uses.iter().copied(), self.schemas.clone())
+    }
 }
 
 impl SecretStore {
@@ -159,8 +190,9 @@ impl SecretStore {
             if !is_for(&secret.endpoints, endpoint) {
                 return Err(not_for(name, endpoint));
             }
-            let certificates = secret.certificates.clone();
+            let (certificates, policy) = (secret.certificates.clone(), secret.policy());
             return Ok(KnownPassword {
+                policy,
                 text: password_of(&file, secret)?,
                 certificates,
             });
@@ -180,7 +212,20 @@ impl SecretStore {
         let listed = |suffix: &str| variable(&format!("{in_variable}{suffix}")).unwrap_or_default();
         let endpoints: Vec<String> = listed("_FOR").split(',').map(|one| one.trim().to_owned()).collect();
         if is_for(&endpoints, endpoint) {
+            let words = |suffix| {
+                Vec::from_iter(
+                    listed(suffix)
+                        .split(',')
+                        .map(str::trim)
+                        .filter(|word| !word.is_empty())
+                        .map(str::to_owned),
+                )
+            };
+            let uses: Result<Vec<SecretUse>, String> = words("_USES").iter().map(|word| word.parse()).collect();
+            let uses =
+                uses.map_err(|fix| unusable(Path::new(&format!("{in_variable}_USES")), "it names an unknown use", &fix))?;
             Ok(KnownPassword {
+                policy: SecretPolicy::new(uses, AllowedSchemas::new(words("_SCHEMAS"))),
                 text: password,
                 certificates: listed("_CERTIFICATE")
                     .split(',')
@@ -198,6 +243,7 @@ impl SecretStore {
         name: &str,
         endpoints: &[String],
         certificates: &[String],
+        policy: &SecretPolicy,
         password: NewPassword,
     ) -> Result<PathBuf, SecretError> {
         let (password, password_file) = match password {
@@ -207,6 +253,8 @@ impl SecretStore {
         let secret = SecretFile {
             endpoints: endpoints.to_vec(),
             certificates: certificates.to_vec(),
+            uses: policy.uses().clone(),
+            schemas: policy.schemas().clone(),
             password,
             password_file,
         };
@@ -218,6 +266,14 @@ impl SecretStore {
         let mut secret = self.read(&self.file_of(name)?)?;
         secret.certificates = certificates.to_vec();
         self.put(name, &secret)
+    }
+
+    /// Adds uses and schemas to a secret, and returns what it allows then. One without a list of schemas keeps allowing all.
+    pub fn allow(&self, name: &str, uses: &[SecretUse], schemas: &[String]) -> Result<SecretPolicy, SecretError> {
+        let mut secret = self.read(&self.file_of(name)?)?;
+        secret.uses = secret.policy().uses().iter().chain(uses).copied().collect();
+        secret.schemas.widen(schemas);
+        self.put(name, &secret).map(|_| secret.policy())
     }
 
     pub fn endpoints(&self, name: &str) -> Result<Vec<String>, SecretError> {
@@ -297,6 +353,7 @@ impl SecretStore {
         let checked = self.file_of(&listed.name).and_then(|file| {
             let secret = self.read(&file)?;
             listed.endpoints.clone_from(&secret.endpoints);
+            listed.policy = secret.policy();
             listed.certificates.clone_from(&secret.certificates);
             listed.password_file.clone_from(&secret.password_file);
             password_of(&file, secret)
@@ -476,7 +533,7 @@ pub(crate) fn parse_endpoint(text: &str) -> Option<String> {
 }
 
 /// A word as a shell takes it: what an operator pastes does nothing else, whatever a job's text says.
-fn shell_word(text: &str) -> String {
+pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:@%+=,".contains(c));
     if is_plain {
         text.to_owned()
@@ -497,7 +554,9 @@ mod tests {
 
     fn set(store: &SecretStore, name: &str, endpoint: &str) -> PathBuf {
         let password = NewPassword::Text("pa\"ss\nword".into());
-        store.set(name, &[endpoint.to_owned()], &[], password).expect("is written")
+        store
+            .set(name, &[endpoint.to_owned()], &[], &SecretPolicy::default(), password)
+            .expect("is written")
     }
 
     fn nothing(_: &str) -> Option<String> {
@@ -574,7 +633,13 @@ mod tests {
         fs::set_permissions(&mounted, fs::Permissions::from_mode(0o440)).expect("is ours");
         std::os::unix::fs::symlink(&mounted, &link).expect("a link");
         store
-            .set("a", &[ENDPOINT.into()], &[], NewPassword::File(link))
+            .set(
+                "a",
+                &[ENDPOINT.into()],
+                &[],
+                &SecretPolicy::default(),
+                NewPassword::File(link),
+            )
             .expect("is written");
         assert_eq!(store.password("a", ENDPOINT, nothing).expect("is given").text, " se cret ");
         fs::set_permissions(&mounted, fs::Permissions::from_mode(0o444)).expect("is ours");
@@ -588,7 +653,13 @@ mod tests {
         let (old, new) = ("1".repeat(64), "2".repeat(64));
         let password = NewPassword::Text("word".into());
         store
-            .set("a", &[ENDPOINT.into()], std::slice::from_ref(&old), password)
+            .set(
+                "a",
+                &[ENDPOINT.into()],
+                std::slice::from_ref(&old),
+                &SecretPolicy::default(),
+                password,
+            )
             .expect("is written");
         let known = |store: &SecretStore| store.password("a", ENDPOINT, nothing).expect("is given");
         assert_eq!(known(&store).certificates, [old]);

@@ -45,7 +45,6 @@ error_codes! {
     ClusterFileWrongType = 1003,
     ClusterFileInvalidValue = 1004,
     ClusterFileMissingKey = 1005,
-    ClusterFileUnsupportedOption = 1006,
     ClusterFileUnreadable = 1007,
 
     // Commands and listeners
@@ -69,7 +68,6 @@ error_codes! {
     JobFileWrongType = 1103,
     JobFileInvalidValue = 1104,
     JobFileMissingKey = 1105,
-    JobFileUnsupportedOption = 1106,
     InvalidConstraint = 1107,
     JobCompleted = 1110,
     NeedsMysqlTarget = 1111,
@@ -95,6 +93,7 @@ error_codes! {
     KeyFileWithoutPrivateKey = 1214,
     KeyFileExists = 1215,
     KeyGenerationFailed = 1216,
+    AdvertisedAddressUnreachable = 1217,
 
     // MySQL
     DatabaseUnreachable = 1301,
@@ -118,6 +117,9 @@ error_codes! {
     FencedOut = 1320,
     DdlFailed = 1321,
     DdlPaused = 1322,
+    HistoryChanged = 1323,
+    ProgressLost = 1324,
+    StatementForbidden = 1325,
 
     // Checks that a job must pass
     DatabaseLogin = 1351,
@@ -136,6 +138,8 @@ error_codes! {
     SameAddress = 1364,
     SameServer = 1365,
     TargetPrivileges = 1366,
+    BinlogFilter = 1367,
+    UnloggedReplication = 1368,
     DdlNotSkippable = 1371,
 
     // Flows
@@ -168,6 +172,7 @@ error_codes! {
     UnknownDataFormat = 1603,
     DataDirUnusable = 1604,
     DataWriteFailed = 1605,
+    DataDirCloned = 1606,
 
     // Gossip
     GossipValueTooLong = 1651,
@@ -270,6 +275,7 @@ error_codes! {
     UnresolvableConflicts = 2069,
     UnknownDatabaseGroup = 2070,
     CutoverFailed = 2071,
+    ClosedSourceWritten = 2072,
     SourceEngine = 2076,
 
     // Secrets and server identity
@@ -279,6 +285,7 @@ error_codes! {
     UnprovenServer = 2085,
     TlsWithdrawn = 2086,
     ServerIdentity = 2088,
+    SecretUseForbidden = 2089,
 
     // Rejected input
     ShellForeignProtocol = 2101,
@@ -336,7 +343,8 @@ impl ErrorCode {
     pub fn is_about_secrets(self) -> bool {
         matches!(
             self,
-            Self::SecretMissing
+            Self::SecretUseForbidden
+                | Self::SecretMissing
                 | Self::SecretForOtherDatabase
                 | Self::SecretUnusable
                 | Self::UnprovenServer

@@ -25,6 +25,7 @@ pub(crate) mod nearest_name;
 pub mod ownership;
 pub mod placement;
 pub(crate) mod printable;
+pub(crate) mod record_admission;
 pub mod redactable;
 pub mod row;
 pub mod scope;

@@ -69,6 +69,12 @@ impl ClusterSnapshot {
     /// Replaces each password by the name of a secret, and drops the earlier versions that have one.
     pub(crate) fn remove_passwords(&mut self) {
         for record in &mut self.records {
+            // A running cut-over has a copy of the job.
+            record
+                .extra
+                .values_mut()
+                .flat_map(passwords)
+                .for_each(|password| *password = json!(Secret::Text(String::new())));
             record.past.retain_mut(|past| passwords(&mut past.spec).is_empty());
             let sections = record.spec.values_mut().filter_map(|entry| entry.spec.as_object_mut());
             for (side, section) in sections.flatten() {
@@ -182,7 +188,7 @@ impl RestoreOutcome {
             Some(current) if saved.is_alive() && current.incarnation > saved.incarnation => Self::Purged,
             Some(current) if Cutover::has_retired(current) => Self::Switched,
             Some(_) => Self::Kept,
-            None if running_cutover(saved).is_some() => Self::SwitchInterrupted,
+            None if saved.is_alive() && running_cutover(saved).is_some() => Self::SwitchInterrupted,
             None if saved.is_alive() && !Cutover::has_retired(saved) => Self::Paused,
             None => Self::Restored,
         }
@@ -191,27 +197,35 @@ impl RestoreOutcome {
 
 /// Ends a cut-over that was under way. A peer would otherwise go on with it, and make a source read-only days later.
 pub(crate) fn without_running_cutover(mut record: JobRecord) -> JobRecord {
-    let Some(mut cutover) = running_cutover(&record) else {
-        return record;
-    };
-    // A switch that was decided stays decided. Otherwise the lowest final phase lets a surviving peer that knows how it went on win a merge.
-    cutover.phase = if cutover.phase >= CutoverPhase::Committed {
-        CutoverPhase::Done
-    } else {
-        CutoverPhase::Refused
-    };
-    cutover
-        .steps
-        .push("the job was restored from a snapshot; check which server takes writes".to_owned());
-    record.extra.remove(Cutover::FIELD);
-    cutover
-        .write(record.incarnation)
-        .apply(&record.name, Some(&record))
-        .expect("the incarnation is the record's own")
+    while let Some(mut cutover) = running_cutover(&record) {
+        // A switch that was decided stays decided. Otherwise the lowest final phase lets a surviving peer that knows how it went on win a merge.
+        cutover.phase = if cutover.phase >= CutoverPhase::Committed {
+            CutoverPhase::Done
+        } else {
+            CutoverPhase::Refused
+        };
+        cutover
+            .steps
+            .push("the job was restored from a snapshot; check which server takes writes".to_owned());
+        let Some(key) = record
+            .extra
+            .keys()
+            .find(|key| key.strip_prefix(Cutover::FIELD) == Some(&cutover.initiator.0))
+            .cloned()
+        else {
+            break;
+        };
+        record.extra.remove(&key);
+        record = cutover
+            .publication(record.incarnation)
+            .apply(&record.name, Some(&record))
+            .expect("the incarnation is the record's own");
+    }
+    record
 }
 
 fn running_cutover(record: &JobRecord) -> Option<Cutover> {
-    Cutover::of(record).filter(|cutover| cutover.phase.is_running())
+    Cutover::all(record).find(|cutover| cutover.phase.is_running())
 }
 
 /// Finds the plain passwords in the JSON of a spec, so that those of every kind of sink and of newer versions are found too.
@@ -312,9 +326,10 @@ mod tests {
         let in_phase = |record: &JobRecord, phase| {
             let write = Cutover {
                 phase,
+                incarnation: record.incarnation,
                 ..Cutover::default()
             }
-            .write(record.incarnation);
+            .publication(record.incarnation);
             write.apply(&record.name, Some(record)).expect("the same incarnation")
         };
         let mut actor = Actor {

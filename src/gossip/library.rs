@@ -46,6 +46,7 @@ pub(super) struct Published {
     pub(super) facts: watch::Sender<Arc<Vec<PeerFacts>>>,
     pub(super) heartbeats: watch::Sender<Arc<BTreeMap<NodeId, u64>>>,
     pub(super) is_restarting: watch::Sender<bool>,
+    pub(super) original: watch::Sender<Arc<Option<SocketAddr>>>,
 }
 
 pub(super) struct Library {
@@ -187,6 +188,10 @@ impl Library {
         let tracker = &mut self.tracker;
         handle.with_chitchat(|chitchat| update_tracker(tracker, chitchat, now)).await;
         let view = tracker.view(now);
+        replace(
+            &self.published.original,
+            tracker.original(self.config.generation, self.address),
+        );
         // The roster is published last, so that a task woken by it finds facts that are at least as new.
         replace(&self.published.heartbeats, tracker.heartbeats());
         replace(&self.published.facts, view.facts);

@@ -69,6 +69,7 @@ struct Shared {
     heartbeats: watch::Receiver<Arc<BTreeMap<NodeId, u64>>>,
     late: watch::Receiver<Late>,
     is_restarting: watch::Receiver<bool>,
+    original: watch::Receiver<Arc<Option<SocketAddr>>>,
     carrier: Carrier,
     cancel: CancellationToken,
     ended: CancellationToken,
@@ -102,6 +103,7 @@ impl Membership {
         let (heartbeats_sender, heartbeats) = watch::channel(Arc::default());
         let (late_sender, late) = watch::channel(Late::default());
         let (restarting_sender, is_restarting) = watch::channel(false);
+        let (original_sender, original) = watch::channel(Arc::default());
         let (resolved_sender, resolved) = watch::channel(Vec::new());
         let (addresses, names) = seeds::parse(&config.seeds);
         spawn(lateness::watch_lateness(late_sender, cancel.clone()).boxed());
@@ -111,6 +113,7 @@ impl Membership {
             facts: facts_sender,
             heartbeats: heartbeats_sender,
             is_restarting: restarting_sender,
+            original: original_sender,
         };
         let library = Library::new(config, &endpoint, carrier.clone(), Arc::clone(&own), published);
         spawn(library.supervise(addresses, resolved, cancel.clone()).boxed());
@@ -122,6 +125,7 @@ impl Membership {
             heartbeats,
             late,
             is_restarting,
+            original,
             carrier,
             cancel,
             ended,
@@ -140,6 +144,22 @@ impl Membership {
     /// Returns whether the library has failed and is waiting for its restart.
     pub(crate) fn is_restarting(&self) -> bool {
         *self.shared.is_restarting.borrow()
+    }
+
+    /// Completes with the address of a running peer of whose `data_dir` this one's is a copy.
+    pub(crate) async fn original(&self) -> SocketAddr {
+        let found = self
+            .shared
+            .original
+            .clone()
+            .wait_for(|found| found.is_some())
+            .await
+            .ok()
+            .and_then(|found| **found);
+        match found {
+            Some(address) => address,
+            None => std::future::pending().await,
+        }
     }
 
     pub fn feed(&self, incoming: IncomingStream) {

@@ -89,6 +89,13 @@ async fn push_or_say(endpoint: &Endpoint, addr: SocketAddr, records: &[Vec<u8>])
 
 async fn push_one(endpoint: &Endpoint, addr: SocketAddr, records: &[Vec<u8>]) -> Result<(), GossipError> {
     let mut stream = endpoint.open(addr, StreamKind::TableSync).await?;
+    // Another peer may advertise an address that leads here, such as 127.0.0.1.
+    if stream.peer() == endpoint.node_id() {
+        return Err(GossipError::Protocol {
+            found: "this peer itself",
+            expected: "another peer",
+        });
+    }
     send_records(&mut stream, records).await?;
     send(&mut stream, &TableSync::Done).await?;
     match receive(&mut stream).await? {

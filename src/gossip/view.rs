@@ -20,6 +20,8 @@ const SUSPECT_INTERVALS: u32 = 3;
 const DEAD_INTERVALS: u32 = 6;
 /// How long a silent peer is shown.
 const KEPT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// Heartbeats of an earlier start of this peer which prove that it still runs. Gossip may deliver a few late ones after a restart.
+const CLONE_HEARTBEATS: u64 = 6;
 /// Most entries kept: a peer that starts again and again with an empty data_dir is a new one each time.
 const ENTRIES_MAX: usize = 1_000;
 
@@ -167,7 +169,11 @@ impl Tracker {
         let mut newest: BTreeMap<&NodeId, (u64, &Entry)> = BTreeMap::new();
         for ((id, generation), entry) in &self.entries {
             if entry.published.is_some() && !entry.is_forgotten && (*id == self.own || !self.is_rumour(entry, now)) {
-                newest.insert(id, (*generation, entry)); // ascending generations: the last one stays
+                // The newest start counts, unless it has ended and an older one lives: that is the original of a clone.
+                let is_hidden = newest.get(id).is_some_and(|(_, older)| older.outlives(entry));
+                if *id == self.own || !is_hidden {
+                    newest.insert(id, (*generation, entry));
+                }
             }
         }
         let mut peers: Vec<(Member, PeerFacts)> = newest
@@ -183,6 +189,18 @@ impl Tracker {
         peers.sort_by_key(|(member, _)| !member.is_self);
         let (roster, facts) = peers.into_iter().unzip();
         View { roster, facts }
+    }
+
+    /// Returns the address of a running peer that has this one's id and started earlier than `generation`.
+    pub(crate) fn original(&self, generation: Generation, address: SocketAddr) -> Option<SocketAddr> {
+        let own = self
+            .entries
+            .iter()
+            .filter(|((id, start), _)| *id == self.own && generation_of(*start) <= generation);
+        let mut others = own.map(|(_, entry)| entry).filter(|entry| entry.address != address);
+        others
+            .find(|entry| entry.is_live && entry.heartbeats >= CLONE_HEARTBEATS)
+            .map(|entry| entry.address)
     }
 
     /// Returns how many heartbeats came from each peer; grows.
@@ -257,7 +275,7 @@ impl Tracker {
         }
         let own = self.own.clone();
         self.entries.retain(|(id, generation), entry| {
-            let is_replaced = newest.get(id).is_some_and(|newest| newest > generation);
+            let is_replaced = !entry.is_live && newest.get(id).is_some_and(|newest| newest > generation);
             let is_remembered = entry.was_live && now.saturating_sub(entry.last_heartbeat) < KEPT_MAX;
             !is_replaced && (*id == own || entry.is_seen || is_remembered)
         });
@@ -273,6 +291,10 @@ impl Tracker {
 }
 
 impl Entry {
+    fn outlives(&self, newer: &Self) -> bool {
+        self.is_live && self.address != newer.address && self.last_heartbeat > newer.last_heartbeat && !newer.is_live
+    }
+
     fn first(seen: &GossipEntry, now: Duration) -> Self {
         Self {
             address: seen.address,

@@ -15,6 +15,7 @@ use crate::core::job::status::LargeTransaction;
 use crate::core::kafka::split::ChangeCounts;
 use crate::core::kafka::table_changes::{after_ddl, after_scope_change, changes_keys, concerned_tables};
 use crate::core::stream::catalog::CatalogChange;
+use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::position::BinlogPosition;
@@ -65,6 +66,7 @@ pub(super) struct KafkaApplier<'a> {
 #[derive(Debug, Default)]
 struct OpenGroup {
     gtids: GtidSet,
+    fingerprint: Fingerprint,
     /// The end of the last of them; `None` if there is none.
     position: Option<BinlogPosition>,
     /// How many of them the meter still counts as waiting.
@@ -170,6 +172,7 @@ impl<'a> KafkaApplier<'a> {
             Item::Table { .. } if !is_fresh => Ok(()),
             Item::Start {
                 executed,
+                fingerprint,
                 source_uuid,
                 copy,
                 catalog,
@@ -177,6 +180,7 @@ impl<'a> KafkaApplier<'a> {
                 self.start(
                     Progress {
                         executed,
+                        fingerprint,
                         source_uuid,
                         catalog,
                         ..Progress::default()
@@ -257,6 +261,7 @@ impl<'a> KafkaApplier<'a> {
         for gtid in part.prepared.iter().chain([&part.gtid]) {
             self.group.gtids.add(gtid);
         }
+        self.group.fingerprint.record(&part.gtid, part.commit_us);
         self.group.position = Some(part.position);
         if !part.is_first {
             self.report.meter().large(None);
@@ -526,7 +531,7 @@ impl<'a> KafkaApplier<'a> {
 
     async fn commit_group(&mut self) -> Result<(), KafkaError> {
         self.owner
-            .commit_transactions(&self.group.gtids, self.group.position.clone())
+            .commit_transactions(&self.group.gtids, &self.group.fingerprint, self.group.position.clone())
             .await?;
         self.report_commit();
         Ok(())

@@ -52,6 +52,10 @@ fn login(sink: &KafkaSink) -> Result<SaslLogin, KafkaError> {
     for broker in &sink.other_brokers {
         credentials_of(&sink.endpoint.at(broker))?;
     }
+    let is_pinned_ca = sink.endpoint.tls_ca.is_some() && may_receive_password(&sink.endpoint, &credentials);
+    if credentials.is_pinned() && !is_pinned_ca {
+        return Err(KafkaError::UnprovenBrokers);
+    }
     let mechanism = match sink.sasl {
         SaslMechanism::Plain if !may_receive_password(&sink.endpoint, &credentials) => return Err(KafkaError::UnprovenBrokers),
         SaslMechanism::Plain => "PLAIN",

@@ -10,6 +10,7 @@ use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::kafka::fence::FenceRecord;
 use crate::core::kafka::meta::{MetaRecord, SplitTransactions, copy_record, fence_record, gtids_of, progress_record};
 use crate::core::ownership::fence::AcquireRequest;
+use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, Progress};
@@ -87,9 +88,11 @@ impl KafkaOwner {
     pub(crate) async fn commit_transactions(
         &mut self,
         gtids: &GtidSet,
+        fingerprint: &Fingerprint,
         position: Option<BinlogPosition>,
     ) -> Result<(), KafkaError> {
         self.progress.executed.union(gtids);
+        self.progress.fingerprint.append(fingerprint);
         if let Some(position) = position {
             self.progress.position = position;
         }

@@ -2,18 +2,19 @@
 //!
 //! It joins the connection, the job's `owner` and, for each stream, an `applier`.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
 use crate::core::check::finding::Finding;
-use crate::core::ids::{Epoch, NodeId, SourceEpoch};
+use crate::core::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::JobSpec;
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::stream::progress::Progress;
 use crate::flow::error::FlowError;
-use crate::flow::sink::meter::SinkMeter;
+use crate::flow::sink::meter::{SinkMeter, StallSource};
 use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
 use crate::kafka::applier::KafkaApplier;
 use crate::kafka::client::cluster::KafkaClient;
@@ -49,8 +50,21 @@ impl Sink for KafkaTarget {
     }
 
     /// Every request has a time limit, and an idle owner commits too, so a lost cluster shows as an error of `apply`.
-    async fn unreachable(_: &KafkaSink) -> FlowError {
+    async fn unreachable(_: &KafkaSink, _: &SinkMeter) -> FlowError {
         std::future::pending().await
+    }
+
+    /// The producer retries a deleted topic without an error until its delivery times out.
+    async fn diagnose(spec: &KafkaSink, _: &JobId, meter: &SinkMeter) -> Infallible {
+        loop {
+            tokio::time::sleep(DIAGNOSE_EVERY).await;
+            let deleted = match meter.is_waiting_for_target() {
+                true => deleted_topic(spec).await.ok().flatten(),
+                false => None,
+            };
+            let cause = deleted.map(|topic| format!("the topic `{topic}` has been deleted from the Kafka cluster").into());
+            meter.set_cause(StallSource::Target, cause);
+        }
     }
 
     async fn acquire(spec: &KafkaSink, request: AcquireRequest) -> Result<Self, FlowError> {
@@ -115,4 +129,15 @@ async fn pause_if_fenced<T>(outcome: Result<T, KafkaError>) -> Result<T, FlowErr
         tokio::time::sleep(FENCED_PAUSE).await;
     }
     Ok(outcome?)
+}
+
+const DIAGNOSE_EVERY: Duration = Duration::from_secs(2);
+
+/// Returns a topic that the job has written to and that no longer exists.
+async fn deleted_topic(sink: &KafkaSink) -> Result<Option<String>, KafkaError> {
+    let client = connect(sink).await?;
+    let mut written = Vec::from_iter(super::meta_topic::read(&client, sink).await?.partitions().into_keys());
+    written.push(sink.meta_topic.clone());
+    let found = client.describe_topics(&written).await?;
+    Ok(written.into_iter().find(|topic| !found.contains_key(topic)))
 }

@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::core::job::spec::DatabaseSpec;
+use crate::mysql::answer_guard::{AnswerBudget, AnswerGuard};
 use crate::mysql::credentials::Credentials;
 use crate::mysql::error::Error;
 use crate::mysql::login::{ClientTerms, Greeted, Identity};
@@ -22,6 +23,8 @@ use crate::mysql::packet_socket::{PacketSocket, Socket};
 
 /// Bytes that pass at once, in each direction of each connection.
 const PASS_BYTES: usize = 64 << 10;
+/// What the server may answer to the driver's own first queries.
+const FIRST_ANSWERS_BYTES_MAX: usize = 1 << 20;
 /// How long the last bytes of a connection that is closed may take.
 const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
@@ -29,10 +32,16 @@ const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Passage {
     identity: Option<Identity>,
+    budget: AnswerBudget,
     _is_used: oneshot::Sender<()>,
 }
 
 impl Passage {
+    /// Ends the connection if the server sends more than this before the next call.
+    pub(super) fn limit_answer(&self, bytes: usize) {
+        self.budget.set(bytes);
+    }
+
     /// Whether the server behind it is the right one; `None` if the login needed no password.
     pub(super) fn identity(&self) -> Option<&Identity> {
         self.identity.as_ref()
@@ -87,16 +96,20 @@ async fn enter(spec: &DatabaseSpec, credentials: &Credentials, driver: UnixStrea
     let entered = server.log_in(credentials, terms).await?;
     driver.write(&entered.ok).await?;
     let (is_used, is_over) = oneshot::channel();
+    let budget = AnswerBudget::default();
+    budget.set(FIRST_ANSWERS_BYTES_MAX);
+    let guard = AnswerGuard::new(budget.clone());
     // The task is bound to the passage: it ends at most `CLOSE_LIMIT` after it.
-    tokio::spawn(pass(driver.into_socket(), entered.packets.into_socket(), is_over));
+    tokio::spawn(pass(driver.into_socket(), entered.packets.into_socket(), guard, is_over));
     Ok(Passage {
         identity: (!credentials.password.is_empty()).then_some(entered.identity),
+        budget,
         _is_used: is_used,
     })
 }
 
 /// Passes bytes both ways until one side closes, or the passage is dropped.
-async fn pass(driver: Box<dyn Socket>, server: Box<dyn Socket>, is_over: oneshot::Receiver<()>) {
+async fn pass(driver: Box<dyn Socket>, server: Box<dyn Socket>, mut guard: AnswerGuard, is_over: oneshot::Receiver<()>) {
     let (from_driver, to_driver) = tokio::io::split(driver);
     let (from_server, to_server) = tokio::io::split(server);
     let dropped = async {
@@ -105,16 +118,20 @@ async fn pass(driver: Box<dyn Socket>, server: Box<dyn Socket>, is_over: oneshot
         sleep(CLOSE_LIMIT).await;
     };
     tokio::select! {
-        () = copy(from_driver, to_server) => {}
-        () = copy(from_server, to_driver) => {}
+        () = copy(from_driver, to_server, |_| true) => {}
+        () = copy(from_server, to_driver, |bytes| guard.admits(bytes)) => {}
         () = dropped => {}
     }
 }
 
 /// Passes bytes one way until either end is closed. An error ends it like a closed end: the other side sees that.
-async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+async fn copy(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, mut admits: impl FnMut(&[u8]) -> bool) {
     let mut buffer = vec![0; PASS_BYTES];
     while let Ok(size @ 1..) = from.read(&mut buffer).await {
+        if !admits(&buffer[..size]) {
+            tracing::warn!("a connection was closed, because the server's answer is malformed or too large");
+            break;
+        }
         let written = to.write_all(&buffer[..size]).await;
         if written.is_err() || to.flush().await.is_err() {
             break;

@@ -80,6 +80,15 @@ pub enum Error {
         /// `host:port`.
         address: String,
     },
+    /// The server is not one that the secret pins. It got neither the user's name nor a proof of the password.
+    #[error("`{address}` does not show a certificate that the secret `{secret}` pins, so the connection was not made")]
+    PinMismatch {
+        /// `host:port`.
+        address: String,
+        /// SHA-256 of the certificate that it showed; `None` without TLS.
+        certificate: Option<String>,
+        secret: String,
+    },
     /// The server asks for the password itself, and nothing proves that it is the right one. It did not get it.
     #[error(
         "`{address}` asks for the password of `{user}` itself, as servers do after a restart or when it is wrong, and nothing proves who it is: it did not get it"
@@ -142,6 +151,9 @@ pub enum Error {
         expected: String,
         fix: String,
     },
+    /// A refusal with a code of its own. An operator acts.
+    #[error("{}", self.message())]
+    Refused(Box<Fault>),
     /// The target holds progress of another job of this name.
     #[error("{text}")]
     ForeignProgress {
@@ -210,7 +222,7 @@ pub enum Error {
         expected: String,
         fix: String,
     },
-    /// The job cannot go on with the server of `hosts` that it has read, or would read. It chooses again until it can.
+    /// The job cannot continue with the server that it has used, or would use. It connects again until it can.
     #[error("{found}")]
     Failover { found: Redactable, fix: String },
     /// The binlog stream is damaged or lacks events. Nothing of the transaction was committed; read it again.
@@ -236,6 +248,8 @@ pub struct MismatchedRow {
     /// `schema.table`.
     pub table: String,
     pub kind: ConflictKind,
+    /// The duplicate is not this row, but another one with one of its new unique values.
+    pub is_unique_clash: bool,
     /// What the source did: `insert`, `update` or `delete`.
     pub operation: String,
     /// Its key as SQL, `(17)`, or the beginning of a row without one.
@@ -249,8 +263,9 @@ impl MismatchedRow {
     fn summary(&self) -> Redactable {
         let state = match self.kind {
             ConflictKind::Missing => "is missing",
-            ConflictKind::Duplicate => "is there already",
-            ConflictKind::Different => "is another one",
+            ConflictKind::Duplicate if self.is_unique_clash => "would duplicate a unique value of another row",
+            ConflictKind::Duplicate => "already exists",
+            ConflictKind::Different => "has different values",
             ConflictKind::Concurrent => "was changed at the same time",
         };
         let table = &self.table;
@@ -297,9 +312,12 @@ impl Error {
             } => redactable!("`{address}` sent {} where {expected} was expected", found),
             Self::RowMismatch { row, gtid, others } => {
                 let (operation, place) = (&row.operation, in_transaction_text(gtid, *others));
-                redactable!("{}; the source's {operation} needs it otherwise{place}", row.summary())
+                redactable!("{}, so the source's {operation} cannot be applied{place}", row.summary())
             }
             Self::InTransaction { gtid, error } => redactable!("transaction {gtid} on the source: {}", error.message()),
+            Self::Unsuitable {
+                object, found, expected, ..
+            } if expected.is_empty() => redactable!("{object}: {}", found),
             Self::Unsuitable {
                 object, found, expected, ..
             } => redactable!("{object}: found {}, expected {expected}", found),
@@ -309,6 +327,10 @@ impl Error {
                 redactable!("transaction {gtid} on the source: found {}, expected {expected}", found)
             }
             Self::Failover { found, .. } => found.clone(),
+            Self::Refused(fault) if fault.expected.is_empty() => fault.found.clone(),
+            Self::Refused(fault) => fault
+                .found
+                .map(|found| format!("{}: found {found}, expected {}", fault.object, fault.expected)),
             Self::BrokenStream { address, gtid, reason } => {
                 redactable!("binlog stream of `{address}` at transaction {gtid}: {}", reason)
             }
@@ -375,6 +397,10 @@ impl Error {
         }
     }
 
+    pub(crate) fn refused(fault: Fault) -> Self {
+        Self::Refused(Box::new(fault))
+    }
+
     pub fn disposition(&self) -> Disposition {
         match self {
             Self::Unreachable { .. } | Self::Secret { .. } => Disposition::Replace,
@@ -385,7 +411,7 @@ impl Error {
             | Self::Failover { .. }
             | Self::Waiting { .. } => Disposition::Retry,
             // Both may end by themselves: somebody else's login reminds the server of the account, and TLS comes back.
-            Self::UnprovenServer { .. } | Self::TlsWithdrawn { .. } => Disposition::Retry,
+            Self::UnprovenServer { .. } | Self::PinMismatch { .. } | Self::TlsWithdrawn { .. } => Disposition::Retry,
             Self::Server { code, .. } => server_disposition(*code),
             Self::InTransaction { error, .. } => error.disposition(),
             Self::FenceLost { .. } | Self::FencedOut { .. } => Disposition::Superseded,
@@ -394,6 +420,7 @@ impl Error {
             | Self::Unexpected { .. }
             | Self::RowMismatch { .. }
             | Self::Unsuitable { .. }
+            | Self::Refused(_)
             | Self::ForeignProgress { .. }
             | Self::NotReplicable { .. }
             | Self::DdlFailed { .. }
@@ -469,13 +496,14 @@ impl Error {
             Self::InTransaction { error, .. } => error.code(),
             Self::Secret { reason, .. } => reason.code(),
             Self::Tls { .. } | Self::TlsNotOffered { .. } => ErrorCode::DatabaseTlsFailed,
-            Self::UnprovenServer { .. } => ErrorCode::UnprovenServer,
+            Self::UnprovenServer { .. } | Self::PinMismatch { .. } => ErrorCode::UnprovenServer,
             Self::TlsWithdrawn { .. } => ErrorCode::TlsWithdrawn,
             Self::Unexpected { .. } => ErrorCode::UnexpectedServerReply,
             Self::FenceLost { .. } => ErrorCode::FenceLost,
             Self::WrongPredecessor { .. } => ErrorCode::TargetPositionMoved,
             Self::RowMismatch { .. } => ErrorCode::RowConflict,
             Self::Unsuitable { .. } => ErrorCode::Unsuitable,
+            Self::Refused(fault) => fault.code,
             Self::ForeignProgress { .. } => ErrorCode::ForeignProgress,
             Self::BadRow { .. } => ErrorCode::UnreadableRow,
             Self::NotReplicable { .. } => ErrorCode::NotReplicable,
@@ -491,6 +519,7 @@ impl Error {
 
     pub fn fault(&self) -> Fault {
         let object = match self {
+            Self::Refused(fault) => return Fault::clone(fault),
             Self::Server { table: Some(table), .. } => format!("table {table}"),
             Self::Unreachable { address, .. }
             | Self::Lost { address, .. }
@@ -500,13 +529,14 @@ impl Error {
             | Self::Tls { address, .. }
             | Self::TlsNotOffered { address }
             | Self::TlsWithdrawn { address }
+            | Self::PinMismatch { address, .. }
             | Self::UnprovenServer { address, .. }
             | Self::Unexpected { address, .. }
             | Self::BrokenStream { address, .. } => format!("database {address}"),
             Self::FenceLost { .. } | Self::FencedOut { .. } | Self::WrongPredecessor { .. } | Self::ForeignProgress { .. } => {
                 "target".into()
             }
-            Self::Failover { .. } => "source.hosts".into(),
+            Self::Failover { .. } => "endpoint".into(),
             Self::RowMismatch { row, .. } => format!("table {}", row.table),
             Self::BadRow { table, .. } => format!("table {table}"),
             Self::Unsuitable { object, .. } | Self::Waiting { object, .. } => object.clone(),
@@ -557,7 +587,7 @@ fn in_transaction_text(gtid: &str, others: u64) -> String {
     };
     match others {
         0 => of,
-        others => format!("{of}, which has {others} more that do not fit"),
+        others => format!("{of}, which has {others} more conflicts"),
     }
 }
 

@@ -15,6 +15,10 @@ use crate::mysql::server_message;
 pub(crate) const PRINT_FINGERPRINT: &str =
     "`openssl x509 -noout -fingerprint -sha256 -in server-cert.pem` prints in the data folder of the server";
 
+/// The last resort. The tables are dropped because their definitions may have changed, too.
+pub(crate) const COPY_AGAIN: &str =
+    "copy the tables again: run `peer purge JOB`, and submit the job with existing_table = \"drop\" under [sink]";
+
 impl Error {
     pub fn fix(&self) -> Redactable {
         match self {
@@ -34,6 +38,7 @@ impl Error {
                 way_out if table.is_some() && self.disposition() == Disposition::Fatal => format!("{way_out}; then `peer restart`"),
                 way_out => way_out,
             }),
+            Self::Refused(fault) => fault.fix.clone(),
             Self::Secret { reason, .. } => reason.fix().into(),
             Self::Tls { .. } | Self::TlsNotOffered { .. } => {
                 "look at the server's certificate and its `tls_version`; `peer check` with tls = \"required\" prints the line that pins a certificate".into()
@@ -41,6 +46,7 @@ impl Error {
             Self::TlsWithdrawn { .. } => {
                 "give the server its certificates back; if it shall have none: tls = \"disabled\" in the job, and everybody on the way can read".into()
             }
+            Self::PinMismatch { certificate, secret, .. } => prove_fix(certificate.as_deref(), Some(secret)).into(),
             Self::UnprovenServer { certificate, secret, .. } => prove_fix(certificate.as_deref(), secret.as_deref()).into(),
             Self::Unexpected { .. } | Self::BadRow { .. } => "this is a bug or an unsupported server: report it with the version of the server".into(),
             Self::FenceLost { .. } => LostFence::FIX.into(),
@@ -93,13 +99,14 @@ pub(super) fn prove_fix(certificate: Option<&str>, secret: Option<&str>) -> Stri
 }
 
 fn mismatch_fix(gtid: &str) -> String {
-    let skip = match gtid {
+    let decide = match gtid {
         "" => String::new(),
-        gtid => format!("; or skip the transaction with `peer skip JOB {gtid} --reason TEXT` first"),
+        gtid => format!(
+            "Decide with `peer resolve JOB --keep source` or `--keep target`, or skip the transaction with `peer skip JOB {gtid} --reason TEXT`. "
+        ),
     };
     format!(
-        "`peer conflicts JOB` shows both rows: make the target's row what it was on the source, and `peer resume JOB`{skip}. \
-         Somebody else writes to the target, or it was changed while the job stood"
+        "`peer conflicts JOB` shows both rows. {decide}You can also make the target's row identical to the source's, and run `peer resume JOB`"
     )
 }
 
@@ -132,9 +139,7 @@ pub(crate) fn way_out(code: u16, message: &str, table: Option<&TableName>) -> St
         1021 | 1114 => "make room on the server's disk: it will be retried".into(),
         1153 | 1301 | 3068 => "SET PERSIST max_allowed_packet = 1073741824 -- on the target".into(),
         1220 => "the binary log has an event larger than max_allowed_packet: SET PERSIST max_allowed_packet = 1073741824 -- on the source".into(),
-        1236 => "the source's binary log no longer holds what comes next: it was purged, reset or restored. Purge the job and submit it anew, which \
-                 copies its tables; after a reset a restart would leave rows out"
-            .into(),
+        1236 => format!("the source's binary log was purged, reset or restored, so {COPY_AGAIN}"),
 
         // Definitions.
         1064 => format!(
@@ -177,9 +182,7 @@ pub(crate) fn way_out(code: u16, message: &str, table: Option<&TableName>) -> St
         3730 => format!("drop the foreign key `{constraint}` on the target, whose table is not in the job"),
 
         // Rows.
-        1146 => format!(
-            "bring {table} back on the target with the rows it had, or purge the job and submit it anew: it is copied again"
-        ),
+        1146 => format!("restore {table} on the target with the rows that it had, or {COPY_AGAIN}"),
         1054 => format!("bring the column `{named}` of {table} back on the target"),
         1048 | 1364 => format!("let column `{named}` of {table} on the target be NULL, or give it a default, as on the source"),
         1264 | 1265 | 1406 => format!("give column `{named}` of {table} the type on the target that it has on the source"),

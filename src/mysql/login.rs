@@ -97,7 +97,8 @@ impl<'a> Greeted<'a> {
         let mut capabilities = terms.capabilities & offered;
         capabilities.remove(CapabilityFlags::CLIENT_SSL);
         let mut certificate = None;
-        if tls::is_used(spec, offered.contains(CapabilityFlags::CLIENT_SSL))? {
+        let is_offered = offered.contains(CapabilityFlags::CLIENT_SSL);
+        if credentials.is_pinned() && is_offered || tls::is_used(spec, is_offered)? {
             capabilities.insert(CapabilityFlags::CLIENT_SSL);
             let client = tls::client(spec)?;
             let request = SslRequest::new(capabilities, terms.packet_bytes_max, COLLATION);
@@ -115,6 +116,33 @@ impl<'a> Greeted<'a> {
                 },
             }
         };
+        if let Identity::Unproven {
+            certificate,
+            secret: Some(secret),
+        } = &identity
+            && credentials.is_pinned()
+        {
+            let address = packets.address().to_owned();
+            // An anonymous login is refused in good order. A broken handshake would count towards `max_connect_errors`.
+            let anonymous = HandshakeResponse::new(
+                None::<&[u8]>,
+                (8, 0, 0),
+                Some(&b"peer-refuses-certificate"[..]),
+                None::<Vec<u8>>,
+                Some(AuthPlugin::CachingSha2Password),
+                capabilities,
+                None,
+                terms.packet_bytes_max,
+            );
+            packets.write(&serialized(&anonymous)).await?;
+            let refusal = authenticate(&mut packets, spec, "", &identity);
+            drop(timeout(Duration::from_secs(1), refusal).await);
+            return Err(Error::PinMismatch {
+                address,
+                certificate: certificate.clone(),
+                secret: secret.clone(),
+            });
+        }
         let plugin = match greeting.auth_plugin() {
             Some(AuthPlugin::CachingSha2Password) => AuthPlugin::CachingSha2Password,
             _ => AuthPlugin::MysqlNativePassword,

@@ -2,15 +2,54 @@
 //!
 //! `mysql::sink::ownership::meta` makes such schemas. A source leaves them out, and `mysql::preflight` reads in them what other jobs write.
 
-/// The comment of the table `fence`, which identifies a meta schema and its version. Every version must match `MARKS`.
+use crate::core::scope::protected_schemas::shadow_schema;
+use crate::core::stream::origin::MARKER_TABLE;
+use crate::core::table::schema::TableName;
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+
+/// The comment of the table `fence`, which identifies a meta schema and its version. Every version begins with `peer-meta v`.
 pub(crate) const FENCE_COMMENT: &str = "peer-meta version 1";
 
 /// Marks the schema of empty tables (`mysql::sink::ddl::shadow`), which may hold one of any other name.
 pub(crate) const MARK: &str = "peer_meta_mark";
 
-/// Tables of `information_schema` by which a schema of peer's is known.
-pub(crate) const MARKS: &str = "TABLE_NAME IN ('fence', 'peer_meta_mark') AND TABLE_COMMENT LIKE 'peer-meta v%'";
-
 /// `SCHEMA.TABLE` of the target for a row of `table_definition`.
 pub(crate) const TARGET_NAME: &str = "CONCAT_WS('.', COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.schema')), schema_name), \
     COALESCE(JSON_UNQUOTE(JSON_EXTRACT(definition, '$.map.to.table')), table_name))";
+
+/// Whether a meta schema can hold a table of this name.
+pub(crate) fn is_own_table(name: &str) -> bool {
+    const NAMES: &str = "acknowledged catalog conflict copy cutover ddl_journal dropped_trigger fence heartbeat progress scope session \
+                         table_definition verification";
+    NAMES.split(' ').any(|own| own == name)
+        || [MARKER_TABLE, "ddl_begun_", "ddl_renamed_"]
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+}
+
+pub(crate) fn is_shadow_mark(table: &TableName) -> bool {
+    table.table == MARK && table.schema.ends_with(&shadow_schema(""))
+}
+
+/// Returns the meta and shadow schemas that the account sees. A user can create a table with peer's comment, so a schema that also
+/// has other tables is an application's.
+pub(crate) async fn own_schemas(session: &mut Session) -> Result<Vec<String>, Error> {
+    let sql = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME IN ('fence', '{MARK}') \
+         AND TABLE_COMMENT LIKE 'peer-meta v%'"
+    );
+    let mut own = Vec::new();
+    for (schema, table) in session.rows::<(String, String)>(sql).await? {
+        let mark = TableName { schema, table };
+        let sql = format!(
+            "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
+            quote::text(&mark.schema)
+        );
+        if is_shadow_mark(&mark) || session.rows::<String>(sql).await?.iter().all(|table| is_own_table(table)) {
+            own.push(mark.schema);
+        }
+    }
+    Ok(own)
+}

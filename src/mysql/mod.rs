@@ -1,5 +1,7 @@
 //! Layer 2: everything that talks to a database.
 
+mod address_check;
+mod answer_guard;
 pub(crate) mod credentials;
 pub(crate) mod cutover;
 mod driver_login;

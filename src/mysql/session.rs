@@ -4,16 +4,22 @@
 //! dropped; whoever holds it decides what the unknown outcome means.
 
 use std::borrow::Cow;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, DriverError, OptsBuilder, Value};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::redactable::Redactable;
+use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::stream::origin::Origin;
-use crate::mysql::credentials::credentials_of;
+use crate::mysql::credentials::{Credentials, credentials_of};
 use crate::mysql::driver_login::{self, Passage};
 use crate::mysql::error::Error;
 use crate::mysql::group_primaries;
@@ -33,6 +39,8 @@ const PACKET_BYTES_MAX: usize = 1 << 30;
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// What a value costs beside its bytes.
 const VALUE_BYTES: usize = 32;
+/// A session that is kept alive is silent for at most twice this time.
+const PING_EVERY: Duration = Duration::from_millis(500);
 /// First words of the statements that change tables or schemas.
 const DEFINING: [&str; 5] = ["ALTER", "CREATE", "DROP", "RENAME", "TRUNCATE"];
 
@@ -52,7 +60,12 @@ pub(super) fn version_numbers(version: &str) -> (u32, u32) {
 }
 
 pub struct Session {
-    conn: Conn,
+    driver: Arc<Mutex<Driver>>,
+    /// See `keep_alive`.
+    pinging: Option<AbortOnDropHandle<()>>,
+    connection_id: u32,
+    /// The most that `within` may receive.
+    answer_bytes_max: usize,
     /// Carries the driver's bytes.
     passage: Passage,
     address: String,
@@ -63,6 +76,14 @@ pub struct Session {
     used_at: Instant,
     /// What it marks its DDL with; local if it marks none.
     origin: Origin,
+    /// What the secret of its login allows.
+    allowed_schemas: AllowedSchemas,
+}
+
+struct Driver {
+    conn: Conn,
+    /// A call was made since the last chance of a ping.
+    was_used: bool,
 }
 
 /// The driver's own Debug would show its options, the password among them.
@@ -70,7 +91,7 @@ impl std::fmt::Debug for Session {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Session")
             .field("address", &self.address)
-            .field("connection_id", &self.conn.id())
+            .field("connection_id", &self.connection_id)
             .finish_non_exhaustive()
     }
 }
@@ -89,9 +110,17 @@ impl Session {
     async fn connect_with(spec: &DatabaseSpec, packet_bytes_max: usize) -> Result<Self, Error> {
         let spec = &group_primaries::resolve(spec)?;
         let address = format!("{}:{}", spec.host, spec.port);
-        let (conn, passage) = open(spec, &address, packet_bytes_max).await?;
+        let credentials = credentials_of(spec)?;
+        let (conn, passage) = open(spec, &credentials, &address, packet_bytes_max).await?;
         let mut session = Self {
-            conn,
+            connection_id: conn.id(),
+            driver: Arc::new(Mutex::new(Driver { conn, was_used: true })),
+            pinging: None,
+            answer_bytes_max: if packet_bytes_max == PACKET_BYTES_MAX {
+                usize::MAX
+            } else {
+                2 * ANSWER_BYTES_MAX
+            },
             passage,
             address,
             server_uuid: String::new(),
@@ -99,6 +128,7 @@ impl Session {
             call_limit: CALL_LIMIT,
             used_at: Instant::now(),
             origin: Origin::default(),
+            allowed_schemas: credentials.schemas,
         };
         let (version, uuid) = session.who_is_there().await?;
         if !is_supported(&version) {
@@ -140,6 +170,10 @@ impl Session {
     /// From now on each DDL statement begins with a comment that names this origin (`core::stream::origin`).
     pub fn set_origin(&mut self, origin: Origin) {
         self.origin = origin;
+    }
+
+    pub(crate) fn allowed_schemas(&self) -> &AllowedSchemas {
+        &self.allowed_schemas
     }
 
     pub fn origin(&self) -> &Origin {
@@ -206,7 +240,7 @@ impl Session {
     /// The first rows of a query, at most `rows_max`. All are received and counted: what a query answers is small or an error.
     async fn answer(&mut self, sql: &str, bytes_max: usize, rows_max: usize) -> Result<Vec<mysql_async::Row>, Error> {
         let limit = self.call_limit;
-        let answer = self.within(limit, "a query", async |conn| {
+        let answer = self.call(limit, bytes_max.saturating_mul(2), "a query", async |conn| {
             let mut result = conn.query_iter(sql).await?;
             let (mut rows, mut bytes) = (Vec::new(), 0);
             while let Some(row) = result.next().await? {
@@ -237,11 +271,37 @@ impl Session {
         operation: &'static str,
         work: impl AsyncFnOnce(&mut Conn) -> mysql_async::Result<T>,
     ) -> Result<T, Error> {
-        let outcome = timeout(limit, work(&mut self.conn)).await;
+        self.call(limit, self.answer_bytes_max, operation, work).await
+    }
+
+    /// The same for an answer of any size, of which `work` keeps only a part.
+    pub(crate) async fn scan<T>(
+        &mut self,
+        limit: Duration,
+        operation: &'static str,
+        work: impl AsyncFnOnce(&mut Conn) -> mysql_async::Result<T>,
+    ) -> Result<T, Error> {
+        self.call(limit, usize::MAX, operation, work).await
+    }
+
+    async fn call<T>(
+        &mut self,
+        limit: Duration,
+        bytes_max: usize,
+        operation: &'static str,
+        work: impl AsyncFnOnce(&mut Conn) -> mysql_async::Result<T>,
+    ) -> Result<T, Error> {
+        let calling = async {
+            let mut driver = self.driver.lock().await;
+            driver.was_used = true;
+            self.passage.limit_answer(bytes_max);
+            work(&mut driver.conn).await
+        };
+        let outcome = timeout(limit, AssertUnwindSafe(calling).catch_unwind()).await;
         self.used_at = Instant::now();
         match outcome {
-            Ok(Ok(value)) => Ok(value),
-            Ok(Err(error)) => Err(self.explain(operation, error)),
+            Ok(Ok(outcome)) => outcome.map_err(|error| self.explain(operation, error)),
+            Ok(Err(_)) => Err(driver_panic(&self.address)),
             Err(_) => Err(Error::TimedOut {
                 address: self.address.clone(),
                 operation,
@@ -250,7 +310,35 @@ impl Session {
         }
     }
 
-    /// The time that counts towards the server's `wait_timeout`.
+    /// Returns the rows of SHOW REPLICA STATUS whose applier runs. It needs REPLICATION CLIENT.
+    pub(crate) async fn running_replica_channels(&mut self) -> Result<Vec<mysql_async::Row>, Error> {
+        // Servers before 8.0.22 know only the old words, servers from 8.4 on only the new ones.
+        let (sql, column) = match version_numbers(&self.version) < (8, 1) {
+            true => ("SHOW SLAVE STATUS", "Slave_SQL_Running"),
+            false => ("SHOW REPLICA STATUS", "Replica_SQL_Running"),
+        };
+        let mut channels = self.rows(sql).await?;
+        channels.retain(|channel| text_of(channel, column).as_deref() == Some("Yes"));
+        Ok(channels)
+    }
+
+    /// Pings the server whenever the session is idle. With a short `wait_timeout`, the server then rolls back the transaction of a
+    /// frozen peer, and of no other.
+    pub(crate) fn keep_alive(&mut self) {
+        let driver = Arc::clone(&self.driver);
+        self.pinging = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(PING_EVERY).await;
+                let Ok(mut driver) = driver.try_lock() else { continue };
+                // The next call finds the connection closed, and reports that.
+                if !std::mem::take(&mut driver.was_used) && driver.conn.ping().await.is_err() {
+                    return;
+                }
+            }
+        })));
+    }
+
+    /// The time since the last call.
     pub fn idle_time(&self) -> Duration {
         self.used_at.elapsed()
     }
@@ -261,11 +349,6 @@ impl Session {
 
     pub async fn ping_within(&mut self, limit: Duration) -> Result<(), Error> {
         self.within(limit, "a ping", async |conn| conn.ping().await).await
-    }
-
-    /// The raw connection, for binlog streams and streamed results; the caller bounds its own waits.
-    pub fn conn(&mut self) -> &mut Conn {
-        &mut self.conn
     }
 
     /// The server's `@@server_uuid` at connect.
@@ -289,7 +372,7 @@ impl Session {
     }
 
     pub fn connection_id(&self) -> u32 {
-        self.conn.id()
+        self.connection_id
     }
 
     /// Sets how long `execute`, `rows` and `first` wait for an answer.
@@ -299,7 +382,14 @@ impl Session {
 
     /// Says good-bye to the server; an error here means nothing.
     pub async fn close(self) {
-        let disconnecting = self.conn.disconnect();
+        let disconnecting = async {
+            if let Some(pinging) = self.pinging {
+                let idle = self.driver.lock().await;
+                pinging.abort();
+                drop((pinging.await, idle));
+            }
+            Arc::into_inner(self.driver)?.into_inner().conn.disconnect().await.ok()
+        };
         // Neither a refusal nor a time-out changes anything: the connection is gone for us either way.
         drop(timeout(Duration::from_secs(1), disconnecting).await);
     }
@@ -328,6 +418,11 @@ impl Session {
     }
 }
 
+/// Returns a column of a SHOW statement; `None` if it is missing, NULL or not UTF-8.
+pub(crate) fn text_of(row: &mysql_async::Row, column: &str) -> Option<String> {
+    row.get_opt(column)?.ok()
+}
+
 fn row_bytes(row: &mysql_async::Row) -> usize {
     let value = |at| match row.as_ref(at) {
         Some(Value::Bytes(bytes)) => bytes.len() + VALUE_BYTES,
@@ -338,8 +433,12 @@ fn row_bytes(row: &mysql_async::Row) -> usize {
 
 /// Opens the connection. `login` speaks with the server and the driver is behind it, with a password or without: of a result that is given
 /// up the driver would read the rest in the background, and the user's table would stay locked for so long.
-async fn open(spec: &DatabaseSpec, address: &str, packet_bytes_max: usize) -> Result<(Conn, Passage), Error> {
-    let credentials = credentials_of(spec)?;
+async fn open(
+    spec: &DatabaseSpec,
+    credentials: &Credentials,
+    address: &str,
+    packet_bytes_max: usize,
+) -> Result<(Conn, Passage), Error> {
     let options = OptsBuilder::default()
         .ip_or_hostname(spec.host.clone())
         .tcp_port(spec.port)
@@ -349,9 +448,12 @@ async fn open(spec: &DatabaseSpec, address: &str, packet_bytes_max: usize) -> Re
         .stmt_cache_size(STATEMENT_CACHE)
         .max_allowed_packet(Some(packet_bytes_max))
         .client_found_rows(false);
-    let connecting = async { driver_login::connect(spec, &credentials, options).await };
+    let connecting = AssertUnwindSafe(driver_login::connect(spec, credentials, options)).catch_unwind();
     let entered = timeout(CONNECT_LIMIT, connecting).await;
-    let (conn, passage) = entered.map_err(|_| no_answer(address))?.map_err(at_connect)?;
+    let (conn, passage) = entered
+        .map_err(|_| no_answer(address))?
+        .map_err(|_| driver_panic(address))?
+        .map_err(at_connect)?;
     let conn = conn.map_err(|error| at_connect(classify(address, "connect", error)))?;
     Ok((conn, passage))
 }
@@ -361,6 +463,14 @@ fn at_connect(error: Error) -> Error {
     match error {
         Error::Lost { address, reason } => Error::Unreachable { address, reason },
         other => other,
+    }
+}
+
+/// The driver panics on some malformed answers.
+fn driver_panic(address: &str) -> Error {
+    Error::Lost {
+        address: address.into(),
+        reason: "the server's answer is malformed".into(),
     }
 }
 

@@ -15,7 +15,7 @@ use crate::alerting::notifier::AlertNotifier;
 use crate::config::cluster::Config;
 use crate::core::ownership::first_sync::FirstSync;
 use crate::gossip::table_exchange;
-use crate::node::{certificate, key_file};
+use crate::node::{certificate, joining, key_file};
 use crate::transport::https::HttpsCertificate;
 use crate::transport::key::ClusterKey;
 
@@ -96,6 +96,14 @@ pub(super) fn watch_keys(loops: &LoopGroup, peer: &PeerHandle, config: &Config, 
     loops.run("certificate", https, move |https, stop| {
         certificate::renew(https, health.clone(), stop)
     });
+}
+
+pub(super) fn check_addresses(loops: &LoopGroup, peer: &PeerHandle, config: &Config) {
+    loops.run(
+        "address-check",
+        &(peer.me().endpoint().clone(), config.seeds.clone()),
+        |(endpoint, seeds), stop| stop.run_until_cancelled_owned(joining::watch_addresses(endpoint, seeds)),
+    );
 }
 
 pub(super) fn send_alerts(loops: &LoopGroup, peer: &PeerHandle, config: &Config) {

@@ -241,6 +241,7 @@ fn make_data_dir(path: &Path) -> std::io::Result<()> {
 pub(super) struct Parts {
     pub(super) me: PeerContext,
     handle: PeerHandle,
+    store: Arc<Store>,
     pub(super) supervisor: Supervisor,
     actors: JobActors,
     /// Ends by itself when the job table closes.
@@ -277,8 +278,12 @@ impl Parts {
         let key = read_key(config, mode)?;
         key.check_owner(&config.name).map_err(|error| refuse(error.fault()))?;
         let new_id = NodeId(ports.random_hex(16));
-        let store = Store::open(&config.data_dir, || new_id).map_err(|error| refuse(error.fault()))?;
-        let spill = SpillFolder::open(&config.data_dir).map_err(|error| refuse(error.fault()))?;
+        let store = Store::open(&config.data_dir, || new_id)
+            .and_then(|store| store.started_at(ports.clock.wall_ms() / 1000))
+            .map_err(|error| refuse(error.fault()))?;
+        let spill = SpillFolder::open(&config.data_dir)
+            .map_err(|error| refuse(error.fault()))?
+            .limited_to(config.spill_bytes);
         let (node, generation) = store.identity();
         let known = store.known_peers().map_err(|error| refuse(error.fault()))?;
         let seeds: Vec<String> = config.seeds.iter().chain(&known).cloned().collect();
@@ -319,6 +324,7 @@ impl Parts {
         components::watch_jobs(&parts.loops, &parts.handle);
         components::watch_keys(&parts.loops, &parts.handle, config, key, &parts.certificate);
         components::exchange_job_tables(&parts.loops, &parts.handle, expects_others, first_sync);
+        components::check_addresses(&parts.loops, &parts.handle, config);
         components::send_alerts(&parts.loops, &parts.handle, config);
         Ok(parts)
     }
@@ -353,9 +359,11 @@ impl Parts {
                 incoming::run(&mut *streams.lock().await, peer, stop).await;
             },
         );
-        loops.run("known-peers", &(store, me.membership().facts()), |(store, facts), stop| {
-            known_peers::remember(store, facts, stop)
-        });
+        loops.run(
+            "known-peers",
+            &(store.clone(), me.membership().facts()),
+            |(store, facts), stop| known_peers::remember(store, facts, stop),
+        );
         loops.run("reachability", &reaching, |reaching, stop| async move {
             reaching.lock().await.run(stop).await
         });
@@ -363,12 +371,24 @@ impl Parts {
         Ok(Self {
             me,
             handle,
+            store,
             supervisor,
             actors,
             broadcast,
             loops,
             certificate,
         })
+    }
+
+    /// Returns when an older peer with the same identity is found running. This one then has a new identity at its next start.
+    pub(super) async fn found_cloned(&self) -> Fault {
+        let original = self.me.membership().original().await;
+        let fix = match self.store.forget_identity() {
+            Ok(()) => "start this peer again: it will have a new identity. Give it a name of its own",
+            Err(_) => "remove peer.redb from the data_dir of this peer, and start it again",
+        };
+        let found = format!("it is a copy of the data_dir of the peer that runs at {original}");
+        Fault::new(ErrorCode::DataDirCloned, "data_dir", found, "", fix)
     }
 
     /// Returns when somebody asked this peer to leave, and how.

@@ -41,26 +41,20 @@ export function jobActions(job) {
   }
 }
 
-/** The ways past a conflict. Each gives up a row of one side. A row of the copy has no transaction to skip. */
+/** The ways past a conflict. Each gives up a row of one side. A row of the copy has no transaction to decide. */
 export function conflictActions(job, gtid) {
   const { name } = job;
-  const thenResume = (key, first) => ({
-    key,
-    name,
-    isFinal: true,
-    needsReason: key === 'skip',
-    steps: [first, lift('resume', job)],
-  });
-  const winner = (policy) => {
-    const setting = `sink.on_conflict=${policy}`;
-    return thenResume(policy, { ...step('set', name), command: `peer set ${name} ${setting}`, body: () => setting });
+  if (!gtid) return [];
+  const winner = (keep) => {
+    const resolve = { ...step('resolve', name), command: `peer resolve ${name} --keep ${keep}`, body: () => JSON.stringify({ keep, gtid }) };
+    return { key: `${keep}-wins`, name, isFinal: true, steps: [resolve] };
   };
   const skip = {
     ...step('skip', name),
     command: `peer skip ${name} ${gtid} --reason TEXT`,
     body: (reason) => JSON.stringify({ gtid, reason }),
   };
-  return [winner('source-wins'), winner('target-wins'), ...(gtid ? [thenResume('skip', skip)] : [])];
+  return [winner('source'), winner('target'), { key: 'skip', name, isFinal: true, needsReason: true, steps: [skip, lift('resume', job)] }];
 }
 
 export function drainAction({ name, state }) {

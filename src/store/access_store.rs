@@ -21,6 +21,10 @@ const KEPT_MAX: u64 = 10_000;
 const REFUSED_KEPT_MAX: u64 = 1_000;
 /// Behind the id of a peer: its list of what was refused or failed. No id has a slash.
 const REFUSED: &str = "/refused";
+/// The same for its list of the requests of other peers.
+const OF_PEERS: &str = "/peers";
+/// No peer writes this many entries. A larger number could only serve to end a list.
+const NUMBER_MAX: u64 = 1 << 48;
 
 /// The part of the store that holds them. Clones share it.
 #[derive(Clone)]
@@ -57,11 +61,16 @@ impl AccessStore {
     pub fn append_audit(&self, entries: &[AuditEntry]) -> Result<AuditSeen, StoreError> {
         let (done, _) = self.store.identity();
         let refused = NodeId(format!("{}{REFUSED}", done.0));
+        let of_peers = NodeId(format!("{}{OF_PEERS}", done.0));
         self.store.write(|txn| {
             let mut table = txn.open_table(AUDIT)?;
             let mut newest_of = AuditSeen::new();
             for entry in entries {
-                let list = if entry.refused.is_empty() { &done } else { &refused };
+                let list = match entry {
+                    AuditEntry { is_of_peer: true, .. } => &of_peers,
+                    _ if entry.refused.is_empty() => &done,
+                    _ => &refused,
+                };
                 let last = newest_of.get(list).copied().map_or_else(|| newest(&table, list), Ok)?;
                 table.insert((list.0.as_str(), last + 1), json_of(entry).as_slice())?;
                 newest_of.insert(list.clone(), last + 1);
@@ -78,7 +87,7 @@ impl AccessStore {
         self.store.write(|txn| {
             let mut table = txn.open_table(AUDIT)?;
             for record in records {
-                if record.number > newest(&table, &record.node)? {
+                if record.number > newest(&table, &record.node)? && record.number < NUMBER_MAX {
                     let key = (record.node.0.as_str(), record.number);
                     table.insert(key, json_of(&record.entry).as_slice())?;
                     prune(&mut table, &record.node, record.number)?;

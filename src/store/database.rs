@@ -1,7 +1,7 @@
 //! Opens `data_dir/peer.redb`: one process at a time, checked as a whole, refused when damaged or too new.
 //!
-//! Fed by `node` (folder and a fresh id for a first start), read by gossip (identity), the job table (records) and the
-//! merge (dots). Every call that writes waits for the disk: call it from a blocking thread, not from an async task.
+//! Fed by `node` (folder and a fresh id for a first start), read by gossip (identity) and the job table (records).
+//! Every call that writes waits for the disk: call it from a blocking thread, not from an async task.
 //! Does not repair: a crash is rolled back by redb itself, anything worse is the reader's decision.
 
 use std::any::Any;
@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use redb::{Builder, Database, DatabaseError, ReadableDatabase, StorageError, TableDefinition, WriteTransaction};
 use serde::Serialize;
@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use crate::core::ids::{ClusterId, Generation, NodeId};
 use crate::store::error::StoreError;
-use crate::store::identity::{self, DotBlock};
+use crate::store::identity;
 
 pub const FILE_NAME: &str = "peer.redb";
 
@@ -30,7 +30,7 @@ const FORMAT_KEY: &str = "format_version";
 /// Bytes of redb's page cache: thousands of job records are a few MiB, its default is 1 GiB.
 const CACHE_BYTES: usize = 16 << 20;
 
-/// Counters: `format_version`, `generation`, `dot`; `draining` is 0 or 1.
+/// Counters: `format_version`, `generation`; `draining` is 0 or 1.
 pub(super) const NUMBERS: TableDefinition<'static, &str, u64> = TableDefinition::new("numbers");
 /// Texts: `node_id`, `cluster_id`; `known_peers` are addresses with spaces between; `tokens` is JSON.
 pub(super) const TEXTS: TableDefinition<'static, &str, &str> = TableDefinition::new("texts");
@@ -43,7 +43,6 @@ pub struct Store {
     path: Arc<PathBuf>,
     node_id: NodeId,
     generation: Generation,
-    dots: Arc<Mutex<DotBlock>>,
 }
 
 impl Store {
@@ -55,7 +54,7 @@ impl Store {
         make_private_file(&path)?;
         let database = open_checked(&path)?;
         check_format(&database, &path)?;
-        let (node_id, generation, dots) = write(&database, &path, |txn| {
+        let (node_id, generation) = write(&database, &path, |txn| {
             txn.open_table(NUMBERS)?.insert(FORMAT_KEY, FORMAT)?;
             crate::store::job_store::create_tables(txn)?;
             crate::store::access_store::create_tables(txn)?;
@@ -66,7 +65,6 @@ impl Store {
             path: Arc::new(path),
             node_id,
             generation,
-            dots: Arc::new(Mutex::new(dots)),
         })
     }
 
@@ -74,15 +72,15 @@ impl Store {
         (self.node_id.clone(), self.generation)
     }
 
-    /// Returns a number never returned before by this store, for an operation on the job table. Waits for the disk once
-    /// per block; numbers left in a block are lost at exit, which leaves gaps and nothing else.
-    pub fn next_dot(&self) -> Result<u64, StoreError> {
-        let mut dots = self.dots.lock().expect("no code panics while it holds the dot block");
-        if let Some(dot) = dots.take() {
-            return Ok(dot);
-        }
-        *dots = self.write(identity::reserve_dots)?;
-        Ok(dots.take().expect("a fresh block has numbers"))
+    /// Raises the generation to the wall clock, so that it also grows after the folder was restored from a backup.
+    pub fn started_at(self, wall_s: u64) -> Result<Self, StoreError> {
+        let generation = self.write(|txn| identity::set_generation(txn, self.generation.max(Generation(wall_s))))?;
+        Ok(Self { generation, ..self })
+    }
+
+    /// Makes the next start that of a new peer, which keeps the jobs and tokens.
+    pub fn forget_identity(&self) -> Result<(), StoreError> {
+        self.write(identity::forget_node_id)
     }
 
     /// Returns whether this peer gives its tasks away.

@@ -1,35 +1,14 @@
-//! Who this peer is and how often it started: node id, generation counter, dot counter; whether it drains, and whom it knows.
+//! Who this peer is: its node id and the number of this start; whether it drains, and whom it knows.
 //!
-//! Used by `database` inside its transactions. The id is made once per store and never again, so a store that is lost comes
-//! back as another peer and cannot hand out a number twice. A data_dir that is copied or rolled back can: the documentation
-//! of backups says to leave it out.
-
-use std::ops::Range;
+//! Used by `database` inside its transactions. A store that is lost comes back as another peer.
 
 use redb::{ReadTransaction, ReadableTable, WriteTransaction};
 
 use crate::core::ids::{ClusterId, Generation, NodeId};
 use crate::store::database::{NUMBERS, TEXTS};
 
-/// Dots reserved by one durable write: one wait for the disk per hundred operations (facts: blocks of 100).
-const DOT_BLOCK: u64 = 100;
-
-/// Numbers reserved on disk and not yet given out.
-#[derive(Debug)]
-pub(crate) struct DotBlock(Range<u64>);
-
-impl DotBlock {
-    /// Returns the next number of the block; `None` if it is used up.
-    pub(crate) fn take(&mut self) -> Option<u64> {
-        self.0.next()
-    }
-}
-
 /// Returns the identity, made by `new_id` if there is none, and the number of this start. The first start is 1.
-pub(super) fn count_start(
-    txn: &WriteTransaction,
-    new_id: impl FnOnce() -> NodeId,
-) -> Result<(NodeId, Generation, DotBlock), redb::Error> {
+pub(super) fn count_start(txn: &WriteTransaction, new_id: impl FnOnce() -> NodeId) -> Result<(NodeId, Generation), redb::Error> {
     let mut texts = txn.open_table(TEXTS)?;
     let known = texts.get("node_id")?.map(|value| value.value().to_owned());
     let node_id = match known {
@@ -40,14 +19,18 @@ pub(super) fn count_start(
             node_id
         }
     };
-    let generation = grow(txn, "generation", 1)?.end;
-    Ok((node_id, Generation(generation), DotBlock(0..0)))
+    let last = txn.open_table(NUMBERS)?.get("generation")?.map_or(0, |value| value.value());
+    Ok((node_id, set_generation(txn, Generation(last + 1))?))
 }
 
-/// Returns the next block of dots. The first dot is 1.
-pub(super) fn reserve_dots(txn: &WriteTransaction) -> Result<DotBlock, redb::Error> {
-    let block = grow(txn, "dot", DOT_BLOCK)?;
-    Ok(DotBlock(block.start + 1..block.end + 1))
+pub(super) fn set_generation(txn: &WriteTransaction, generation: Generation) -> Result<Generation, redb::Error> {
+    txn.open_table(NUMBERS)?.insert("generation", generation.0)?;
+    Ok(generation)
+}
+
+pub(super) fn forget_node_id(txn: &WriteTransaction) -> Result<(), redb::Error> {
+    txn.open_table(TEXTS)?.remove("node_id")?;
+    Ok(())
 }
 
 /// Returns whether this peer gives its tasks away; false before anybody said so.
@@ -84,12 +67,4 @@ pub(super) fn cluster_of(txn: &WriteTransaction, asking: &ClusterId) -> Result<C
     }
     texts.insert("cluster_id", asking.0.as_str())?;
     Ok(asking.clone())
-}
-
-/// Adds to a counter and returns the values before and after.
-fn grow(txn: &WriteTransaction, name: &str, by: u64) -> Result<Range<u64>, redb::Error> {
-    let mut numbers = txn.open_table(NUMBERS)?;
-    let before = numbers.get(name)?.map_or(0, |value| value.value());
-    numbers.insert(name, before + by)?;
-    Ok(before..before + by)
 }

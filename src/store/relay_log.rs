@@ -12,6 +12,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, MAX_TAG_LEN, NONCE_LEN, No
 use serde::{Deserialize, Serialize};
 
 use crate::core::ids::{Incarnation, JobId, JobName};
+use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::store::database::{failed, make_folder, sync_folder};
 use crate::store::{Store, StoreError};
@@ -76,6 +77,7 @@ pub struct RelaySegment {
     pub from: GtidSet,
     /// The transactions that it holds whole.
     pub gtids: GtidSet,
+    pub fingerprint: Fingerprint,
     /// Bytes of the dump up to the end of the last of them.
     pub bytes: u64,
 }

@@ -19,6 +19,7 @@ pub const SPILL_FOLDER_NAME: &str = "spill";
 pub struct SpillFolder {
     path: PathBuf,
     made: Arc<AtomicU64>,
+    map_bytes_max: u64,
 }
 
 impl SpillFolder {
@@ -34,7 +35,18 @@ impl SpillFolder {
         Ok(Self {
             path,
             made: Arc::default(),
+            map_bytes_max: u64::MAX,
         })
+    }
+
+    /// Limits the file of each `SpillMap`.
+    #[must_use]
+    pub fn limited_to(self, map_bytes_max: u64) -> Self {
+        Self { map_bytes_max, ..self }
+    }
+
+    pub(super) fn map_bytes_max(&self) -> u64 {
+        self.map_bytes_max
     }
 
     /// A new file to write and read, which nobody else can open.

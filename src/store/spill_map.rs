@@ -1,6 +1,8 @@
 //! A map of bytes that moves to a spill file when it outgrows its share of memory. It ends with its process.
 
 use std::collections::HashMap;
+use std::fs::File;
+use std::os::unix::fs::MetadataExt;
 
 use redb::backends::FileBackend;
 use redb::{Builder, Database, ReadableDatabase, TableDefinition};
@@ -21,7 +23,7 @@ pub(crate) struct SpillMap {
     recent: HashMap<Vec<u8>, Vec<u8>>,
     recent_bytes: usize,
     /// `None` as long as everything has fitted in memory.
-    spilled: Option<Database>,
+    spilled: Option<(Database, File)>,
 }
 
 impl SpillMap {
@@ -56,20 +58,28 @@ impl SpillMap {
                 .map(|value| value.value().to_vec()))
         };
         match (self.recent.get(key), &self.spilled) {
-            (None, Some(database)) => read(database).map_err(|error| self.folder.explain("read", &std::io::Error::other(error))),
+            (None, Some((database, _))) => {
+                read(database).map_err(|error| self.folder.explain("read", &std::io::Error::other(error)))
+            }
             (value, _) => Ok(value.cloned()),
         }
     }
 
     fn spill(&mut self) -> Result<(), redb::Error> {
-        let database = match &mut self.spilled {
-            Some(database) => database,
-            none => none.insert(
-                Builder::new()
-                    .set_cache_size(MEMORY_BYTES)
-                    .create_with_backend(FileBackend::new(self.folder.file().map_err(std::io::Error::other)?)?)?,
-            ),
+        let (database, file) = match &mut self.spilled {
+            Some(spilled) => spilled,
+            none => {
+                let file = self.folder.file().map_err(std::io::Error::other)?;
+                let backend = FileBackend::new(file.try_clone()?)?;
+                none.insert((
+                    Builder::new().set_cache_size(MEMORY_BYTES).create_with_backend(backend)?,
+                    file,
+                ))
+            }
         };
+        if file.metadata()?.blocks() * 512 > self.folder.map_bytes_max() {
+            return Err(std::io::Error::other("the file has reached limits.spill").into());
+        }
         let txn = database.begin_write()?;
         let mut table = txn.open_table(ENTRIES)?;
         for (key, value) in &self.recent {
@@ -98,5 +108,13 @@ mod tests {
             [1, 2, 4].map(|key| map.get(&[key]).expect("read")),
             [Some(vec![1]), Some(vec![4]), None]
         );
+    }
+
+    #[test]
+    fn c4_the_file_does_not_outgrow_its_limit() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut map = SpillMap::new(SpillFolder::open(folder.path()).unwrap().limited_to(1 << 20));
+        let refused = (0..100_u8).find_map(|key| map.insert(vec![key], vec![1; 1 << 20]).err());
+        assert!(refused.unwrap().to_string().contains("limits.spill"));
     }
 }

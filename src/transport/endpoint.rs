@@ -246,6 +246,14 @@ impl Endpoint {
         stream.recv().await
     }
 
+    /// Whether `address` leads from here to this very peer.
+    pub async fn reaches(&self, peer: &NodeId, address: &str) -> bool {
+        let Ok(address) = address.parse() else { return false };
+        self.open(address, StreamKind::Control)
+            .await
+            .is_ok_and(|stream| stream.peer() == peer)
+    }
+
     async fn open_unbounded(&self, addr: SocketAddr, kind: StreamKind) -> Result<Stream, TransportError> {
         let link = self.link(addr).await?;
         if !link.is_reused {

@@ -12,7 +12,7 @@ use crate::core::job::spec::Compression;
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::row::image::PartialRow;
 use crate::core::stream::catalog::Catalog;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::{GtidError, GtidSet};
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::schema_change::Ddl;
@@ -33,6 +33,7 @@ pub const BATCH_BYTES_MAX: usize = 256 * 1024 * 1024;
 enum Head {
     Start {
         executed: String,
+        fingerprint: String,
         source_uuid: String,
         copy: Vec<PlanHead>,
         catalog: String,
@@ -196,12 +197,14 @@ fn head_of(item: &Item) -> Head {
     match item {
         Item::Start {
             executed,
+            fingerprint,
             source_uuid,
             copy,
             catalog,
         } => Head::Start {
             catalog: catalog_json(catalog),
             executed: executed.to_string(),
+            fingerprint: fingerprint.to_string(),
             source_uuid: source_uuid.clone(),
             copy: copy.iter().map(plan_head_of).collect(),
         },
@@ -324,10 +327,14 @@ fn item_of(head: Head, body: &mut Body) -> Result<Item, WireError> {
     Ok(match head {
         Head::Start {
             executed,
+            fingerprint,
             source_uuid,
             copy,
             catalog,
         } => Item::Start {
+            fingerprint: fingerprint
+                .parse()
+                .map_err(|error: GtidError| malformed("a fingerprint", &error))?,
             catalog: serde_json::from_str(&catalog).map_err(|error| malformed("a catalog", &error))?,
             executed: GtidSet::parse(&executed)
                 .map_err(|error| malformed("a GTID set", &error))?
@@ -397,7 +404,11 @@ fn origin_of(text: &str) -> Result<Origin, WireError> {
 fn txn_of(mut head: TxnHead, prepared: Option<GtidHead>, body: &mut Body) -> Result<TxnPart, WireError> {
     let changes = std::mem::take(&mut head.changes).into_iter();
     let changes = changes.map(|change| change_of(change, body)).collect::<Result<_, _>>()?;
-    Ok(head.into_part(changes, prepared.map(GtidHead::into_gtid)))
+    let part = prepared
+        .map(GtidHead::into_gtid)
+        .transpose()
+        .and_then(|prepared| head.into_part(changes, prepared));
+    part.map_err(|error| malformed("a GTID", &error))
 }
 
 fn change_of(head: ChangeHead, body: &mut Body) -> Result<Change, WireError> {
@@ -512,7 +523,7 @@ mod tests {
 
     fn txn() -> impl Strategy<Value = Item> {
         let gtid = || {
-            (any::<[u8; 16]>(), "[a-z]{0,8}", 1..u64::MAX).prop_map(|(uuid, tag, number)| Gtid {
+            (any::<[u8; 16]>(), "[a-z]{0,8}", 1..i64::MAX as u64).prop_map(|(uuid, tag, number)| Gtid {
                 source: SourceId { uuid, tag },
                 number,
             })
@@ -654,6 +665,7 @@ mod tests {
             1 => vec("[a-z]{1,9}", 0..4).prop_map(scope),
             1 => (1..1000_u64, vec(plan(), 0..4)).prop_map(|(last, copy)| Item::Start {
                 executed: set(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-{last}")).into(),
+                fingerprint: format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{last}@7").parse().unwrap(),
                 source_uuid: "3e11fa47-71ca-11e1-9e33-c80aa9429562".into(),
                 copy, catalog: Catalog::new([("schöp".to_owned(), "latin1_bin".to_owned())].into()),
             }),
@@ -703,11 +715,12 @@ mod tests {
         };
         let start = Item::Start {
             executed: Position::default(),
+            fingerprint: Default::default(),
             source_uuid: "u".into(),
             copy: vec![plan(3, Some(200)), plan(4, None)],
             catalog: Catalog::default(),
         };
-        let expected = [0, 1, 1, 1, 0, 0, 1, b'u', 2, 3, 1, 200, 4, 0, 2, b'{', b'}'];
+        let expected = [0, 1, 1, 1, 0, 0, 0, 1, b'u', 2, 3, 1, 200, 4, 0, 2, b'{', b'}'];
         assert_eq!(encoded(&[start], Compression::Lz4), expected.as_slice());
     }
 

@@ -20,9 +20,10 @@ use crate::core::disposition::Disposition;
 use crate::core::election::paxos::{PaxosAcceptor, Proposal};
 use crate::core::fault::Fault;
 use crate::core::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
-use crate::core::job::spec::{DatabaseSpec, JobSpec};
+use crate::core::job::spec::JobSpec;
 use crate::core::job::status::{ErrorReport, PreparedWait};
 use crate::core::job::task_report::TaskReport;
+use crate::core::redactable::Redactable;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::progress::Progress;
 use crate::core::stream::progress_edit::Resumption;
@@ -190,6 +191,8 @@ pub enum SourceToSink {
         executed: String,
         /// The source server's clock, microseconds since 1970.
         source_now_us: u64,
+        /// Why the job must not be called up to date although it may have all of `executed`.
+        doubt: Option<Json<Redactable>>,
     },
     /// The source task ended; nothing follows.
     Failed {
@@ -241,12 +244,12 @@ pub enum Request {
     /// What does a job's target hold of it, as read from there? Changes nothing.
     InspectTarget {
         job: JobName,
-        incarnation: Incarnation,
-        spec: Json<JobSpec>,
     },
     /// What are the digests of these rows of the job's source? Changes nothing.
     DigestRows {
-        spec: Json<JobSpec>,
+        job: JobName,
+        /// The server that the job's stream reads.
+        server: (String, u16),
         /// The table, with its way to the target.
         table: Json<TableSchema>,
         rows: Json<RowsQuestion>,
@@ -268,9 +271,12 @@ pub enum Request {
         /// Those of the asking peer.
         list: Json<RevocationList>,
     },
+    /// Carry out a step of a switch on one of a job's servers, or inspect that server.
     OrderServer {
-        /// The server, or several of which the primary is meant.
-        servers: Json<Vec<DatabaseSpec>>,
+        job: JobName,
+        is_source: bool,
+        /// `None` for the primary of that side.
+        server: Option<(String, u16)>,
         order: Json<ServerOrder>,
     },
     Vote {
@@ -279,6 +285,10 @@ pub enum Request {
     },
     /// What does it know that alerts need?
     Health,
+    /// Try to reach the sender at this address, which it advertises.
+    CallBack {
+        address: String,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]
@@ -352,6 +362,11 @@ pub enum Response {
     },
     Health {
         health: Json<PeerHealth>,
+    },
+    CalledBack {
+        is_reached: bool,
+        /// The address that the answering peer advertises.
+        address: String,
     },
 }
 

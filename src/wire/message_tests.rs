@@ -27,8 +27,7 @@ fn with_json(before: &str, json: &str, behind: &str) -> String {
 
 /// A job as it is stored and sent.
 const SPEC: &str = r#"{"name":"j","datacenters":[],"constraints":[],"source":{"endpoint":{"host":"s","port":3306,"user":"u","password":{"text":"p"},"tls":"preferred","tls_ca":null},"start":"snapshot","constraints":[]},"sink":{"endpoint":{"host":"t","port":3306,"user":"u","password":{"text":"p"},"tls":"preferred","tls_ca":null},"meta_schema":"peer_meta","constraints":[],"drop_triggers":true},"tables":[{"schema":"a","table":"b"}],"link":{"compression":"lz4","rate_bytes":0,"batch_bytes":262144,"batch_delay_ms":0},"apply":{"group_transactions":1000,"group_bytes":8388608}}"#;
-const PROGRESS: &str =
-    r#"{"seq":0,"executed":"","source_uuid":"","position":{"file":"","offset":0},"copy":[],"tables":[],"catalog":{}}"#;
+const PROGRESS: &str = r#"{"seq":0,"executed":"","fingerprint":"","source_uuid":"","position":{"file":"","offset":0},"copy":[],"tables":[],"catalog":{}}"#;
 const FAULT: &str = r#"{"code":"PEER1701","object":"o","found":"f","expected":"e","fix":"x"}"#;
 const REPORT: &str = r#"{"at":"t","class":"retry","code":"PEER1300","text":"no","fix":"do"}"#;
 
@@ -95,7 +94,7 @@ golden! {
     scope_is_these_bytes: SinkToSource::Scope { scope: Json::new(JobScope::default()) } => "010105027b7d";
     durable_is_these_bytes: SinkToSource::Durable { executed: "u:1".into(), seq: 9 } => "01010103753a3109";
     accepted_is_these_bytes: SourceToSink::Accepted { source_uuid: Some("u".into()) } => "010100010175";
-    heartbeat_is_these_bytes: SourceToSink::Heartbeat { executed: "u:1".into(), source_now_us: 1 } => "01010103753a3101";
+    heartbeat_is_these_bytes: SourceToSink::Heartbeat { executed: "u:1".into(), source_now_us: 1, doubt: None } => "01010103753a310100";
     failed_is_these_bytes: SourceToSink::Failed { report: Json::new(report()), disposition: Disposition::Fatal } => with_json("010102", REPORT, "02");
     nothing_prepared_is_these_bytes: SourceToSink::Prepared { waiting: Json::new(None) } => "010103046e756c6c";
     ping_is_these_bytes: Request::Ping => "010100";
@@ -115,7 +114,7 @@ golden! {
     plan_tables_is_these_bytes: Request::PlanTables { spec: Json::new(spec()) } => with_json("010106", SPEC, "");
     tables_planned_is_these_bytes: Response::TablesPlanned { plan: Json::new(TablesPlan::default()) } => with_json("010107", r#"{"tables":null,"faults":[]}"#, "");
     can_serve_is_these_bytes: Request::CanServe { spec: Json::new(spec()) } => with_json("010107", SPEC, "");
-    inspect_target_is_these_bytes: Request::InspectTarget { job: JobName("j".into()), incarnation: Incarnation(1), spec: Json::new(spec()) } => with_json("010109016a01", SPEC, "");
+    inspect_target_is_these_bytes: Request::InspectTarget { job: JobName("j".into()) } => "010109016a";
     target_seen_is_these_bytes: Response::TargetSeen { inspection: Json::new(TargetInspection::default()) } => with_json("01010a", r#"{"executed":"","list":{"total":0,"pruned":0,"conflicts":[]}}"#, "");
     serves_is_these_bytes: Response::Serves { is_able: true } => "01010801";
     check_is_these_bytes: Request::Check { question: Json::new(CheckQuestion::of(Part::Reach, &spec())) } => with_json("010108", &format!(r#"{{"part":"reach","spec":{SPEC},"is_known":false}}"#), "");
@@ -190,7 +189,7 @@ proptest! {
             let message = SourceToSink::Failed { report, disposition };
             prop_assert_eq!(back(&message), Ok(message));
         }
-        let heartbeat = SourceToSink::Heartbeat { executed: b, source_now_us: n[2] };
+        let heartbeat = SourceToSink::Heartbeat { executed: b, source_now_us: n[2], doubt: None };
         for message in [heartbeat, SourceToSink::Accepted { source_uuid: uuid }] {
             prop_assert_eq!(back(&message), Ok(message));
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bincode::{Decode, Encode};
 
 use crate::core::row::change::Change;
-use crate::core::stream::gtid_set::{Gtid, SourceId};
+use crate::core::stream::gtid_set::{Gtid, GtidError, SourceId};
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::log_details::{LogAuthor, LogDetails, RowPlace};
 use crate::core::stream::origin::Origin;
@@ -30,7 +30,8 @@ impl GtidHead {
         }
     }
 
-    pub(crate) fn into_gtid(self) -> Gtid {
+    /// An invalid GTID would be stored with the progress, which nobody could read again.
+    pub(crate) fn into_gtid(self) -> Result<Gtid, GtidError> {
         let source = SourceId {
             uuid: self.uuid,
             tag: self.tag,
@@ -39,6 +40,7 @@ impl GtidHead {
             source,
             number: self.number,
         }
+        .validated()
     }
 }
 
@@ -72,9 +74,9 @@ impl TxnHead {
     }
 
     /// The part, with the changes that were read apart.
-    pub(crate) fn into_part(self, changes: Vec<Change>, prepared: Option<Gtid>) -> TxnPart {
-        TxnPart {
-            gtid: self.gtid.into_gtid(),
+    pub(crate) fn into_part(self, changes: Vec<Change>, prepared: Option<Gtid>) -> Result<TxnPart, GtidError> {
+        Ok(TxnPart {
+            gtid: self.gtid.into_gtid()?,
             is_first: self.is_first,
             is_last: self.is_last,
             last_committed: self.last_committed,
@@ -89,7 +91,7 @@ impl TxnHead {
             origin: Origin::default(),
             acknowledged: None,
             details: None,
-        }
+        })
     }
 }
 

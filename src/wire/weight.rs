@@ -29,6 +29,7 @@ pub fn item_bytes(item: &Item) -> usize {
         + match item {
             // A set has no cheap length; it is sent once.
             Item::Start {
+                fingerprint: _,
                 executed,
                 source_uuid,
                 copy,

@@ -158,6 +158,7 @@ impl Link {
 
     fn beat(&self, last: u64, source_now_us: u64) {
         self.beats.send_replace(SourceHeartbeat {
+            doubt: None,
             executed: GtidSet::parse(&format!("{UUID}:1-{last}")).expect("a set"),
             source_now_us,
         });

@@ -314,7 +314,10 @@ async fn a_peer_that_takes_no_answer_any_more_lets_the_table_go() {
         .await;
     let mut frozen = session::connect_for_rows(&database(source)).await.unwrap();
     // The first row is taken, the others fill the buffers between the two.
-    let _unread = frozen.conn().query_iter(format!("SELECT v FROM {table}")).await.unwrap();
+    let unread = frozen.within(Duration::from_secs(60), "a read", async |conn| {
+        conn.query_iter(format!("SELECT v FROM {table}")).await.map(drop)
+    });
+    unread.await.unwrap();
     // The server notices a frozen client after a second of silence.
     run_within(WAIT_MAX_SECONDS + 1, &format!("ALTER TABLE {table} ADD COLUMN w INT")).await;
 }

@@ -13,7 +13,7 @@ impl Drop for RestoreWritable {
     fn drop(&mut self) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         for server in [servers().source, servers().target] {
-            runtime.block_on(server.run(&["SET GLOBAL read_only = OFF", "RESET PERSIST IF EXISTS read_only"]));
+            runtime.block_on(server.run(&["SET GLOBAL read_only = OFF, offline_mode = OFF", "RESET PERSIST"]));
         }
     }
 }

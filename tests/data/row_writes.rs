@@ -312,6 +312,7 @@ fn a_pair_keeps_updates_and_isolates_a_concurrent_change() {
         sites.start(&sites.file_with((from, &format!("start = \"{start}\"")), (1 - from, &sink), ""));
     }
     update_in_every_way(bed);
+    assert_eq!(logged_kinds(bed, servers().target), ["Write_rows", "Update_rows"]);
     bed.on_source(&[&format!("INSERT INTO {{}}.t (id) SELECT 1000 + n FROM {}", numbers(ROWS))]);
     bed.await_equal(LIMIT);
     let before = savepoints(bed);
@@ -324,7 +325,7 @@ fn a_pair_keeps_updates_and_isolates_a_concurrent_change() {
         sites.ask(&["resume", job]);
     }
     bed.await_equal(LIMIT);
-    assert_eq!(logged_kinds(bed, servers().target), ["Write_rows", "Update_rows"]);
+    assert_eq!(logged_kinds(bed, servers().target), ["Write_rows", "Update_rows"].repeat(2));
     let used = savepoints(bed) - before;
     assert!(used < ROWS as u64 / 10, "{used} savepoints");
 }

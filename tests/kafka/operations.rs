@@ -50,7 +50,11 @@ fn a_job_cannot_have_a_secret_sent_in_plain_to_brokers_of_its_choice() {
     bed.cluster.add_knowing(
         "one",
         "dc1",
-        &[("PEER_SECRET_KAFKA", "secret"), ("PEER_SECRET_KAFKA_FOR", &endpoint)],
+        &[
+            ("PEER_SECRET_KAFKA", "secret"),
+            ("PEER_SECRET_KAFKA_FOR", &endpoint),
+            ("PEER_SECRET_KAFKA_USES", "write"),
+        ],
     );
     with_login(&mut bed, "user = \"peer\"\npassword = { secret = \"kafka\" }");
     refusal(&bed, &["check", &bed.job_file("sasl = \"plain\"")], "SASL PLAIN would send");

@@ -1,6 +1,7 @@
 //! Rows of every type and shape from a real source into a real target: copied, then changed, byte for byte equal.
 
 use crate::support;
+use crate::support::target::first_progress;
 
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use mysql_async::prelude::Queryable;
 use peer::core::apply::group::Group;
 use peer::core::ids::{ClusterId, Seq};
 use peer::core::row::minimal_image::MinimalImages;
-use peer::core::scope::job_scope::JobScope;
 use peer::core::stream::gtid_set::GtidSet;
 use peer::core::stream::item::{Chunk, CopyPlan, TxnPart};
 use peer::core::stream::reader_event::ReaderEvent;
@@ -50,12 +50,8 @@ impl Mirror {
         let plans: Vec<CopyPlan> = ids.iter().copied().map(copy_plan).collect();
         target
             .start(
-                &executed.clone().into(),
-                session.server_uuid(),
-                schemas.clone(),
+                first_progress(executed.clone().into(), session.server_uuid(), schemas.clone()),
                 &plans,
-                JobScope::default(),
-                Default::default(),
             )
             .await
             .expect("started");
@@ -773,12 +769,8 @@ async fn a_target_table_with_rows_or_other_columns_is_refused_before_the_first_r
     ] {
         if let Err(error) = target
             .start(
-                &GtidSet::default().into(),
-                "u",
-                vec![bed.table()],
+                first_progress(GtidSet::default().into(), "u", vec![bed.table()]),
                 &[copy_plan(SchemaId(0))],
-                JobScope::default(),
-                Default::default(),
             )
             .await
         {
@@ -804,12 +796,8 @@ async fn a_target_table_with_rows_or_other_columns_is_refused_before_the_first_r
     server.run(&[&format!("DELETE FROM {table}")]).await;
     target
         .start(
-            &GtidSet::default().into(),
-            "u",
-            vec![bed.table()],
+            first_progress(GtidSet::default().into(), "u", vec![bed.table()]),
             &[copy_plan(SchemaId(0))],
-            JobScope::default(),
-            Default::default(),
         )
         .await
         .expect("an empty table of the same columns");

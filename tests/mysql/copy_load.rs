@@ -1,9 +1,9 @@
 //! Chunks that go into a real target as LOAD DATA LOCAL: the same bytes arrive, or the chunk goes as INSERTs.
 
 use crate::support;
+use crate::support::target::first_progress;
 
 use mysql_async::prelude::Queryable;
-use peer::core::scope::job_scope::JobScope;
 use peer::core::stream::gtid_set::GtidSet;
 use peer::core::stream::item::Chunk;
 use peer::core::table::schema::{SchemaId, TableName};
@@ -49,12 +49,8 @@ impl Copying {
         let plan = copy_plan(SchemaId(0));
         let started = target
             .start(
-                &GtidSet::default().into(),
-                session.server_uuid(),
-                tables,
+                first_progress(GtidSet::default().into(), session.server_uuid(), tables),
                 &[plan],
-                JobScope::default(),
-                Default::default(),
             )
             .await;
         started.expect("started");

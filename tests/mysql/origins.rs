@@ -32,7 +32,10 @@ async fn reader(bed: &Bed) -> BinlogReader {
         heartbeat: Duration::from_secs(1),
     };
     let scope = Scope::new(vec![(SchemaId(0), bed.table())]);
-    BinlogReader::open(&endpoint, options, scope).await.unwrap()
+    BinlogReader::open(&endpoint, options, scope)
+        .await
+        .unwrap()
+        .with_marks_of(&bed.schema.meta)
 }
 
 async fn apply(target: &mut Target, bed: &Bed, number: u64, origin: Origin, change: Change) {

@@ -98,6 +98,7 @@ fn beginning(bed: &Bed) -> Vec<Item> {
             table: bed.table(),
         },
         Item::Start {
+            fingerprint: Default::default(),
             catalog: Default::default(),
             executed: gtids("1-10"),
             source_uuid: SOURCE_UUID.into(),
@@ -163,6 +164,7 @@ async fn a_stream_cut_in_a_transaction_is_resumed_and_each_row_is_there_once() {
         ])
         .await;
     let heartbeat = SourceToSink::Heartbeat {
+        doubt: None,
         executed: executed(14).to_string(),
         source_now_us: 15_000,
     };

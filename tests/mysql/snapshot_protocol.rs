@@ -392,7 +392,13 @@ fn start_stage(
     });
     let mut stages = JoinSet::new();
     stages.spawn(async move { format!("merge: {:?}", merging.await) });
-    stages.spawn(async move { format!("heartbeat: {:?}", heartbeat::run(source, &beats_out).await) });
+    stages.spawn(async move {
+        let mut session = peer::mysql::source::session::connect(&source).await.unwrap();
+        loop {
+            beats_out.send_replace(heartbeat::read(&mut session).await.unwrap());
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
+    });
     stages.spawn(async move {
         loop {
             match reader.next().await {

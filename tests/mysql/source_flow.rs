@@ -59,7 +59,7 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
     let (acks, frames) = wire.sink.split();
     let args = SourceArgs {
         relay: None,
-        guarded_jobs: Vec::new(),
+        guard: Default::default(),
         job: JobId {
             name: spec.name.clone(),
             incarnation: Incarnation(1),
@@ -256,7 +256,10 @@ async fn a_source_that_lost_transactions_of_the_target_is_refused() {
     let mut subscription = subscribe(spec, progress).await;
     let report = subscription.failure().await;
     assert_eq!(report.class, Disposition::Fatal);
-    assert!(report.fix.contains("would lose 3 transactions"), "{report:?}");
+    assert!(
+        report.code == "PEER1323" && report.text.to_string().contains("it lacks 3 transactions"),
+        "{report:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -148,10 +148,20 @@ fn an_operator_submits_for_databases_and_tables_that_are_his() {
         assert!(plan.contains("nothing would change"), "{guess}: {plan}");
     }
 
+    let from_now = job("shop-3", "right", "", "ledger");
+    std::fs::write(
+        &from_now,
+        std::fs::read_to_string(&from_now)
+            .unwrap()
+            .replace("[sink]", "start = \"now\"\n[sink]"),
+    )
+    .unwrap();
     let new = |sink: &str, table: &str| ask(&["submit", &job("shop-2", "right", sink, table)]);
     for (answer, code) in [
         (new("meta_schema = \"pm2\"", "new"), "PEER2205"),
         (new("existing_table = \"drop\"", "new"), "PEER2211"),
+        (new("drop_triggers = true", "new"), "PEER2211"),
+        (ask(&["submit", &from_now]), "PEER2211"),
         (new("", "orders"), "PEER2211"),
         (ask(&["submit", &job("shop-2", "right", "", "new"), "--no-check"]), "PEER2202"),
     ] {

@@ -87,7 +87,7 @@ fn log_of_failures(format: &str) -> String {
 fn a_text_log_names_a_conflict_without_its_key() {
     let log = log_of_failures("text");
     assert!(
-        log.contains("row [redacted] of ") && log.contains("is there already"),
+        log.contains("row [redacted] of ") && log.contains("already exists on the target"),
         "{log}"
     );
 }
@@ -115,6 +115,7 @@ fn errors_with_values() -> Vec<Error> {
     let value = || Redactable::sensitive(text());
     let conflict = |column: &str| Error::RowMismatch {
         row: Box::new(MismatchedRow {
+            is_unique_clash: false,
             table: "s.t".into(),
             kind: ConflictKind::Missing,
             operation: "update".into(),

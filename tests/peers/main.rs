@@ -3,12 +3,16 @@
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod access;
+mod accidents;
+mod advice;
 mod alerts;
 mod announced_restart;
 mod bad_input;
+mod border;
 mod conflicts;
 mod convergence;
 mod elect;
+mod evidence;
 mod failover;
 mod kills;
 mod late_indexes;

@@ -65,7 +65,11 @@ async fn a_job_starts_on_the_peer_that_reaches_its_target_and_says_so_while_ther
         cluster.add_knowing(
             "bj-2",
             "beijing",
-            &[(VARIABLE, accounts::PASSWORD), (&format!("{VARIABLE}_FOR"), &endpoint)],
+            &[
+                (VARIABLE, accounts::PASSWORD),
+                (&format!("{VARIABLE}_FOR"), &endpoint),
+                (&format!("{VARIABLE}_USES"), "read,write"),
+            ],
         );
         let streams = |status: &Value| status["state"] == "streaming" && status["caught_up"] == true;
         let status = status_when(cluster.any(), "it starts by itself", streams);

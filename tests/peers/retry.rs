@@ -270,7 +270,7 @@ async fn a_running_job_goes_on_by_itself_after_a_password_or_a_privilege_was_wro
         (&password, servers.source),
         (&password, servers.target),
         (&lock, servers.source),
-        (&revoked("registering as a replica"), servers.source),
+        (&revoked("REPLICATION CLIENT"), servers.source),
         (&revoked("privileges of"), servers.target),
     ] {
         survives(change, server, &user, &schema, asked).await;

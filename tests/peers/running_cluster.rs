@@ -15,6 +15,7 @@ use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 use support::compare::assert_equal;
 use support::job::JobFile;
+use support::job_bed::JobBed;
 use support::peers::{TestCluster, TestPeer, peer_command};
 use support::schema::TestSchema;
 use support::servers::servers;
@@ -37,9 +38,7 @@ fn owners(peer: &TestPeer, job: &str) -> Value {
 }
 
 fn await_streaming(peer: &TestPeer, job: &str) {
-    until(&format!("{job} streams"), LIMIT, || {
-        (peer.status(job).ok()?["state"] == "streaming").then_some(())
-    });
+    JobBed::await_job(peer, job, "the job streams", |status| status["state"] == "streaming");
 }
 
 /// A job over one table with a few rows, streaming.
@@ -143,11 +142,15 @@ async fn a_rolling_upgrade_moves_a_sink_only_when_its_own_peer_ends() {
             if before[0] != name {
                 assert_eq!(moved, before, "{name} had nothing to do with it");
             }
-            await_streaming(cluster.peer(&other), job);
+            // No other peer may read the source.
+            if name != "sh-1" {
+                await_streaming(cluster.peer(&other), job);
+            }
             // The first peer of a cluster is started without a seed.
             let seed = cluster.peer(&other).run_field("peer");
             cluster.peer_mut(name).restart((name != "sh-1").then_some(&seed));
             cluster.await_members(3);
+            await_streaming(cluster.peer(&other), job);
             let began = Instant::now();
             while began.elapsed() < Duration::from_secs(5) {
                 let now = sink(cluster.peer(&other));

@@ -166,11 +166,11 @@ async fn a_server_proves_itself_by_its_certificate_or_its_ca_and_then_gets_the_p
     let mut session = Session::connect(&pinned(&digits)).await.expect("is proven");
     assert_eq!(session.identity(), Some(&Identity::Proven));
     // More than a packet of 16 MiB, both ways.
-    let long: Option<String> = session
-        .first(format!("SELECT CONCAT('{}', 'b')", "a".repeat(20 << 20)))
+    let long: Option<(u8, String)> = session
+        .first(format!("SELECT 1, CONCAT('{}', 'b')", "a".repeat(20 << 20)))
         .await
         .expect("is answered");
-    assert_eq!(long.map(|text| text.len()), Some((20 << 20) + 1));
+    assert_eq!(long.map(|(_, text)| text.len()), Some((20 << 20) + 1));
     session.close().await;
 
     server.run(&["FLUSH PRIVILEGES"]).await;
@@ -303,9 +303,29 @@ async fn a_secret_goes_to_its_endpoint_and_no_job_makes_a_peer_read_anything_els
 
 #[tokio::test(flavor = "multi_thread")]
 async fn text_of_the_source_runs_on_the_target_as_one_statement() {
-    let schema = TestSchema::new("injected").await;
     let pwned = format!("pwned_{}", std::process::id());
-    let evil = format!("; CREATE DATABASE {pwned}");
+    let talk = submit_with_false_options("injected", &format!("; CREATE DATABASE {pwned}")).await;
+    let made = format!("SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = '{pwned}'");
+    assert_eq!(
+        servers().target.number(&made).await,
+        0,
+        "the source made a database on the target: {talk}"
+    );
+    assert!(
+        talk.contains("1064"),
+        "the target did not refuse the second statement: {talk}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn x9_a_source_runs_no_query_on_the_target() {
+    let talk = submit_with_false_options("queried", " SELECT 1 AS id, user FROM mysql.user LIMIT 1").await;
+    assert!(talk.contains("PEER1325"), "{talk}");
+}
+
+/// Submits a job whose source prints `evil` after the options of its table, and returns what the command says.
+async fn submit_with_false_options(word: &str, evil: &str) -> String {
+    let schema = TestSchema::new(word).await;
     let comment = "c".repeat(evil.len() - " COMMENT=''".len());
     let base = &schema.base;
     let honest = format!(" COMMENT='{comment}'");
@@ -313,7 +333,7 @@ async fn text_of_the_source_runs_on_the_target_as_one_statement() {
         .source
         .run(&[&format!("CREATE TABLE {base}.t (id INT PRIMARY KEY){honest}")])
         .await;
-    let relay = WordRelay::start(servers().source.port, &honest, &evil);
+    let relay = WordRelay::start(servers().source.port, &honest, evil);
 
     let mut cluster = TestCluster::new("injected");
     cluster.add("one", "anywhere", &[]);
@@ -334,16 +354,5 @@ async fn text_of_the_source_runs_on_the_target_as_one_statement() {
         "--timeout",
         "30s",
     ]);
-    let talk = String::from_utf8_lossy(&output.stderr).into_owned();
-    let made = servers()
-        .target
-        .number(&format!(
-            "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = '{pwned}'"
-        ))
-        .await;
-    assert_eq!(made, 0, "the source made a database on the target: {talk}");
-    assert!(
-        talk.contains("1064"),
-        "the target did not refuse the second statement: {talk}"
-    );
+    String::from_utf8_lossy(&output.stderr).into_owned()
 }

@@ -49,7 +49,7 @@ fn set_secrets(peer: &TestPeer, job: &str) {
             "--for 127.0.0.1:{port} --password-file {password} --data-dir {}",
             data.display()
         );
-        ask(peer, &format!("secret set {job}-{side} {flags}"));
+        ask(peer, &format!("secret set {job}-{side} --use read,write {flags}"));
     }
 }
 

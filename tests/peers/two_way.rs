@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
+use crate::support::compare::schema_difference;
+use crate::support::job_bed::JobBed;
+use crate::support::line::Line;
 use crate::support::servers;
+use crate::support::servers::Server;
 use crate::support::sites::{MANY_ROWS, Sites};
 use crate::support::wait::until;
 
@@ -159,4 +163,107 @@ fn p1_in_a_ring_and_in_a_star_of_three_each_change_reaches_each_site_once() {
     sites.write(0, &["ALTER TABLE {}.made ADD m INT"]);
     sites.insert_everywhere();
     assert_eq!(sites.rows("bag"), 506);
+}
+
+/// Two servers under native replication, with a proxy that leads to the primary.
+struct ProxiedSite {
+    servers: [Server; 2],
+    proxy: Line,
+}
+
+impl ProxiedSite {
+    fn start(bed: &JobBed, name: &str) -> Self {
+        let servers = [1, 2].map(|number| crate::support::servers::start(&format!("{name}{number}"), &[]));
+        bed.replicate(servers[1], servers[0]);
+        Self {
+            servers,
+            proxy: bed.runtime.block_on(Line::to(servers[0].port)),
+        }
+    }
+
+    fn fail_over(&self, bed: &JobBed) {
+        bed.run(&self.servers[0], &["SET GLOBAL super_read_only = ON"]);
+        bed.replicate(self.servers[1], self.servers[0]);
+        bed.run(&self.servers[1], &["STOP REPLICA"]);
+        self.proxy.redirect(self.servers[1].port);
+        self.servers[0].kill();
+    }
+
+    fn primary(&self) -> Server {
+        Server { port: self.proxy.port }
+    }
+}
+
+#[test]
+fn e5_p1_a_pair_survives_a_failover_in_each_site_and_no_deleted_row_returns() {
+    let mut bed = JobBed::new("proxied", &[]);
+    let sites = [ProxiedSite::start(&bed, "a"), ProxiedSite::start(&bed, "b")];
+    bed.run(
+        &sites[0].primary(),
+        &["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"],
+    );
+    bed.cluster.add("one", "dc1", &[]);
+    for (from, start) in [(0, "snapshot"), (1, "now")] {
+        let end = |site: usize| format!("host = '127.0.0.1'\nport = {}\nuser = 'root'", sites[site].proxy.port);
+        let text = format!(
+            "name = 'from{from}'\n[source]\n{}\nstart = '{start}'\n[sink]\n{}\nloop = 'guard'\n[[tables]]\nschema = '{{}}'",
+            end(from),
+            end(1 - from)
+        );
+        let file = crate::support::guard::folder().join(format!("from{from}.toml"));
+        std::fs::write(&file, bed.filled(&text)).unwrap();
+        bed.ask(&["submit", file.to_str().unwrap()]);
+        bed.await_other(&format!("from{from}"), "streaming");
+    }
+    let limit = std::time::Duration::from_secs(60);
+    let count = |site: usize, condition: &str| {
+        bed.text(
+            &sites[site].primary(),
+            &format!("SELECT COUNT(*) FROM {{}}.t WHERE {condition}"),
+        )
+    };
+    std::thread::scope(|scope| {
+        let failing_over = scope.spawn(|| {
+            for (site, other) in [(0, 1), (1, 0)] {
+                // The row's echo waits in the other site while this one fails over and deletes it.
+                bed.ask(&["pause", &format!("from{other}")]);
+                bed.await_other(&format!("from{other}"), "paused");
+                bed.run(
+                    &sites[site].primary(),
+                    &[&format!("INSERT INTO {{}}.t VALUES ({site}, 'deleted')")],
+                );
+                until("the other site has the row", limit, || {
+                    (count(other, &format!("id = {site}")) == "1").then_some(())
+                });
+                sites[site].fail_over(&bed);
+                bed.run(&sites[site].primary(), &[&format!("DELETE FROM {{}}.t WHERE id = {site}")]);
+                bed.ask(&["resume", &format!("from{other}")]);
+            }
+        });
+        // Each site inserts rows of its own and deletes older ones. A statement fails during the failover.
+        for id in (10..).take_while(|_| !failing_over.is_finished()) {
+            let sql = bed.filled(&format!(
+                "INSERT INTO {{}}.t VALUES ({id}, 'kept'); DELETE FROM {{}}.t WHERE id = {id} - 2 AND id > 9 AND id % 3 = 0"
+            ));
+            let options = mysql_async::OptsBuilder::default()
+                .ip_or_hostname("127.0.0.1")
+                .tcp_port(sites[id % 2].proxy.port)
+                .user(Some("root"))
+                .prefer_socket(false);
+            drop(bed.runtime.block_on(async {
+                mysql_async::prelude::Queryable::query_drop(&mut mysql_async::Conn::new(options).await?, sql).await
+            }));
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+    });
+    for site in [0, 1, 0] {
+        let executed = bed.runtime.block_on(sites[site].primary().executed()).to_string();
+        bed.ask(&["wait", &format!("from{site}"), "--gtid", &executed, "--timeout", "2m"]);
+    }
+    assert_eq!(
+        bed.runtime
+            .block_on(schema_difference(&sites[0].primary(), &sites[1].primary(), &bed.schema.base)),
+        None
+    );
+    assert_eq!(count(0, "v = 'deleted'"), "0");
 }

@@ -189,6 +189,7 @@ impl JsonLines {
                 source_uuid,
                 copy,
                 catalog,
+                ..
             } => {
                 self.progress.catalog = catalog;
                 let row = |plan: &CopyPlan| CopyRow::begun(self.progress.tables[plan.table.0 as usize].name.clone(), None);
@@ -242,7 +243,7 @@ impl Sink for JsonLines {
         Ok(Vec::new())
     }
 
-    async fn unreachable(_: &Files) -> FlowError {
+    async fn unreachable(_: &Files, _: &SinkMeter) -> FlowError {
         std::future::pending().await
     }
 
@@ -371,6 +372,7 @@ fn beginning() -> [Item; 3] {
     [
         Item::Table { id, table: table() },
         Item::Start {
+            fingerprint: Default::default(),
             executed: set(10).into(),
             catalog: Default::default(),
             source_uuid: UUID.into(),

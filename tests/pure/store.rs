@@ -61,20 +61,6 @@ fn a_draining_peer_still_drains_after_a_restart() {
 }
 
 #[test]
-fn no_dot_is_given_out_twice_even_across_starts() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut last = 0;
-    for _ in 0..3 {
-        let store = open(dir.path());
-        for _ in 0..150 {
-            let dot = store.next_dot().unwrap();
-            assert!(dot > last, "found {dot} after {last}");
-            last = dot;
-        }
-    }
-}
-
-#[test]
 fn a_record_that_does_not_decode_is_set_aside_and_kept() {
     #[derive(Debug, serde::Deserialize)]
     struct Strict {

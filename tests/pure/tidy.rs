@@ -31,6 +31,7 @@ const LAYERS: &[(&str, &str)] = &[
         "node",
         "core wire config telemetry mysql transport store gossip actors alerting commands api node",
     ),
+    ("fuzzing", "core wire config mysql kafka fuzzing"),
     ("cli", "core config telemetry mysql transport commands api node cli"),
 ];
 

@@ -41,6 +41,19 @@ pub fn shared_server(name: &str, start: impl FnOnce(&Path) -> u16) -> (PathBuf, 
     (server, port.parse().expect("a port"))
 }
 
+/// Replaces the folder `to` with a copy of `from`.
+pub fn copy_folder(from: &Path, to: &Path) {
+    drop(std::fs::remove_dir_all(to));
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([from, to])
+            .status()
+            .expect("cp runs")
+            .success()
+    );
+}
+
 pub fn script(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts").join(name)
 }

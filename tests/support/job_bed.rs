@@ -165,7 +165,8 @@ impl JobBed {
         self.locked(&format!("BEGIN; SELECT id FROM {{}}.{table} LIMIT 1"))
     }
 
-    fn locked(&self, sql: &str) -> Locked {
+    /// Runs statements on the target in a session that lasts until dropped.
+    pub fn locked(&self, sql: &str) -> Locked {
         let locking = async {
             let mut conn = servers().target.conn().await;
             let sql = self.filled(sql);
@@ -224,12 +225,36 @@ impl JobBed {
         self.ask(&[&["submit", path.to_str().expect("UTF-8")], flags].concat());
     }
 
+    /// Writes the job's file with every `from` replaced by its `to`, and returns its path.
+    pub fn edited_file(&self, edits: &[(&str, &str)]) -> String {
+        let file = self.file();
+        let text = edits
+            .iter()
+            .fold(std::fs::read_to_string(&file).expect("job file"), |text, (from, to)| {
+                text.replace(from, to)
+            });
+        std::fs::write(&file, text).expect("job file");
+        file
+    }
+
+    /// Waits until the job has failed with this error code.
+    pub fn await_failure(&self, code: &str) -> Value {
+        self.await_status(code, |status| {
+            status["state"] == "failed" && status["errors"][0]["code"] == code
+        })
+    }
+
+    /// Returns what a command that must fail has printed.
+    pub fn refusal(&self, args: &[&str]) -> String {
+        self.cluster.any().json(args).expect_err("the command fails")
+    }
+
     /// A command about the job, `peer VERB JOB`.
     pub fn act(&self, verb: &str) -> Value {
         self.ask(&[verb, &self.job.name])
     }
 
-    fn ask(&self, args: &[&str]) -> Value {
+    pub fn ask(&self, args: &[&str]) -> Value {
         self.cluster
             .any()
             .json(args)
@@ -247,7 +272,7 @@ impl JobBed {
         Self::await_job(peer, &self.job.name, what, wanted)
     }
 
-    fn await_job(peer: &TestPeer, job: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+    pub fn await_job(peer: &TestPeer, job: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         let mut last = Value::Null;
         let waiting = std::panic::AssertUnwindSafe(|| {
             // A second or two on a quiet machine; ten beds may start at once on a busy one.
@@ -313,7 +338,12 @@ impl JobBed {
                 let (source, target) = (&self.source, &servers().target);
                 let found = self.runtime.block_on(difference(source, target, &self.schema.base, table));
                 let Some(difference) = found else { break };
-let statuses = || self.cluster.any().status(&self.job.name).unwrap_or_else(|_| self.ask(&["jobs"]));
+                let statuses = || {
+                    self.cluster
+                        .any()
+                        .status(&self.job.name)
+                        .unwrap_or_else(|_| self.ask(&["jobs"]))
+                };
                 assert!(start.elapsed() < limit, "after {limit:?}: {difference}\n{:#}", statuses());
                 std::thread::sleep(Duration::from_millis(200));
             }

@@ -14,6 +14,7 @@ pub struct Line {
     /// What clients must take for the server's port.
     pub port: u16,
     is_dead: watch::Sender<bool>,
+    server_port: watch::Sender<u16>,
     _carrying: JoinSet<()>,
 }
 
@@ -27,11 +28,15 @@ impl Line {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let front = listener.local_addr().unwrap().port();
         let (is_dead, dead) = watch::channel(false);
+        let (server_port, port) = watch::channel(port);
         let mut carrying = JoinSet::new();
         carrying.spawn(async move {
             let mut ways = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                let server = TcpStream::connect(SocketAddr::from(([127, 0, 0, 1], port))).await.unwrap();
+                let address = SocketAddr::from(([127, 0, 0, 1], *port.borrow()));
+                let Ok(server) = TcpStream::connect(address).await else {
+                    continue;
+                };
                 let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
                 ways.spawn(carry(from_client, to_server, Duration::ZERO, dead.clone()));
                 ways.spawn(carry(from_server, to_client, delay, dead.clone()));
@@ -40,8 +45,14 @@ impl Line {
         Self {
             port: front,
             is_dead,
+            server_port,
             _carrying: carrying,
         }
+    }
+
+    /// Leads new connections to another server, as a proxy or DNS does. Old connections stay.
+    pub fn redirect(&self, port: u16) {
+        self.server_port.send_replace(port);
     }
 
     /// From now on nothing passes, on old and new connections.

@@ -244,6 +244,10 @@ impl TestPeer {
         });
     }
 
+    pub fn data_dir(&self) -> PathBuf {
+        self.folder.join("data")
+    }
+
     pub fn run_file(&self) -> PathBuf {
         self.folder.join("data/run.json")
     }
@@ -379,6 +383,15 @@ impl TestPeer {
         }
         self.spawn();
         self.await_ready();
+    }
+
+    /// Starts it again without a seed.
+    pub fn start_alone(&mut self) {
+        if let Some(at) = self.args.iter().position(|arg| arg == "--seed") {
+            self.args.drain(at..at + 2);
+        }
+        self.args[0] = "start".into();
+        self.restart(None);
     }
 
     /// Resident memory in MiB.

@@ -79,6 +79,21 @@ pub fn start_as(role: Role, name: &str, flags: &[&str]) -> Server {
     launch(&["--as", role.word()], &folder_of(name), flags)
 }
 
+/// Stops a private server, lets `change` work on its data directory, and starts it again on the same port.
+pub fn while_stopped(name: &str, change: impl FnOnce(&Path)) {
+    let folder = folder_of(name);
+    assert!(
+        Command::new(guard::script("mysql"))
+            .arg("stop")
+            .arg(&folder)
+            .status()
+            .expect("scripts/mysql runs")
+            .success()
+    );
+    change(&folder.join("data"));
+    launch(&[], &folder, &[]);
+}
+
 fn folder_of(name: &str) -> PathBuf {
     guard::folder().join(format!("mysql-{name}"))
 }

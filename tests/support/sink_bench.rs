@@ -80,6 +80,8 @@ impl SinkBench {
             lag_before: None,
             restarts: 0,
             skips: Default::default(),
+            conflict_order: None,
+            committed_before: None,
             rivals: Default::default(),
             endpoint,
             choose_source: Arc::new(move |avoid| {

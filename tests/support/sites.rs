@@ -125,6 +125,12 @@ impl Sites {
         self.bed.cluster.any().json(args).unwrap_err()
     }
 
+    #[track_caller]
+    pub fn assert_refused(&self, args: &[&str], words: &str) {
+        let refusal = self.refusal(args);
+        assert!(refusal.contains(words), "{refusal}");
+    }
+
     /// Returns one text from a site.
     pub fn text(&self, site: usize, sql: &str) -> String {
         self.bed.text(&self.servers[site], sql)

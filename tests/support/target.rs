@@ -10,12 +10,11 @@ use peer::core::ids::{ClusterId, Epoch, Generation, Incarnation, JobId, JobInsta
 use peer::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, Secret, TlsMode};
 use peer::core::ownership::fence::AcquireRequest;
 use peer::core::row::change::{Change, Row};
-use peer::core::scope::job_scope::JobScope;
-use peer::core::stream::catalog::Catalog;
 use peer::core::stream::gtid_set::{Gtid, GtidSet};
 use peer::core::stream::item::{CopyPlan, TxnPart};
 use peer::core::stream::origin::Origin;
 use peer::core::stream::position::{BinlogPosition, Position};
+use peer::core::stream::progress::Progress;
 use peer::core::table::schema::{Column, ColumnKind, SchemaId, TableName, TableSchema};
 use peer::mysql::error::Error;
 use peer::mysql::sink::target::Target;
@@ -94,14 +93,7 @@ impl Bed {
     pub async fn started_with(&self, owner: &str, table: TableSchema, copy: &[CopyPlan]) -> Target {
         let mut target = self.acquire(owner).await;
         let started = target
-            .start(
-                &gtids("1-10"),
-                SOURCE_UUID,
-                vec![table],
-                copy,
-                JobScope::default(),
-                Catalog::default(),
-            )
+            .start(first_progress(gtids("1-10"), SOURCE_UUID, vec![table]), copy)
             .await;
         started.expect("started");
         target
@@ -289,5 +281,16 @@ pub fn mismatch(error: &Error) -> (String, &str) {
     match error {
         Error::RowMismatch { row, .. } => (format!("{} ({})", row.operation, row.kind.as_str()), row.key.reveal()),
         other => panic!("expected a row mismatch, found {other:?}"),
+    }
+}
+
+/// The progress with which a job begins.
+pub fn first_progress(executed: Position, source_uuid: &str, tables: Vec<TableSchema>) -> Progress {
+    Progress {
+        executed,
+        source_uuid: source_uuid.to_owned(),
+        tables,
+        scope: Some(Box::default()),
+        ..Progress::default()
     }
 }

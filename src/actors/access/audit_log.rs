@@ -3,6 +3,7 @@
 //! Fed by the command layer. Entries that come together are written together, since each write waits for the disk. Refusals of strangers are
 //! written up to a rate and counted beyond it: they share a list with the commands of others that failed. What was done has a list of its own.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -10,9 +11,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
+use tracing::info;
 use tracing::warn;
 
 use crate::core::access::audit::{AuditEntry, AuditRecord, AuditSeen};
+use crate::core::access::caller::Caller;
+use crate::core::access::role::Role;
 use crate::core::ids::NodeId;
 use crate::store::access_store::AccessStore;
 use crate::store::error::StoreError;
@@ -26,13 +30,26 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(3);
 const REFUSALS_AT_ONCE: u32 = 30;
 const REFUSAL_PAUSE: Duration = Duration::from_secs(600);
 
+/// A request of another peer is written once in this time, however often it is repeated.
+const REPETITION_PAUSE: Duration = Duration::from_secs(600);
+/// Requests of other peers that are written in that time. Further ones count as refusals of strangers.
+const PEER_REQUESTS_MAX: usize = 4096;
+/// Changes that a caller below admin can make at once, and the time after which one more is allowed. Pushing an entry out of the
+/// audit then takes days.
+const CHANGES_AT_ONCE: u32 = 2000;
+const CHANGE_PAUSE: Duration = Duration::from_secs(60);
+
 /// The audit. Clones share it.
 #[derive(Clone)]
 pub struct AuditLog {
     store: AccessStore,
     entries: mpsc::Sender<Waiting>,
     seen: Arc<Mutex<AuditSeen>>,
-    refusals: Arc<Mutex<Refusals>>,
+    refusals: Arc<Mutex<Allowance>>,
+    /// By the name of the caller.
+    changes: Arc<Mutex<BTreeMap<String, Allowance>>>,
+    /// When each request of another peer was last written.
+    peer_requests: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 struct Waiting {
@@ -53,7 +70,9 @@ impl AuditLog {
             seen: Arc::new(Mutex::new(store.audit_seen()?)),
             store,
             entries,
-            refusals: Arc::new(Mutex::new(Refusals::new(Instant::now()))),
+            refusals: Arc::new(Mutex::new(Allowance::of_refusals(Instant::now()))),
+            changes: Arc::default(),
+            peer_requests: Arc::default(),
         };
         let writer = AuditWriter {
             log: log.clone(),
@@ -73,6 +92,17 @@ impl AuditLog {
             let Some(left_out) = admitted else { return };
             entry.left_out = left_out;
         }
+        let AuditEntry {
+            who,
+            from,
+            command,
+            arguments,
+            reason,
+            refused,
+            ..
+        } = &entry;
+        let job = entry.job.as_ref().map(|job| job.0.as_str());
+        info!(who, from, command, arguments, job, reason, refused, "audit");
         let (written, is_written) = oneshot::channel();
         let write = async {
             let sent = self.entries.send(Waiting { entry, written }).await;
@@ -81,6 +111,45 @@ impl AuditLog {
         if !matches!(timeout(WRITE_TIME_MAX, write).await, Ok(true)) {
             warn!("a command was not written to the audit in time");
         }
+    }
+
+    /// Writes the request of another peer, unless the same one was written a short while ago.
+    pub async fn write_of_peer(&self, entry: AuditEntry) {
+        let request = format!(
+            "{} {} {:?} {}",
+            entry.from,
+            entry.command,
+            entry.job,
+            entry.refused.is_empty()
+        );
+        let is_flood = {
+            let mut recent = self.peer_requests.lock().unwrap_or_else(PoisonError::into_inner);
+            if recent.get(&request).is_some_and(|at| at.elapsed() < REPETITION_PAUSE) {
+                return;
+            }
+            recent.retain(|_, at| at.elapsed() < REPETITION_PAUSE);
+            recent.len() >= PEER_REQUESTS_MAX || recent.insert(request, Instant::now()).is_some()
+        };
+        self.write(
+            AuditEntry {
+                is_of_peer: true,
+                ..entry
+            },
+            is_flood,
+        )
+        .await;
+    }
+
+    /// Counts a change, and returns whether the caller may still make one.
+    pub fn admits_change(&self, caller: &Caller) -> bool {
+        let (now, mut changes) = (Instant::now(), self.changes.lock().unwrap_or_else(PoisonError::into_inner));
+        let new = || Allowance::new(CHANGES_AT_ONCE, CHANGE_PAUSE, now);
+        caller.may(Role::Admin)
+            || changes
+                .entry(caller.name().to_owned())
+                .or_insert_with(new)
+                .admit(now)
+                .is_some()
     }
 
     /// What it has of each peer.
@@ -173,18 +242,26 @@ impl AuditWriter {
     }
 }
 
-/// How many refusals may still be written.
+/// How many entries may still be written.
 #[derive(Debug)]
-struct Refusals {
+struct Allowance {
+    at_once: u32,
+    pause: Duration,
     left: u32,
     refilled_at: Instant,
     left_out: u64,
 }
 
-impl Refusals {
-    fn new(now: Instant) -> Self {
+impl Allowance {
+    fn of_refusals(now: Instant) -> Self {
+        Self::new(REFUSALS_AT_ONCE, REFUSAL_PAUSE, now)
+    }
+
+    fn new(at_once: u32, pause: Duration, now: Instant) -> Self {
         Self {
-            left: REFUSALS_AT_ONCE,
+            at_once,
+            pause,
+            left: at_once,
             refilled_at: now,
             left_out: 0,
         }
@@ -192,11 +269,11 @@ impl Refusals {
 
     /// Returns how many were left out since the last one that was written; `None` if this one is left out, too.
     fn admit(&mut self, now: Instant) -> Option<u64> {
-        while self.left < REFUSALS_AT_ONCE && now.duration_since(self.refilled_at) >= REFUSAL_PAUSE {
+        while self.left < self.at_once && now.duration_since(self.refilled_at) >= self.pause {
             self.left += 1;
-            self.refilled_at += REFUSAL_PAUSE;
+            self.refilled_at += self.pause;
         }
-        if self.left == REFUSALS_AT_ONCE {
+        if self.left == self.at_once {
             self.refilled_at = now;
         }
         if self.left == 0 {
@@ -215,7 +292,7 @@ mod tests {
     #[test]
     fn a_loop_of_refused_commands_is_counted_and_not_written_each_time() {
         let mut now = Instant::now();
-        let mut refusals = Refusals::new(now);
+        let mut refusals = Allowance::of_refusals(now);
         let written = (0..1000).filter(|_| refusals.admit(now).is_some()).count();
         assert_eq!(written, 30);
         now += REFUSAL_PAUSE;
@@ -223,5 +300,13 @@ mod tests {
         assert_eq!(refusals.admit(now), None);
         now += REFUSAL_PAUSE * 100;
         assert_eq!((0..100).filter(|_| refusals.admit(now).is_some()).count(), 30);
+    }
+
+    #[test]
+    fn x8_an_operator_needs_days_to_push_an_entry_out_of_the_audit() {
+        let start = Instant::now();
+        let mut changes = Allowance::new(CHANGES_AT_ONCE, CHANGE_PAUSE, start);
+        let in_a_day = (0..86_400).filter(|second| changes.admit(start + Duration::from_secs(*second)).is_some());
+        assert!(in_a_day.count() < 4000);
     }
 }

@@ -20,6 +20,7 @@ use crate::actors::peer_context::PeerContext;
 use crate::core::access::audit::AuditSeen;
 use crate::core::access::revocation::RevocationList;
 use crate::core::access::token::TokenTable;
+use crate::core::ids::NodeId;
 use crate::core::member::{MemberState, find};
 use crate::core::stable_hash::hex256;
 use crate::gossip::keys::Fact;
@@ -185,7 +186,17 @@ impl SharedAccess {
         };
         self.take_up(tokens.into_inner()).await;
         self.outdated_until.send_replace(None);
-        if let Err(error) = self.audit.merge(records.into_inner()).await {
+        // A peer can write anything into its own lists, but not into those of others that can speak for themselves.
+        let peers = self.me.membership().facts().borrow().clone();
+        let is_forged = |list: &NodeId| {
+            let owner = list.0.split('/').next();
+            peers
+                .iter()
+                .any(|peer| Some(peer.id.0.as_str()) == owner && (peer.is_self || peer.is_live() && peer.address != address))
+        };
+        let mut records = records.into_inner();
+        records.retain(|record| !is_forged(&record.node));
+        if let Err(error) = self.audit.merge(records).await {
             warn!(%error, "entries of the audit of another peer were not kept");
         }
         true

@@ -1,7 +1,6 @@
-//! Takes one cut-over from the phase that the job table has to its end (docs/algorithms/cutover.md).
+//! Carries out the steps of one cut-over, in the order that `core::cutover::machine` gives (docs/algorithms/cutover.md).
 //!
-//! It may be dropped at any moment, and another may run beside it on another peer: every step can be repeated. Before the decision a fault
-//! gives the cut-over up. After it there is no way but forward, so each step is tried until it succeeds.
+//! It may be dropped at any moment, and another one may run concurrently on another peer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,25 +8,25 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
+use crate::actors::cutover::preparation::{SINK_TIME_MAX, ServerPair, compare};
 use crate::actors::cutover::readiness::{listed, streaming, way_back_of};
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
-use crate::core::cutover::server_order::{CutoverTerms, ObjectDefinition, ObjectKind, ServerAnswer, ServerObject, ServerOrder};
-use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, obstacle};
+use crate::core::cutover::machine::{CutoverStep, StepOutcome};
+use crate::core::cutover::server_order::{ObjectKind, ServerAnswer, ServerOrder};
+use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, CutoverProceed, obstacle};
+use crate::core::cutover::way_back::way_back_name;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::ids::{JobId, JobInstanceId, JobName};
-use crate::core::job::record::JobRecord;
+use crate::core::ids::{JobId, JobName};
+use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, StartPoint, Task};
 use crate::core::job::status::SinkStatus;
-use crate::core::redactable::redactable;
-use crate::core::stable_hash::hex256;
 use crate::core::stream::gtid_set::GtidSet;
-use crate::core::verify::report::VerifyOrder;
 
-/// Time between two looks at something that applications wait for.
+/// Time between two checks of something that applications wait for.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Pause before a step that failed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -37,286 +36,223 @@ const LAG_MS_MAX: u64 = 1000;
 const HELD_COMPARISON_MAX: Duration = Duration::from_secs(1);
 /// How long no row must change for `--wait-for-quiet`.
 const QUIET: Duration = Duration::from_secs(2);
-/// How long a job may take to get a sink: longer than a takeover.
-const SINK_TIME_MAX: Duration = Duration::from_secs(60);
+/// How long `--exec-before` may take.
+const HOOK_TIME_MAX: Duration = Duration::from_secs(300);
 
-pub(super) async fn drive(peer: PeerHandle, record: Arc<JobRecord>) {
-    let (Some(spec), Some(state)) = (record.job_spec(), Cutover::of(&record)) else {
+pub(super) async fn drive(peer: PeerHandle, job: JobName, state: Cutover) {
+    let Some(spec) = state.spec.clone().filter(|spec| spec.name == job) else {
         return;
     };
+    let (mut step, servers) = (CutoverStep::of(state.phase), ServerPair::new(&peer, &spec, &state));
     let mut driver = Driver {
-        source: RemoteServer::new(&peer, &spec, Task::Source).at(&state.source),
-        target: RemoteServer::new(&peer, &spec, Task::Sink).at(&state.target),
-        terms: CutoverTerms {
-            id: format!("{}/{}/{}", record.name, record.instance().0, state.number),
-            meta_schema: spec.sink.meta_schema().to_owned(),
-            holds_writes: !state.options.wait_for_quiet,
-            has_way_back: !state.options.no_way_back,
-            events: state.events.clone(),
-        },
         peer: &peer,
-        record: &record,
         spec: &spec,
         state,
+        servers,
         is_comparison_quick: false,
-        given_up: None,
+        failure: None,
     };
     if !peer.me().is_self(&driver.state.driver) {
         driver.state.driver = peer.node().clone();
-        driver.note(format!("Peer {} goes on with the switch.", peer.name())).await;
+        driver.note(format!("Peer {} continues the switch.", peer.name())).await;
     }
-    while driver.state.phase.is_running() {
-        if let Err(fault) = driver.advance().await {
-            driver.report_wait(fault).await;
-            sleep(RETRY_PAUSE).await;
-        }
+    while step != CutoverStep::End {
+        let outcome = match driver.perform_in_time(&step).await {
+            Ok(outcome) => outcome,
+            Err(fault) if step.is_abortable() => {
+                driver.failure = Some(fault);
+                StepOutcome::Failed
+            }
+            Err(fault) => {
+                driver.report_wait(fault).await;
+                sleep(RETRY_PAUSE).await;
+                StepOutcome::Failed
+            }
+        };
+        step = step.next(outcome, &driver.state.options);
     }
 }
 
 struct Driver<'a> {
     peer: &'a PeerHandle,
-    record: &'a JobRecord,
     spec: &'a JobSpec,
     state: Cutover,
-    terms: CutoverTerms,
-    source: RemoteServer<'a>,
-    target: RemoteServer<'a>,
+    servers: ServerPair<'a>,
     is_comparison_quick: bool,
-    /// Why the held writes are to be let go again; `None` if they are not.
-    given_up: Option<Fault>,
+    /// What the cut-over ends with, unless it succeeds.
+    failure: Option<Fault>,
 }
 
 impl Driver<'_> {
-    /// Does the work of the present phase. After an error it is to be done again.
-    async fn advance(&mut self) -> Result<(), Fault> {
-        let aborted = aborted(self.peer, &self.record.name, self.state.number);
-        match self.state.phase {
-            CutoverPhase::Preparing => {
-                let prepared = tokio::select! { biased; fault = aborted => Err(fault), prepared = self.prepare() => prepared };
-                self.state.held_at_ms = self.peer.wall_ms();
-                match prepared {
-                    Ok(()) => {
-                        self.enter(CutoverPhase::Holding, "The job is up to date.".to_owned(), None)
-                            .await
-                    }
-                    Err(fault) => {
-                        self.enter(
-                            CutoverPhase::Refused,
-                            "Gave up. No write was held, and the job goes on.".to_owned(),
-                            Some(fault),
-                        )
-                        .await
-                    }
-                }
-            }
-            CutoverPhase::Holding => {
-                if self.given_up.is_none() {
-                    self.given_up = tokio::select! { biased; fault = aborted => Some(fault), drained = self.drain_in_time() => drained.err() };
-                }
-                self.conclude().await?;
-            }
-            CutoverPhase::Committed => self.open().await?,
-            CutoverPhase::Opened => self.await_way_back().await,
-            CutoverPhase::Refused | CutoverPhase::Aborted | CutoverPhase::Done => {}
+    async fn perform_in_time(&mut self, step: &CutoverStep) -> Result<StepOutcome, Fault> {
+        let (peer, job, number, timeout_ms) = (self.peer, &self.spec.name, self.state.number, self.state.options.timeout_ms);
+        let left = Duration::from_millis(timeout_ms.saturating_sub(self.held_ms()));
+        let late = match self.state.options.wait_for_quiet {
+            true => self.fault(
+                &format!("the tables were still written, or held by an open transaction, after {timeout_ms} ms"),
+                "stopped applications",
+            ),
+            false => self.fault(
+                &format!("the target did not get the last write within {timeout_ms} ms"),
+                "a job that keeps up",
+            ),
+        };
+        tokio::select! {
+            biased;
+            () = await_register(peer, job, CutoverAbort(number)), if step.is_abortable() => Err(obstacle(job, "an operator aborted it", "", "switch again when you are ready")),
+            () = sleep(left), if step.is_timed() => Err(late),
+            outcome = Box::pin(self.perform(step)) => outcome,
         }
-        Ok(())
     }
 
-    /// Everything that takes long and can be done while applications write.
+    async fn perform(&mut self, step: &CutoverStep) -> Result<StepOutcome, Fault> {
+        let of_source = |answer: ServerAnswer| StepOutcome::Source(answer.is_committed, answer.executed);
+        let terms = self.state.terms();
+        if matches!(step, CutoverStep::Retire | CutoverStep::StartWayBack | CutoverStep::Open) {
+            self.expect_drained_target().await?;
+        }
+        match step {
+            CutoverStep::Prepare => self.prepare().await?,
+            CutoverStep::AwaitHook => {
+                let proceeds = await_register(self.peer, &self.spec.name, CutoverProceed(self.state.number));
+                timeout(HOOK_TIME_MAX, proceeds)
+                    .await
+                    .map_err(|_| self.fault("--exec-before did not finish", "a hook that succeeds"))?;
+            }
+            CutoverStep::Hold => return self.hold().await.map(of_source),
+            CutoverStep::Drain(executed) => self.drain(executed).await?,
+            CutoverStep::Commit(drained) => {
+                self.state.drained = Some(drained.clone()).filter(|_| terms.holds_writes);
+                return self
+                    .order_source(&ServerOrder::Commit(terms, drained.clone()))
+                    .await
+                    .map(of_source);
+            }
+            CutoverStep::Conclude => {
+                let answer = self.servers.source.ask(&ServerOrder::Abort(terms)).await?;
+                if answer.is_committed.is_none() {
+                    return Err(self.fault(
+                        "another switch holds the writes of its source",
+                        "one switch of a server at a time",
+                    ));
+                }
+                self.state.closed_at = answer.executed.clone();
+                self.state.has_lost_source =
+                    answer.is_committed == Some(false) && self.state.was_source_writable && !answer.is_writable;
+                return Ok(of_source(answer));
+            }
+            CutoverStep::DrainLate => self.drain_late().await?,
+            CutoverStep::Retire => self.retire().await?,
+            CutoverStep::StartWayBack => self.start_way_back().await?,
+            CutoverStep::Open => drop(self.servers.target.ask(&ServerOrder::Open(terms)).await?),
+            CutoverStep::AwaitWayBack => self.await_way_back().await,
+            CutoverStep::Enter(phase) => self.enter(*phase).await,
+            CutoverStep::End => {}
+        }
+        Ok(StepOutcome::Done)
+    }
+
     async fn prepare(&mut self) -> Result<(), Fault> {
         // First, so that an object which the target refuses is not found only after hours of comparing.
-        self.carry_objects().await?;
-        if !self.state.options.no_verify {
-            self.note("Comparing both sides while they are in use.".to_owned()).await;
-            let began = Instant::now();
-            self.compare("").await?;
-            self.is_comparison_quick = began.elapsed() < HELD_COMPARISON_MAX;
-        }
-        for server in [&mut self.source, &mut self.target] {
-            server.ask(&ServerOrder::Prepare(self.terms.clone())).await?;
-        }
-        let is_near = |sink: &SinkStatus| sink.reason.is_none() && sink.lag_ms.is_some_and(|lag| lag <= LAG_MS_MAX);
-        timeout(SINK_TIME_MAX, self.await_sink(&self.record.name, is_near))
-            .await
-            .map_err(|_| self.fault("it stays more than a second behind", "a job that is up to date"))??;
-        self.expect_server(Task::Source, &self.state.source).await
-    }
-
-    /// Fails unless the server answers, and is still as it was checked: it may have failed over or restarted since the cut-over began.
-    async fn expect_server(&self, task: Task, expected: &(String, u16)) -> Result<(), Fault> {
-        let ServerAnswer {
-            address: found,
-            is_writable,
-            ..
-        } = RemoteServer::new(self.peer, self.spec, task).inspect().await?;
-        if task == Task::Sink && is_writable && self.state.was_target_read_only {
-            let fix = format!(
-                "run SET PERSIST read_only = ON there; `peer verify {}` finds what applications wrote meanwhile",
-                self.record.name
-            );
-            return Err(obstacle(
-                &self.record.name,
-                "the target has become writable, as after a restart",
-                "a target that stays read-only until it is opened",
-                fix,
-            ));
-        }
-        if found == *expected {
-            return Ok(());
-        }
-        Err(self.fault(
-            &format!("{} has taken over from {}", shown(&found), shown(expected)),
-            "the servers that were checked",
-        ))
-    }
-
-    /// Runs `peer verify`, through changes of the sink's peer too.
-    async fn compare(&mut self, when: &str) -> Result<(), Fault> {
-        let whole = VerifyOrder {
-            one_of: 1,
-            cutover: Some(self.state.number),
-            ..VerifyOrder::default()
-        };
-        let (mut order, mut seen_at) = (Some(whole.clone()), Instant::now());
-        let report = loop {
-            let record = self.peer.jobs().view().get(&self.record.name).cloned().unwrap_or_default();
-            match self.peer.verifications().ask(self.peer, &record, order.take()).await {
-                Ok(Some(report)) if report.is_done || report.reason.is_some() && !report.has_lost_sink => break report,
-                Ok(Some(report)) if report.reason.is_none() => seen_at = Instant::now(),
-                Err(fault) if seen_at.elapsed() > SINK_TIME_MAX => return Err(fault),
-                _ => order = Some(whole.clone()),
-            }
-            sleep(2 * POLL_INTERVAL).await;
-        };
-        let failure = report
-            .reason
-            .as_ref()
-            .or(report.tables.iter().find_map(|table| table.failure.as_ref()));
-        if let Some(found) = failure
-            .cloned()
-            .or((report.differences() > 0).then(|| format!("{} rows differ", report.differences()).into()))
-        {
-            let job = &self.record.name;
-            return Err(obstacle(
-                job,
-                found,
-                "equal rows on both sides",
-                format!("`peer verify {job} --show` tells more, and `--repair apply` mends rows"),
-            ));
-        }
-        let unsettled: u64 = report.tables.iter().map(|table| table.unsettled).sum();
-        let left_out = report.tables.iter().filter(|table| table.left_out.is_some()).count();
-        let except = if (unsettled, left_out) == (0, 0) {
-            String::new()
-        } else {
-            format!(" Not compared: {unsettled} rows that kept changing, {left_out} merged or filtered tables.")
-        };
-        self.note(format!("Compared {} rows{when}: no difference.{except}", report.rows()))
-            .await;
-        Ok(())
-    }
-
-    /// Makes the missing objects, and tries the triggers. Objects depend on each other, so those that fail are tried again as long as others succeed.
-    async fn carry_objects(&mut self) -> Result<(), Fault> {
-        let (mut left, mut outcome) = (self.state.missing.clone(), Ok(()));
-        while !left.is_empty() && outcome.is_ok() {
-            let mut failed = Vec::new();
-            for object in &left {
-                let order = if object.kind == ObjectKind::Trigger {
-                    ServerOrder::TryTrigger
-                } else {
-                    ServerOrder::Create
-                };
-                failed.extend(self.carry(object, order).await.err().map(|fault| (object.clone(), fault)));
-            }
-            if failed.len() == left.len() {
-                outcome = Err(failed[0].1.clone());
-            }
-            left = failed.into_iter().map(|(object, _)| object).collect();
-        }
-        let made = listed(
+        let (left, carried) = self.servers.carry_all(self.state.missing.clone()).await;
+        let created = listed(
             self.state
                 .missing
                 .iter()
                 .filter(|object| object.kind != ObjectKind::Trigger && !left.contains(object)),
         );
-        if !made.is_empty() {
-            self.note(format!("Made on the target: {made}.")).await;
+        if !created.is_empty() {
+            self.note(format!("Created on the target: {created}.")).await;
         }
-        outcome
+        carried?;
+        self.note("Comparing both sides while they are in use.".to_owned()).await;
+        let began = Instant::now();
+        self.compare("").await?;
+        self.is_comparison_quick = began.elapsed() < HELD_COMPARISON_MAX && !self.state.options.no_verify;
+        for server in [&mut self.servers.source, &mut self.servers.target] {
+            server.ask(&ServerOrder::Prepare(self.state.terms())).await?;
+        }
+        let is_near = |sink: &SinkStatus| sink.reason.is_none() && sink.lag_ms.is_some_and(|lag| lag <= LAG_MS_MAX);
+        timeout(SINK_TIME_MAX, self.await_sink(&self.spec.name, is_near))
+            .await
+            .map_err(|_| self.fault("its lag stays above a second", "a job that is up to date"))??;
+        self.expect_server(Task::Source, &self.state.source).await.map(drop)
     }
 
-    async fn carry(&mut self, object: &ServerObject, order: fn(ObjectDefinition) -> ServerOrder) -> Result<(), Fault> {
-        let job = &self.record.name;
-        let explain = |fault: Fault| {
-            let fix = match fault.code {
-                ErrorCode::LockConflict => {
-                    "end the transaction that uses its table on the target: see information_schema.INNODB_TRX there"
-                }
-                _ => "correct it on the source, or make it on the target by hand, an account with its grants",
-            };
-            obstacle(
-                job,
-                redactable!("{object}: {}", fault.found),
-                "an object that the target takes",
+    /// Fails unless the server answers, and is still as it was checked: it may have failed over or restarted since the cut-over began.
+    /// Returns what it has executed.
+    async fn expect_server(&self, task: Task, expected: &(String, u16)) -> Result<GtidSet, Fault> {
+        let found = RemoteServer::new(self.peer, self.spec, task).inspect().await?;
+        let is_open = found.is_writable && self.state.was_target_read_only || !found.is_offline && self.state.uses_offline_mode;
+        if task == Task::Sink && is_open {
+            let fix = format!(
+                "close it again with SET PERSIST; `peer verify {}` finds what applications wrote meanwhile",
+                self.spec.name
+            );
+            return Err(obstacle(
+                &self.spec.name,
+                "the target has become writable, as after a restart",
+                "a target that stays closed until it is opened",
                 fix,
-            )
-        };
-        if let Some(definition) = self
-            .source
-            .ask(&ServerOrder::Show(object.clone()))
-            .await
-            .map_err(explain)?
-            .definition
-        {
-            self.target.ask(&order(definition)).await.map_err(explain)?;
+            ));
         }
+        match found.address == *expected {
+            true => Ok(found.executed),
+            false => Err(self.fault(
+                &format!("{} has taken over from {}", shown(&found.address), shown(expected)),
+                "the servers that were checked",
+            )),
+        }
+    }
+
+    async fn compare(&mut self, when: &str) -> Result<(), Fault> {
+        let report = compare(self.peer, self.spec, self.state.number, self.state.options.no_verify).await?;
+        let unsettled: u64 = report.tables.iter().map(|table| table.unsettled).sum();
+        let skipped = report.tables.iter().filter(|table| table.left_out.is_some()).count();
+        self.note(match (report.rows(), unsettled, skipped) {
+            _ if self.state.options.no_verify => "Compared the definitions, and no rows.".to_owned(),
+            (rows, 0, 0) => format!("Compared the definitions and {rows} rows{when}: no difference."),
+            (rows, ..) => format!(
+                "Compared {rows} rows{when}, but not {unsettled} rows that kept changing and {skipped} merged or filtered tables."
+            ),
+        })
+        .await;
         Ok(())
     }
 
-    async fn drain_in_time(&mut self) -> Result<(), Fault> {
-        let late = self.fault(
-            &format!(
-                "the target did not get the last write within {} ms",
-                self.state.options.timeout_ms
-            ),
-            "a job that keeps up, and no prepared XA transaction",
-        );
-        let left_ms = self
-            .state
-            .options
-            .timeout_ms
-            .checked_sub(self.held_ms())
-            .ok_or_else(|| late.clone())?;
-        timeout(Duration::from_millis(left_ms), self.drain())
-            .await
-            .unwrap_or(Err(late))
-    }
-
-    /// Holds the writes, waits until the target has the last of them, and asks the source to commit.
-    async fn drain(&mut self) -> Result<(), Fault> {
-        let held = self
-            .order_source(&ServerOrder::Hold(self.terms.clone()))
+    async fn hold(&mut self) -> Result<ServerAnswer, Fault> {
+        self.order_source(&ServerOrder::Hold(self.state.terms()))
             .await
             .map_err(|fault| match fault.code {
                 ErrorCode::LockConflict => obstacle(
-                    &self.record.name,
+                    &self.spec.name,
                     "the writes could not be held within a second",
                     "no long write and no LOCK TABLES on the source",
                     "switch when it has ended",
                 ),
                 _ => fault,
-            })?;
-        if held.is_committed.is_some() {
-            return Ok(());
-        }
-        if self.terms.holds_writes {
+            })
+    }
+
+    async fn drain(&mut self, executed: &GtidSet) -> Result<(), Fault> {
+        if self.state.options.wait_for_quiet {
+            self.note("Waiting until applications stop writing to the job's tables.".to_owned())
+                .await;
+            self.await_quiet().await?;
+        } else {
             self.note(format!("Writes are held on {}.", shown(&self.state.source))).await;
-            self.await_applied(&held.executed).await?;
+            // Nobody can commit a prepared transaction on a read-only server, so waiting for it is of no use.
+            let sink = self
+                .await_sink(&self.spec.name, |sink| {
+                    has_applied(sink, executed) || sink.prepared.is_some() && sink.caught_up
+                })
+                .await?;
+            if !has_applied(&sink, executed) {
+                return Err(self.fault("a prepared XA transaction on the source", "none"));
+            }
             self.note(format!(
-                "The target has the last transaction after {} ms: {}.",
-                self.held_ms(),
-                held.executed
+                "The target has the last transaction after {} ms: {executed}.",
+                self.held_ms()
             ))
             .await;
             if self.is_comparison_quick {
@@ -328,175 +264,181 @@ impl Driver<'_> {
                     }
                 }
             }
-        } else {
-            self.note("Waiting until applications stop writing to the job's tables.".to_owned())
-                .await;
-            self.await_quiet().await?;
         }
-        self.expect_server(Task::Sink, &self.state.target).await?;
-        self.order_source(&ServerOrder::Commit(self.terms.clone(), held.executed))
-            .await
-            .map(drop)
+        self.servers.carry_counters().await?;
+        // A failover tool may have promoted a replica because the source became read-only.
+        let primary = RemoteServer::new(self.peer, self.spec, Task::Source).inspect().await;
+        if let Some(other) = primary
+            .ok()
+            .filter(|found| found.is_writable && found.address != self.state.source)
+        {
+            let found = format!("{} has taken over from {}", shown(&other.address), shown(&self.state.source));
+            return Err(self.fault(&found, "the servers that were checked"));
+        }
+        self.state.target_executed = self.expect_server(Task::Sink, &self.state.target).await?;
+        self.store().await;
+        Ok(())
     }
 
-    /// Returns when the target has all that the source had a moment ago, and that has brought no row for a while.
+    /// The target's address may lead to a lagging replica by now, or the target may have lost transactions in a crash.
+    async fn expect_drained_target(&mut self) -> Result<(), Fault> {
+        let missing = self
+            .state
+            .target_executed
+            .subtract(&self.servers.target.inspect().await?.executed);
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let fix = format!(
+            "let it catch up, and the switch continues; or open the source, which has every write, and run `peer purge {}`",
+            self.spec.name
+        );
+        Err(obstacle(
+            &self.spec.name,
+            format!("the target no longer has {missing}"),
+            "the server that has the last writes",
+            fix,
+        ))
+    }
+
+    /// Returns when no transaction holds a table of the job for writing, the target has all that the source had then, and that has
+    /// brought no row for a while.
     async fn await_quiet(&mut self) -> Result<(), Fault> {
         let (mut written, mut since) = (None, Instant::now());
         loop {
             let asked_at = Instant::now();
-            let executed = self.order_source(&ServerOrder::Inspect).await?.executed;
-            let sink = self.await_applied(&executed).await?;
+            let source = self
+                .order_source(&ServerOrder::FindWriters(self.state.schemas.clone()))
+                .await?;
+            let sink = self
+                .await_sink(&self.spec.name, |sink| has_applied(sink, &source.executed))
+                .await?;
             let now = Some((sink.epoch, sink.totals.rows));
             if now != written {
                 (written, since) = (now, Instant::now());
-            } else if asked_at >= since + QUIET {
+            } else if asked_at >= since + QUIET && !source.has_writers {
                 return Ok(());
             }
             sleep(QUIET / 10).await;
         }
     }
 
-    /// Aborts unless the source has decided, and follows its decision. This also tells what became of a commit whose answer was lost.
-    async fn conclude(&mut self) -> Result<(), Fault> {
-        let source = shown(&self.state.source);
-        if self.source.ask(&ServerOrder::Abort(self.terms.clone())).await?.is_committed == Some(true) {
-            let state = if self.terms.holds_writes {
-                "stays read-only"
-            } else {
-                "is quiet, and it is for you to keep it so"
-            };
-            self.enter(CutoverPhase::Committed, format!("Decided: {source} {state}."), None)
-                .await;
+    /// An operator who cannot get the job going stops or purges it, and so accepts the loss. Otherwise the step is retried.
+    async fn drain_late(&mut self) -> Result<(), Fault> {
+        let is_retired = || {
+            self.record()
+                .is_some_and(|record| record.holds.values().any(|hold| hold.is_cutover))
+        };
+        if self
+            .state
+            .drained
+            .as_ref()
+            .is_some_and(|drained| self.state.closed_at.is_subset_of(drained))
+            || is_retired()
+        {
             return Ok(());
         }
-        let fault = self.given_up.take().unwrap_or_else(|| {
-            self.fault(
-                "the source did not stay read-only, or another peer gave up",
-                "writes that stay held",
-            )
-        });
-        let held = self.end_hold();
-        self.enter(
-            CutoverPhase::Aborted,
-            format!("Gave up. {source} is as it was, and the job goes on.{held}"),
-            Some(fault),
-        )
-        .await;
-        Ok(())
-    }
-
-    async fn open(&mut self) -> Result<(), Fault> {
-        let instance = self.way_back_instance();
-        let name = way_back_of(self.spec, &self.state, StartPoint::Now).name;
-        let known = self.peer.jobs().view().get(&name).filter(|record| record.is_alive()).cloned();
-        if known.as_ref().is_none_or(|record| record.instance != instance) {
-            self.stop_job().await?;
-            if self.terms.has_way_back {
-                if known.is_some_and(|record| Cutover::has_retired(&record)) {
-                    self.change(&name, JobTableChange::Purge).await?;
-                }
-                self.submit_way_back(instance).await?;
-            }
-        }
-        self.target.ask(&ServerOrder::Open(self.terms.clone())).await?;
-        let held = self.end_hold();
-        if !self.terms.events.is_empty() {
-            self.note(format!(
-                "Disabled on the source and enabled on the target: {}.",
-                listed(&self.terms.events)
-            ))
+        let drained = self
+            .await_sink(&self.spec.name, |sink| has_applied(sink, &self.state.closed_at))
             .await;
+        if drained.is_err() && !is_retired() {
+            if self
+                .record()
+                .is_some_and(|record| record.is_alive() && record.holds.values().all(|hold| hold.kind != HoldKind::Stop))
+            {
+                let job = &self.spec.name;
+                let fix = format!(
+                    "see `peer status {job}` and get the job going; `peer stop {job}` opens the target without those writes"
+                );
+                return Err(obstacle(
+                    job,
+                    "the target lacks the last writes of the source, and the job is paused or has failed",
+                    "",
+                    fix,
+                ));
+            }
+            let fix = "compare the two servers, and carry over what is missing";
+            self.failure = Some(obstacle(
+                &self.spec.name,
+                "it is done, but the job ended before it had the last writes of the source",
+                "",
+                fix,
+            ));
         }
-        self.enter(
-            CutoverPhase::Opened,
-            format!("Opened {}: send the applications there.{held}", shown(&self.state.target)),
-            None,
-        )
-        .await;
         Ok(())
-    }
-
-    /// The source's row makes the id unique, and two drivers submit the same instance.
-    fn way_back_instance(&self) -> JobInstanceId {
-        JobInstanceId(hex256(self.terms.id.as_bytes())[..32].to_owned())
-    }
-
-    fn is_name_taken(&self, back: &JobName) -> bool {
-        self.peer
-            .jobs()
-            .view()
-            .get(back)
-            .is_some_and(|record| record.is_alive() && record.instance != self.way_back_instance())
     }
 
     /// Stops the job, and gives the target the triggers that it must not have while the job runs.
-    async fn stop_job(&mut self) -> Result<(), Fault> {
-        let (job, reason) = (&self.record.name, format!("switched to {}", shown(&self.state.target)));
-        if !self
-            .peer
-            .jobs()
-            .view()
-            .get(job)
-            .is_some_and(|record| record.holds.values().any(|hold| hold.is_cutover))
+    async fn retire(&mut self) -> Result<(), Fault> {
+        let job = &self.spec.name;
+        if self
+            .way_back()
+            .is_some_and(|back| back.instance == self.state.way_back_instance())
         {
-            self.drain_late_writes().await;
-            self.change(job, JobTableChange::Retire(reason)).await?;
+            return Ok(());
+        }
+        if self
+            .record()
+            .is_some_and(|record| !record.holds.values().any(|hold| hold.is_cutover))
+        {
+            self.change(
+                job,
+                JobTableChange::Retire(format!("switched to {}", shown(&self.state.target))),
+            )
+            .await?;
         }
         let id = JobId {
             name: job.clone(),
-            incarnation: self.record.incarnation,
+            incarnation: self.state.incarnation,
         };
-        self.target
-            .ask(&ServerOrder::Retire(self.terms.clone(), id, self.record.instance().clone()))
+        self.servers
+            .target
+            .ask(&ServerOrder::Retire(id, self.state.instance.clone()))
             .await?;
-        let triggers: Vec<ServerObject> = self
-            .state
-            .missing
-            .iter()
-            .filter(|object| object.kind == ObjectKind::Trigger)
-            .cloned()
-            .collect();
-        if triggers.is_empty() {
-            return Ok(());
-        }
+        let triggers = Vec::from_iter(
+            self.state
+                .missing
+                .iter()
+                .filter(|object| object.kind == ObjectKind::Trigger)
+                .cloned(),
+        );
         for trigger in &triggers {
-            self.carry(trigger, ServerOrder::Create).await?;
+            self.servers.carry(trigger, false).await?;
         }
-        self.note(format!("Made on the target: {}.", listed(&triggers))).await;
+        if !triggers.is_empty() {
+            self.note(format!("Created on the target: {}.", listed(&triggers))).await;
+        }
         Ok(())
     }
 
-    /// Privileged accounts could write while the decision was recorded. Without a way back they no longer can, so the target can get all of it.
-    async fn drain_late_writes(&mut self) {
-        if self.terms.has_way_back || !self.terms.holds_writes {
-            return;
-        }
-        let limit = Duration::from_millis(self.state.options.timeout_ms);
-        let drained = async {
-            let executed = self.source.inspect().await?.executed;
-            self.await_applied(&executed).await
-        };
-        if !matches!(timeout(limit, drained).await, Ok(Ok(_))) {
-            self.note("Warning: what privileged accounts wrote during the decision may be missing on the target.".to_owned())
-                .await;
-        }
-    }
-
-    async fn submit_way_back(&mut self, instance: JobInstanceId) -> Result<(), Fault> {
-        let start = self.target.ask(&ServerOrder::MarkStart(self.terms.clone())).await?.executed;
-        let back = way_back_of(self.spec, &self.state, StartPoint::Gtid(start.clone()));
-        if self.is_name_taken(&back.name) {
-            self.note(format!(
-                "Another job has taken the name {}. Submit the way back yourself, to start after {start}.",
-                back.name
-            ))
-            .await;
+    async fn start_way_back(&mut self) -> Result<(), Fault> {
+        let (name, instance) = (way_back_name(&self.spec.name), self.state.way_back_instance());
+        let known = self.way_back();
+        if known.as_ref().is_some_and(|back| back.instance == instance) {
             return Ok(());
         }
+        let start = self
+            .servers
+            .target
+            .ask(&ServerOrder::MarkStart(self.state.terms()))
+            .await?
+            .executed;
+        match known {
+            Some(earlier) if Cutover::has_retired(&earlier) => self.change(&name, JobTableChange::Purge).await?,
+            Some(_) => {
+                self.note(format!(
+                    "Another job has taken the name {name}. Submit the way back yourself, to start after {start}."
+                ))
+                .await;
+                return Ok(());
+            }
+            None => {}
+        }
+        let spec = serde_json::json!(way_back_of(self.spec, &self.state, StartPoint::Gtid(start)));
         self.change(
-            &back.name,
+            &name,
             JobTableChange::Submit {
-                spec: serde_json::json!(back),
+                spec,
                 instance,
                 update: false,
                 expect_version: None,
@@ -504,71 +446,124 @@ impl Driver<'_> {
         )
         .await?;
         self.note(format!(
-            "Stopped job {}, and submitted the way back as job {}.",
-            self.record.name, back.name
+            "Stopped job {}, and submitted the way back as job {name}.",
+            self.spec.name
         ))
         .await;
         Ok(())
     }
 
     async fn await_way_back(&mut self) {
-        let back = way_back_of(self.spec, &self.state, StartPoint::Now).name;
-        if !self.terms.has_way_back {
-            return self
-                .enter(
-                    CutoverPhase::Done,
-                    format!("Job {} is stopped, and there is no way back.", self.record.name),
-                    None,
-                )
-                .await;
+        let back = way_back_name(&self.spec.name);
+        let is_submitted = self
+            .way_back()
+            .is_some_and(|back| back.instance == self.state.way_back_instance());
+        let streams = is_submitted
+            && matches!(
+                timeout(SINK_TIME_MAX, self.await_sink(&back, |sink| sink.reason.is_none())).await,
+                Ok(Ok(_))
+            );
+        if !self.state.options.no_way_back && !streams {
+            let (found, expected) = (
+                "it is done, but the way back does not stream",
+                "an old source that follows the new one",
+            );
+            self.failure = Some(obstacle(
+                &self.spec.name,
+                found,
+                expected,
+                format!("see `peer status {back}`"),
+            ));
         }
-        if !self.is_name_taken(&back)
-            && let Ok(Ok(_)) = timeout(SINK_TIME_MAX, self.await_sink(&back, |sink| sink.reason.is_none())).await
-        {
-            return self
-                .enter(
-                    CutoverPhase::Done,
-                    format!("The way back streams. To go back, run `peer switch {back}`."),
-                    None,
-                )
-                .await;
-        }
-        let fault = obstacle(
-            &self.record.name,
-            "it is done, but the way back does not stream",
-            "an old source that follows the new one",
-            format!("see `peer status {back}`"),
+    }
+
+    /// Returns only when the phase is on disk and pushed to the other peers.
+    async fn enter(&mut self, phase: CutoverPhase) {
+        let (source, target, back) = (
+            shown(&self.state.source),
+            shown(&self.state.target),
+            way_back_name(&self.spec.name),
         );
-        self.enter(
-            CutoverPhase::Done,
-            "The way back does not stream yet.".to_owned(),
-            Some(fault),
-        )
-        .await;
+        let step = match phase {
+            CutoverPhase::Ready => "Waiting for --exec-before.".to_owned(),
+            CutoverPhase::Holding => {
+                self.state.held_at_ms = self.peer.wall_ms();
+                "The job is up to date.".to_owned()
+            }
+            CutoverPhase::Refused => "Gave up. No write was held, and the job continues.".to_owned(),
+            CutoverPhase::Aborted => {
+                let unexplained = self.fault(
+                    "the source did not stay read-only, or another switch came first",
+                    "writes that stay held",
+                );
+                self.failure.get_or_insert(unexplained);
+                format!("Gave up. This switch has left {source} as it was.{}", self.end_hold())
+            }
+            CutoverPhase::Committed => {
+                self.failure = None;
+                let state = if self.state.options.wait_for_quiet {
+                    "is quiet, and you must keep it so"
+                } else {
+                    "stays read-only"
+                };
+                format!("Decided: {source} {state}.")
+            }
+            CutoverPhase::Opened => {
+                let events = Some(listed(&self.state.events)).filter(|events| !events.is_empty());
+                self.state
+                    .steps
+                    .extend(events.map(|events| format!("Disabled on the source and enabled on the target: {events}.")));
+                format!("Opened {target}: send the applications there.{}", self.end_hold())
+            }
+            _ if self.failure.is_some() => "The switch has ended with a fault.".to_owned(),
+            _ if self.state.options.no_way_back => format!("Job {} is stopped, and there is no way back.", self.spec.name),
+            _ => format!("The way back streams. To go back, run `peer switch {back}`."),
+        };
+        (self.state.phase, self.state.fault) = (phase, self.failure.clone());
+        self.note(step).await;
     }
 
-    async fn await_applied(&self, wanted: &GtidSet) -> Result<SinkStatus, Fault> {
-        self.await_sink(&self.record.name, |sink| {
-            GtidSet::parse(&sink.applied).is_ok_and(|applied| wanted.is_subset_of(&applied))
-        })
-        .await
+    /// The job that is being switched; `None` if it was purged.
+    fn record(&self) -> Option<Arc<JobRecord>> {
+        self.peer
+            .jobs()
+            .view()
+            .get(&self.spec.name)
+            .filter(|record| record.incarnation == self.state.incarnation)
+            .cloned()
     }
 
-    /// Waits until a job streams with such a status. It fails as soon as the job is held.
+    fn way_back(&self) -> Option<Arc<JobRecord>> {
+        self.peer
+            .jobs()
+            .view()
+            .get(&way_back_name(&self.spec.name))
+            .filter(|record| record.is_alive())
+            .cloned()
+    }
+
+    /// Waits until a job streams with such a status. It fails as soon as the job is held or purged.
     async fn await_sink(&self, job: &JobName, is_wanted: impl Fn(&SinkStatus) -> bool) -> Result<SinkStatus, Fault> {
-        while self.peer.jobs().view().get(job).is_some_and(|record| record.holds.is_empty()) {
+        let current = || {
+            if *job == self.spec.name {
+                self.record()
+            } else {
+                self.way_back()
+            }
+        };
+        while current().is_some_and(|record| record.holds.is_empty()) {
             if let Some(sink) = streaming(self.peer, job).await.filter(&is_wanted) {
                 return Ok(sink);
             }
             sleep(POLL_INTERVAL).await;
         }
-        Err(self.fault("the job was paused or stopped, or has failed", "a job that runs"))
+        Err(self.fault("the job was paused, stopped or purged, or has failed", "a job that runs"))
     }
 
     /// Gives an order until the source answers it. The caller bounds the time.
     async fn order_source(&mut self, order: &ServerOrder) -> Result<ServerAnswer, Fault> {
         loop {
-            match self.source.ask(order).await {
+            match self.servers.source.ask(order).await {
                 Err(fault) if is_transient(&fault) => sleep(RETRY_PAUSE).await,
                 answer => return answer,
             }
@@ -579,9 +574,9 @@ impl Driver<'_> {
         self.peer.wall_ms().saturating_sub(self.state.held_at_ms)
     }
 
-    /// Notes how long writes were held, and returns the sentence about it.
+    /// Records how long writes were held, and returns the sentence about it.
     fn end_hold(&mut self) -> String {
-        self.state.held_ms = self.terms.holds_writes.then(|| self.held_ms());
+        self.state.held_ms = (!self.state.options.wait_for_quiet).then(|| self.held_ms());
         self.state
             .held_ms
             .map(|ms| format!(" Writes were held for {ms} ms."))
@@ -590,22 +585,16 @@ impl Driver<'_> {
 
     fn fault(&self, found: &str, expected: &str) -> Fault {
         obstacle(
-            &self.record.name,
+            &self.spec.name,
             found,
             expected,
-            format!("see `peer status {}`, and switch again", self.record.name),
+            format!("see `peer status {}`, and switch again", self.spec.name),
         )
-    }
-
-    /// Goes on to a phase only when that is on disk and pushed: whoever takes over must know that writes may be held.
-    async fn enter(&mut self, phase: CutoverPhase, step: String, fault: Option<Fault>) {
-        (self.state.phase, self.state.fault) = (phase, fault);
-        self.note(step).await;
     }
 
     async fn note(&mut self, step: String) {
         if !self.state.steps.contains(&step) {
-            info!(job = %self.record.name, %step, "switch went on");
+            info!(job = %self.spec.name, %step, "switch went on");
             self.state.steps.push(step);
         }
         self.store().await;
@@ -613,53 +602,54 @@ impl Driver<'_> {
 
     async fn report_wait(&mut self, fault: Fault) {
         if self.state.fault.as_ref() != Some(&fault) {
-            warn!(job = %self.record.name, error = %fault, "switch cannot go on, and tries again");
+            warn!(job = %self.spec.name, error = %fault, "switch cannot go on, and tries again");
             self.state.fault = Some(fault);
             self.store().await;
         }
     }
 
     async fn store(&mut self) {
-        self.state.revision += 1;
-        while self
-            .change(
-                &self.record.name,
-                JobTableChange::Register(self.state.write(self.record.incarnation)),
-            )
-            .await
-            .is_err()
-        {
+        self.state.revision = self.state.revision.saturating_add(1);
+        loop {
+            let incarnation = self.peer.jobs().view().get(&self.spec.name).map(|record| record.incarnation);
+            let change = JobTableChange::Register(self.state.publication(incarnation.unwrap_or_default()));
+            if self.change(&self.spec.name, change).await.is_ok() {
+                return;
+            }
             sleep(RETRY_PAUSE).await;
         }
     }
 
     async fn change(&self, job: &JobName, change: JobTableChange) -> Result<(), Fault> {
         let changed = self.peer.jobs().change(job, change).await;
-        let (record, _) = changed.map_err(|error| {
+        let refused = |error| {
             obstacle(
-                &self.record.name,
+                &self.spec.name,
                 format!("job {job}: {error}"),
                 "a job table that takes the change",
                 "see `peer jobs`",
             )
-        })?;
-        self.peer.jobs().broadcast(&record).await;
+        };
+        self.peer.jobs().broadcast(&changed.map_err(refused)?.0).await;
         Ok(())
     }
 }
 
-/// Returns when an operator has asked to give the cut-over up.
-async fn aborted(peer: &PeerHandle, job: &JobName, number: u16) -> Fault {
-    let mut table = peer.jobs().watch();
+fn has_applied(sink: &SinkStatus, wanted: &GtidSet) -> bool {
+    GtidSet::parse(&sink.applied).is_ok_and(|applied| wanted.is_subset_of(&applied))
+}
+
+/// Returns when a job's record has this value.
+async fn await_register<R: Register + PartialEq>(peer: &PeerHandle, job: &JobName, value: R) {
+    let (mut table, wanted) = (peer.jobs().watch(), Some(value));
     if table
-        .wait_for(|table| table.get(job).and_then(|record| CutoverAbort::of(record)) == Some(CutoverAbort(number)))
+        .wait_for(|table| table.get(job).and_then(|record| R::of(record)) == wanted)
         .await
         .is_err()
     {
-        // This peer is ending, and another one goes on.
-        return std::future::pending().await;
+        // This peer is ending, and another one continues.
+        std::future::pending::<()>().await;
     }
-    obstacle(job, "an operator aborted it", "", "switch again when you are ready")
 }
 
 fn shown((host, port): &(String, u16)) -> String {

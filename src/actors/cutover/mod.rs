@@ -1,8 +1,10 @@
-//! Cut-overs: `readiness` says whether one may begin, and `driver` takes it to its end.
+//! Cut-overs: `readiness` says whether one may begin, `driver` takes it to its end, and `old_source` watches the closed server afterwards.
 //!
 //! Every peer watches the job table for cut-overs that are its to drive: those that name it, and those of a dead peer if it has the lowest id.
 
 mod driver;
+mod old_source;
+mod preparation;
 pub(crate) mod readiness;
 
 use std::collections::BTreeMap;
@@ -14,29 +16,48 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::supervisor::spawn_for_job;
-use crate::core::cutover::state::Cutover;
+use crate::core::cutover::state::{Cutover, CutoverPhase};
 use crate::core::ids::NodeId;
-use crate::core::job::register::Register;
 use crate::core::ownership::first_sync::FirstSync;
 
-/// Time between two looks for a driver that has died.
+/// Time between two checks for a driver that has died.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run(peer: PeerHandle, stop: CancellationToken) {
-    let (mut table, mut driving) = (peer.jobs().watch(), BTreeMap::new());
+    let (mut table, mut tasks) = (peer.jobs().watch(), BTreeMap::new());
     while let Some(Ok(Ok(())) | Err(_)) = stop.run_until_cancelled(timeout(POLL_INTERVAL, table.changed())).await {
-        let mut before: BTreeMap<_, AbortOnDropHandle<()>> = std::mem::take(&mut driving);
+        let mut before: BTreeMap<_, AbortOnDropHandle<()>> = std::mem::take(&mut tasks);
         for record in peer.jobs().view().records() {
-            let Some(cutover) = Cutover::of(record).filter(|cutover| is_driver(&peer, &cutover.driver)) else {
-                continue;
-            };
-            let key = (record.name.clone(), cutover.number);
-            let start = || spawn_for_job("cutover", record.name.clone(), driver::drive(peer.clone(), record.clone()));
-            let task = before
-                .remove(&key)
-                .filter(|task| !task.is_finished())
-                .or_else(|| cutover.phase.is_running().then(start));
-            driving.extend(task.map(|task| (key, task)));
+            let name = &record.name;
+            for cutover in Cutover::all(record).filter(|cutover| cutover.phase != CutoverPhase::Abandoned) {
+                if old_source::is_watched_here(&peer, record, &cutover) {
+                    let key = (name.clone(), "old-source", cutover.initiator.clone(), cutover.number);
+                    let start = || {
+                        spawn_for_job(
+                            "cutover",
+                            name.clone(),
+                            old_source::watch(peer.clone(), record.clone(), cutover.clone()),
+                        )
+                    };
+                    tasks.insert(key.clone(), before.remove(&key).unwrap_or_else(start));
+                }
+                if is_driver(&peer, &cutover.driver) {
+                    let key = (name.clone(), "driver", cutover.initiator.clone(), cutover.number);
+                    let start = || {
+                        spawn_for_job(
+                            "cutover",
+                            name.clone(),
+                            driver::drive(peer.clone(), name.clone(), cutover.clone()),
+                        )
+                    };
+                    let running = before.remove(&key).filter(|task| !task.is_finished());
+                    tasks.extend(
+                        running
+                            .or_else(|| cutover.phase.is_running().then(start))
+                            .map(|task| (key, task)),
+                    );
+                }
+            }
         }
     }
 }

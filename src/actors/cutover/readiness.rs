@@ -9,11 +9,10 @@ use crate::actors::requests::table_plan::job_tables;
 use crate::core::check::overlap::Own;
 use crate::core::cutover::server_order::{ObjectKind, ServerAnswer, ServerObject, ServerOrder, Survey};
 use crate::core::cutover::state::{Cutover, CutoverOptions, obstacle};
-use crate::core::cutover::way_back::{is_reversible, way_back};
+use crate::core::cutover::way_back::{is_reversible, way_back, way_back_name};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::ids::JobName;
-use crate::core::job::register::Register;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, StartPoint, Task};
 use crate::core::job::status::{SinkPhase, SinkStatus};
 use crate::core::printable::some_of;
@@ -24,11 +23,16 @@ use crate::mysql::group_primaries::with_primaries;
 /// What the way back is refused for only as long as the job itself runs: the ring, and a source that an earlier switch left read-only.
 const IGNORED_CHECKS: [ErrorCode; 2] = [ErrorCode::ReplicationLoop, ErrorCode::TargetReadOnly];
 
+/// An XA transaction that has been prepared for longer is not about to be committed.
+const PREPARED_MS_MAX: u64 = 1000;
+
 /// Returns the cut-over as it would begin, with what was found as its first steps, and everything that stands in its way.
 pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOptions) -> (Cutover, Faults) {
     let cutover = Cutover {
         options,
         driver: peer.node().clone(),
+        initiator: peer.node().clone(),
+        spec: Some(Box::new(spec.clone())),
         ..Cutover::default()
     };
     let mut readiness = Readiness {
@@ -61,6 +65,9 @@ pub(super) fn way_back_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) 
     if !spec.source.standbys.is_empty() {
         sink.endpoint = sink.endpoint.at(&cutover.source);
     }
+    if let [first, standbys @ ..] = &cutover.target_hosts[..] {
+        (back.source.endpoint, back.source.standbys) = (back.source.endpoint.at(first), standbys.to_vec());
+    }
     back
 }
 
@@ -84,7 +91,19 @@ impl Readiness<'_> {
 
     async fn check_job(&mut self) {
         let options = self.cutover.options.clone();
-        if streaming(self.peer, &self.spec.name).await.is_none() {
+        let sink = streaming(self.peer, &self.spec.name).await;
+        if let Some(prepared) = sink
+            .as_ref()
+            .and_then(|sink| sink.prepared.as_ref())
+            .filter(|prepared| prepared.age_ms > PREPARED_MS_MAX)
+        {
+            self.refuse(
+                &format!("the prepared XA transaction {} on its source", prepared.xid),
+                "none, because it cannot be committed while writes are held",
+                "end it with XA COMMIT or XA ROLLBACK",
+            );
+        }
+        if sink.is_none() {
             self.refuse(
                 "it does not stream",
                 "a running job that has copied all its tables",
@@ -118,13 +137,22 @@ impl Readiness<'_> {
                 "see `peer status JOB`, and try again",
             );
         }
-        let order = &ServerOrder::Survey(Vec::from_iter(schemas));
-        let survey = |task| async move { RemoteServer::new(peer, spec, task).ask(order).await };
-        match tokio::join!(survey(Task::Source), survey(Task::Sink)) {
+        self.cutover.schemas = Vec::from_iter(schemas);
+        let targets = BTreeSet::from_iter(tables.iter().map(|table| table.target.schema.clone()));
+        let survey = |task, schemas| async move { RemoteServer::new(peer, spec, task).ask(&ServerOrder::Survey(schemas)).await };
+        match tokio::join!(
+            survey(Task::Source, self.cutover.schemas.clone()),
+            survey(Task::Sink, Vec::from_iter(targets))
+        ) {
             (Ok(source), Ok(target)) => {
                 self.check_rights(&source, &target);
                 self.check_writers(&source, &target);
                 self.check_objects(&source, &target, &tables);
+                self.check_tables(&source.survey, &target.survey, &tables);
+                self.check_fences(&source, &target);
+                self.keep_hosts(&source, &target);
+                self.show_accounts().await;
+                self.cutover.was_source_writable = source.is_writable;
                 self.cutover.was_target_read_only = !target.is_writable;
                 (self.cutover.source, self.cutover.target) = (source.address, target.address);
             }
@@ -141,20 +169,14 @@ impl Readiness<'_> {
                     "change read_only",
                     (is_held || !server.is_writable) && !server.survey.may_hold,
                 ),
-                ("carry objects", options.objects && !server.survey.may_define),
             ];
             let lacking: Vec<&str> = needs.into_iter().filter_map(|(need, lacks)| lacks.then_some(need)).collect();
             if !lacking.is_empty() {
                 let found = format!("its account on the {side} may not {}", lacking.join(", nor "));
-                let also = if options.objects {
-                    ", and for --objects also the GRANT ALL that is a comment there"
-                } else {
-                    ""
-                };
                 self.refuse(
                     &found,
                     "the rights for a switch",
-                    &format!("run what `peer grants JOB --switch` prints{also}"),
+                    "run what `peer grants JOB --switch` prints",
                 );
             }
         }
@@ -173,7 +195,7 @@ impl Readiness<'_> {
         let mut earlier = table
             .records()
             .filter(|record| record.is_alive() && Cutover::has_retired(record))
-            .filter_map(|record| Cutover::of(record));
+            .filter_map(|record| Cutover::current(record));
         if !source.is_writable
             && !self.cutover.options.wait_for_quiet
             && earlier.any(|other| other.source == source.address && other.target != target.address)
@@ -196,14 +218,149 @@ impl Readiness<'_> {
                 "Note: the whole source server becomes read-only, with all its schemas.{jobs}"
             ));
         }
-        if !options.wait_for_quiet && !options.no_way_back && !source.survey.privileged.is_empty() {
-            steps.push(format!(
-                "Note: these connected accounts can still write to the old source afterwards: {}.",
-                some_of(&source.survey.privileged)
-            ));
+    }
+
+    /// Refuses every known way to write to a server while it is meant to be closed (docs/switch.md#ways-past-read_only).
+    fn check_fences(&mut self, source: &ServerAnswer, target: &ServerAnswer) {
+        let options = self.cutover.options.clone();
+        if options.wait_for_quiet {
+            return self.cutover.steps.push(
+                "Note: nothing keeps applications off either server. A later write to the source raises an alert.".to_owned(),
+            );
         }
         if target.is_writable {
-            steps.push("Note: the target is not read-only, so keep applications off it until it is opened.".to_owned());
+            self.refuse(
+                "its target is writable",
+                "a target that applications cannot write before it is opened",
+                "run SET PERSIST read_only = ON there; the job writes on",
+            );
+        }
+        if source.survey.is_group_member || source.survey.ignores_persisted {
+            let cause = if source.survey.is_group_member {
+                "an election of Group Replication"
+            } else {
+                "a restart with persisted_globals_load = OFF"
+            };
+            self.refuse(
+                &format!("{cause} would make its source writable again"),
+                "a source that stays closed",
+                "stop the applications, and switch with --wait-for-quiet",
+            );
+        }
+        // Without a way back the source stays `super_read_only`, which stops everybody.
+        let (has_way_back, moved) = (!options.no_way_back, self.cutover.events.clone());
+        let on_source = source.survey.unfenced.iter().filter(|object| {
+            has_way_back && !moved.contains(object) || self.cutover.missing.contains(object) && object.kind != ObjectKind::Event
+        });
+        let unfenced = BTreeSet::from_iter(on_source.chain(&target.survey.unfenced).cloned());
+        let (events, routines): (Vec<ServerObject>, Vec<ServerObject>) =
+            unfenced.into_iter().partition(|object| object.kind == ObjectKind::Event);
+        if !events.is_empty() {
+            self.refuse(
+                &format!("{} can write in spite of read_only", listed(&events)),
+                "no such event, or a definer without SUPER and CONNECTION_ADMIN",
+                "disable it with ALTER EVENT, or move it with --objects",
+            );
+        }
+        self.cutover.uses_offline_mode = target.is_offline;
+        if target.is_offline {
+            self.cutover.steps.push(
+                "Note: the source will be in offline_mode, as the target is now. That disconnects its applications and replicas."
+                    .to_owned(),
+            );
+        } else if !routines.is_empty() {
+            let fix = "run SET PERSIST offline_mode = ON on the target, and the switch closes the source in the same way; or give them SQL SECURITY INVOKER, or an ordinary definer";
+            self.refuse(
+                &format!("any account can write in spite of read_only through {}", listed(&routines)),
+                "definers without SUPER and CONNECTION_ADMIN",
+                fix,
+            );
+        }
+        for (side, survey) in [("source", &source.survey), ("target", &target.survey)]
+            .into_iter()
+            .skip(usize::from(!has_way_back))
+        {
+            if !survey.connected.is_empty() {
+                let found = format!(
+                    "read_only does not stop {}, connected to the {side}",
+                    some_of(&survey.connected)
+                );
+                self.refuse(
+                    &found,
+                    "no session of an account that has SUPER or CONNECTION_ADMIN and may write to these schemas",
+                    "close those sessions, or revoke that privilege",
+                );
+            }
+        }
+        if has_way_back && !source.survey.privileged.is_empty() {
+            let accounts = some_of(&source.survey.privileged);
+            self.cutover.steps.push(format!(
+                "Note: read_only does not stop {accounts}. A write to the old source raises an alert."
+            ));
+        }
+    }
+
+    /// Applications that move to the target need all tables of their schemas there.
+    fn check_tables(&mut self, source: &Survey, target: &Survey, tables: &[Own]) {
+        let own = BTreeSet::from_iter(tables.iter().map(|own| &own.source));
+        let others = source.tables.iter().filter(|table| !own.contains(table));
+        let (stale, missing): (Vec<_>, Vec<_>) = others
+            .partition(|table| target.tables.contains(table) || self.cutover.options.wait_for_quiet || !is_reversible(self.spec));
+        let names = |tables: Vec<&TableName>| some_of(&Vec::from_iter(tables.iter().map(ToString::to_string)));
+        if !stale.is_empty() {
+            self.cutover
+                .steps
+                .push(format!("Note: this job does not replicate {}.", names(stale)));
+        }
+        if !missing.is_empty() {
+            let fix = "add them to the job with `peer submit --update`; if their rows are not needed, create them on the target";
+            self.refuse(
+                &format!("the target lacks {}", names(missing)),
+                "every table of the job's schemas",
+                fix,
+            );
+        }
+    }
+
+    /// A target has one address, so the `hosts` of a source are kept in its retired job until the applications return.
+    fn keep_hosts(&mut self, source: &ServerAnswer, target: &ServerAnswer) {
+        let earlier = self
+            .peer
+            .jobs()
+            .view()
+            .get(&way_back_name(&self.spec.name))
+            .and_then(|record| record.job_spec());
+        let hosts = Vec::from_iter(
+            earlier
+                .iter()
+                .flat_map(|job| job.source.servers())
+                .map(|server| (server.host, server.port)),
+        );
+        if hosts.len() > 1 && hosts.contains(&target.address) {
+            self.cutover.target_hosts = hosts;
+        }
+        if !self.spec.source.standbys.is_empty() && !self.cutover.options.no_way_back {
+            let (host, port) = &source.address;
+            self.cutover.steps.push(format!(
+                "Note: the way back writes to {host}:{port} only. Switching back restores `hosts`, unless you purge this job."
+            ));
+        }
+    }
+
+    async fn show_accounts(&mut self) {
+        let mut source = RemoteServer::new(self.peer, self.spec, Task::Source);
+        for account in self.cutover.missing.iter().filter(|object| object.kind == ObjectKind::User) {
+            match source
+                .ask(&ServerOrder::ShowAccount(account.clone(), self.cutover.schemas.clone()))
+                .await
+            {
+                Ok(answer) => self.cutover.steps.extend(
+                    answer
+                        .account
+                        .map(|shown| format!("The {account} gets only these rights: {}.", shown.rights())),
+                ),
+                Err(fault) => return self.faults.push(fault),
+            }
         }
     }
 
@@ -230,7 +387,7 @@ impl Readiness<'_> {
             } else {
                 "of somebody else"
             };
-            if Cutover::of(record).is_some_and(|cutover| cutover.phase.is_running()) {
+            if Cutover::current(record).is_some_and(|cutover| cutover.phase.is_running()) {
                 self.refuse(
                     &format!("job {name} is being switched"),
                     "one switch of a server at a time",
@@ -296,12 +453,44 @@ impl Readiness<'_> {
         );
         if self.cutover.options.objects {
             self.check_plugins(&missing, source, target);
+            self.check_object_rights(&missing, &events, source, target);
             (self.cutover.missing, self.cutover.events) = (missing, events);
         } else if !self.cutover.options.no_way_back && !writing.is_empty() {
             self.refuse(
                 &format!("the source has {writing}"),
                 "nothing that would write there beside the way back",
                 "move them with --objects, or switch with --no-way-back",
+            );
+        }
+    }
+
+    /// Triggers and events are moved after the decision, when a missing right would keep both servers closed.
+    fn check_object_rights(&mut self, missing: &[ServerObject], events: &[ServerObject], source: &Survey, target: &Survey) {
+        let (accounts, programs): (Vec<_>, Vec<_>) = missing.iter().partition(|object| object.kind == ObjectKind::User);
+        let mut changed_on_source = events
+            .iter()
+            .chain(programs.iter().copied().filter(|object| object.kind == ObjectKind::Trigger));
+        let lacking = [
+            (
+                "create accounts on the target",
+                !accounts.is_empty() && !target.may_create_accounts,
+            ),
+            (
+                "name definers on the target",
+                !(programs.is_empty() && events.is_empty()) && !target.may_define,
+            ),
+            ("name definers on the source", !events.is_empty() && !source.may_define),
+            (
+                "change objects of an administrator",
+                changed_on_source.any(|object| source.protected.contains(object))
+                    || events.iter().any(|event| target.protected.contains(event)),
+            ),
+        ];
+        for (need, _) in lacking.into_iter().filter(|(_, lacks)| *lacks) {
+            self.refuse(
+                &format!("its account may not {need}"),
+                "the rights for --objects",
+                "run the statements for --objects that `peer grants JOB --switch` prints as comments",
             );
         }
     }
@@ -339,7 +528,7 @@ impl Readiness<'_> {
                 "purge that job, or switch with --no-way-back",
             );
         }
-        for mut fault in check_job(self.peer, &back, false).await.refusals().0 {
+        for mut fault in check_job(self.peer, &back, false).await.failures().0 {
             if !IGNORED_CHECKS.contains(&fault.code) {
                 fault.object = format!("way back {}: {}", back.name, fault.object);
                 self.faults.push(fault);

@@ -24,6 +24,7 @@ use crate::actors::ports::Clock;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::RegisterWrite;
+use crate::core::record_admission;
 use crate::gossip::table_sync::{BadRecord, SharedJobTable};
 use crate::mysql::group_primaries;
 use crate::store::database::Store;
@@ -83,7 +84,7 @@ impl JobTable {
             clock: args.clock,
         };
         let writer = JobTableWriter {
-            node: args.node,
+            actor: format!("{}.{:08x}", args.node, rand::random::<u32>()),
             store: args.store,
             view,
             changed,
@@ -203,9 +204,9 @@ impl SharedJobTable for JobTable {
             let refused = |reason: String| BadRecord { name: None, reason };
             let (mut good, mut bad) = (Vec::new(), Vec::new());
             for bytes in &records {
-                match serde_json::from_slice::<JobRecord>(bytes) {
+                match record_admission::admit(bytes, self.clock.wall_ms().saturating_mul(1000)) {
                     Ok(record) => good.push(record),
-                    Err(error) => bad.push(refused(error.to_string())),
+                    Err(reason) => bad.push(refused(reason)),
                 }
             }
             let (reply, merged) = oneshot::channel();
@@ -281,7 +282,7 @@ mod tests {
             clock: Clock::new(|| std::time::UNIX_EPOCH),
         };
         let writer = JobTableWriter {
-            node: NodeId("me".into()),
+            actor: "me".into(),
             store: store(&folder),
             view,
             changed,

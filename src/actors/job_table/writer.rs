@@ -17,7 +17,8 @@ use crate::actors::job_table::background_write::{BackgroundWrite, BackgroundWrit
 use crate::actors::job_table::broadcast::ChangedJob;
 use crate::actors::job_table::snapshot::TableView;
 use crate::core::alert::incident::Incident;
-use crate::core::ids::{JobInstanceId, JobName, NodeId};
+use crate::core::cutover::state::Cutover;
+use crate::core::ids::{JobInstanceId, JobName};
 use crate::core::job::failure::{Cause, Move};
 use crate::core::job::merge::merge;
 use crate::core::job::operations::{self as operations, Actor, OperationError, Written};
@@ -118,8 +119,8 @@ pub(crate) enum JobTableOrder {
 const ORDERS_AT_ONCE: usize = 64;
 
 pub(crate) struct JobTableWriter {
-    /// This peer's id: the actor of its dots.
-    pub node: NodeId,
+    /// The actor of this peer's dots.
+    pub actor: String,
     pub store: Arc<Store>,
     /// Shows each durable state.
     pub view: watch::Sender<Arc<TableView>>,
@@ -175,7 +176,7 @@ impl JobTableWriter {
         };
         // Taken after the orders: a write is there before the order that refers to it.
         let background = self.background.take();
-        let refused = self.write_background(&background, &mut batch);
+        self.write_background(&background, &mut batch);
         let answers: Vec<Answer> = orders
             .into_iter()
             .filter_map(|order| self.carry_out(order, &mut batch))
@@ -194,9 +195,9 @@ impl JobTableWriter {
                 self.view.send_if_modified(|shown| batch.keep_incidents(Arc::make_mut(shown)));
             }
         }
-        let again = if written.is_ok() { refused } else { background };
-        again
+        background
             .into_iter()
+            .filter(|_| written.is_err())
             .for_each(|(name, write)| self.background.put_back(name, write));
         for answer in answers {
             answer.send(&written);
@@ -219,9 +220,7 @@ impl JobTableWriter {
         }
     }
 
-    /// Puts background writes into the batch; returns those for which the disk did not even give out a number.
-    fn write_background(&self, writes: &[(JobName, BackgroundWrite)], batch: &mut Batch) -> Vec<(JobName, BackgroundWrite)> {
-        let mut refused = Vec::new();
+    fn write_background(&self, writes: &[(JobName, BackgroundWrite)], batch: &mut Batch) {
         for (name, write) in writes {
             let (change, author, at) = match write.clone() {
                 BackgroundWrite::Claim(claim) => (JobTableChange::Claim(claim), String::new(), String::new()),
@@ -238,12 +237,10 @@ impl JobTableWriter {
                     name: name.clone(),
                     reply: None,
                 }),
-                Err(JobTableError::Store(_)) => refused.push((name.clone(), write.clone())),
                 // Nothing new, or the job is gone.
                 Ok(_) | Err(_) => {}
             }
         }
-        refused
     }
 
     fn write(&self, batch: &Batch) -> Result<(), StoreError> {
@@ -305,8 +302,8 @@ impl JobTableWriter {
             _ => {}
         }
         let mut actor = Actor {
-            id: self.node.0.clone(),
-            next: self.store.next_dot()?,
+            id: self.actor.clone(),
+            next: 1,
             author,
             at,
         };
@@ -330,7 +327,7 @@ impl JobTableWriter {
             JobTableChange::Release => Written::Changed(operations::release(known()?, &mut actor)?),
             JobTableChange::Restart => Written::Changed(operations::restart(known()?, &mut actor)?),
             JobTableChange::Skip(gtid, reason) => operations::skip(known()?, &gtid, &reason, &mut actor)?,
-            JobTableChange::Purge => Written::Changed(operations::purge(known()?, &mut actor)?),
+            JobTableChange::Purge => Written::Changed(operations::purge(&Cutover::abandon_stuck(known()?), &mut actor)?),
             JobTableChange::Restore(saved) => return Ok(operations::restore(*saved, old, &mut actor)),
             JobTableChange::Claim(_) | JobTableChange::Moved(_) | JobTableChange::Register(_) | JobTableChange::IfHolds(..) => {
                 unreachable!("these changes make no dot and were handled above")
@@ -381,6 +378,7 @@ impl Batch {
 
 #[cfg(test)]
 mod tests {
+    use crate::core::ids::{Incarnation, NodeId};
     use std::sync::mpsc::sync_channel;
 
     use serde_json::json;
@@ -388,7 +386,6 @@ mod tests {
     use super::*;
     use crate::core::alert::rule::AlertRule;
     use crate::core::alert::subject::AlertSubject;
-    use crate::core::ids::Incarnation;
 
     fn order(name: &str, change: JobTableChange) -> (JobTableOrder, oneshot::Receiver<Changed>) {
         let (reply, answer) = oneshot::channel();
@@ -418,7 +415,7 @@ mod tests {
         let (view, mut shown) = watch::channel(Arc::new(TableView::default()));
         let (changed, mut pushed) = mpsc::channel(8);
         let writer = JobTableWriter {
-            node: NodeId("me".into()),
+            actor: "me".into(),
             store: Arc::clone(&store),
             view,
             changed,

@@ -11,9 +11,11 @@ use crate::actors::ports::Clock;
 use crate::actors::tasks::message::StartSink;
 use crate::core::check::circular::Rivals;
 use crate::core::ids::{Epoch, JobId, NodeId};
+use crate::core::job::conflict_order::ConflictOrder;
 use crate::core::job::failure::{Cause, Move, RunId, moves_of};
 use crate::core::job::merge::{Effective, RunSpec, effective};
 use crate::core::job::record::{Claim, Dot, JobRecord, canonical_json};
+use crate::core::job::register::Register;
 use crate::core::job::spec::{JobSpec, SinkSpec, Task};
 use crate::core::job::status::ErrorReport;
 use crate::core::job::task_report::RetryReport;
@@ -313,8 +315,10 @@ impl JobNomination {
                 .as_ref()
                 .map_or(0, |claim| claim.moves + u64::from(claim.owner != self.node)),
             last: record.claim.as_ref().and_then(|claim| claim.last.clone()),
+            began: record.claim.as_ref().and_then(|claim| claim.began.clone()),
             restarts: record.restart,
             skips: record.skips.clone(),
+            conflict_order: ConflictOrder::of(record),
         })
     }
 
@@ -424,6 +428,7 @@ mod tests {
             ..Member::default()
         };
         ClusterView {
+            observed_lags: Default::default(),
             roster: Arc::new(vec![me]),
             facts: Arc::default(),
         }

@@ -16,6 +16,7 @@ use crate::core::check::finding::Finding;
 use crate::core::check::report::{
     CheckQuestion, CheckReport, Checks, ClockReading, NotReached, Part, ReplicaIds, Side, SourceFacts,
 };
+use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{Incarnation, JobId, NodeId};
 use crate::core::job::spec::{JobSpec, Task};
@@ -23,6 +24,7 @@ use crate::core::member::{Member, name_of};
 use crate::core::placement::reach::{ServerLogin, address};
 use crate::core::placement::summary::Placed;
 use crate::core::redactable::Redactable;
+use crate::mysql::credentials;
 use crate::mysql::preflight;
 use crate::mysql::source::binlog::reader::{replica_uuid, server_id};
 use crate::wire::json::Json;
@@ -43,7 +45,13 @@ pub(crate) async fn answer(me: &PeerContext, question: CheckQuestion) -> CheckRe
     let clock = me.clock().clone();
     let now_us = move || clock.wall_us();
     let spec = &question.spec;
+    let task = if question.part == Part::Source {
+        Task::Source
+    } else {
+        Task::Sink
+    };
     let inspected = match question.part {
+        Part::Source | Part::Target | Part::Writers if let Err(error) = credentials::permit(spec, task) => Err(error),
         Part::Reach => Ok(reach(spec).await),
         Part::Source => preflight::check_source(&question, &now_us).await,
         Part::Target => targets::check(&question, &now_us).await,
@@ -69,10 +77,20 @@ async fn reach(spec: &JobSpec) -> CheckReport {
         join_all(sources.iter().map(preflight::reach)),
         targets::try_login(ServerLogin::of_sink(&spec.sink))
     );
+    let forbidden = |task| {
+        credentials::permit(spec, task).err().map(|error| NotReached {
+            fault: error.fault(),
+            is_refused: true,
+        })
+    };
     CheckReport {
         // One server of `hosts` is enough.
-        source_lost: sources_lost.into_iter().reduce(|first, next| next.and(first)).flatten(),
-        target_lost,
+        source_lost: sources_lost
+            .into_iter()
+            .reduce(|first, next| next.and(first))
+            .flatten()
+            .or_else(|| forbidden(Task::Source)),
+        target_lost: target_lost.or_else(|| forbidden(Task::Sink)),
         ..CheckReport::default()
     }
 }
@@ -232,6 +250,16 @@ impl Round<'_> {
             ..CheckQuestion::of(part, self.spec)
         };
         let answered = ask(self.peer.me(), &inspector, &question, INSPECTION_TIME_MAX).await;
+        let lost = answered
+            .iter()
+            .flat_map(|answered| answered.report.source_lost.iter().chain(&answered.report.target_lost));
+        if let Some(forbidden) = lost
+            .map(|lost| &lost.fault)
+            .find(|fault| fault.code == ErrorCode::SecretUseForbidden)
+        {
+            self.checks.add(side, &name, [Finding::of_fault(forbidden.clone())]);
+            return None;
+        }
         let answered = match answered.and_then(unbroken) {
             Ok(answered) => answered,
             Err(reason) => {

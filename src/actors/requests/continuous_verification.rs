@@ -19,7 +19,7 @@ use crate::actors::requests::row_settlement::name_rows;
 use crate::actors::requests::verification::{Verifications, applied, begin, copies, sink_status, spec_of};
 use crate::actors::supervisor::spawn_for_job;
 use crate::core::ids::JobId;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::SinkPhase;
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
@@ -30,6 +30,7 @@ use crate::core::verify::continuous::{
 };
 use crate::core::verify::report::{NAMED_MAX, VerifyOrder, VerifyReport};
 use crate::flow::error::FlowError;
+use crate::mysql::credentials;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
 use crate::mysql::verify::comparison::{self, VerifyArgs, key_text};
 
@@ -104,9 +105,10 @@ struct Continuous {
 }
 
 impl Continuous {
-    /// `None` if the job's text cannot be read, or asks for none.
+    /// `None` if the job's text cannot be read or asks for none, or if this machine may not write to its target.
     fn of(peer: &PeerHandle, job: &JobId) -> Option<Self> {
         let spec = spec_of(peer.jobs().view().get(&job.name)?).ok()?;
+        credentials::permit(&spec, Task::Sink).ok()?;
         Some(Self {
             peer: peer.clone(),
             job: job.clone(),

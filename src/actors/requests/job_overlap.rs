@@ -14,6 +14,7 @@ use crate::actors::peer_context::PeerContext;
 use crate::actors::requests::check::{self, unbroken};
 use crate::core::check::circular::{self, OtherJob, Ring};
 use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::guard_context::GuardContext;
 use crate::core::check::overlap::{self, OverlappingTable, Own};
 use crate::core::check::report::{CheckQuestion, Part};
 use crate::core::fault::Fault;
@@ -27,6 +28,11 @@ use crate::mysql::group_primaries::with_primaries;
 
 /// How long the target's peer and its database may take; with the look at the source below what a command waits (10 s).
 const INSPECTION_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Whether two jobs write to the same server, whether they name it by address or by group.
+pub(crate) fn have_one_target(one: &JobSpec, other: &JobSpec) -> bool {
+    overlap::is_one_target(&with_primaries(one.clone()), &with_primaries(other.clone()))
+}
 
 /// Returns the findings about other jobs in a job's tables, for `peer plan`.
 pub(crate) async fn job_clashes(peer: &PeerHandle, spec: &JobSpec, own: &[Own]) -> Vec<Finding> {
@@ -81,7 +87,7 @@ pub(super) async fn topology(jobs: &JobTable, spec: &JobSpec, own: &[Own]) -> To
         }));
         Topology {
             rings: circular::rings(&spec, &own, &others),
-            guarded: circular::guarded_jobs(table.records().map(AsRef::as_ref)),
+            guarded: GuardContext::of(&spec, table.records().map(AsRef::as_ref), with_primaries).jobs,
             duplicate_path: circular::duplicate_path(&spec, &own, &others),
         }
     });

@@ -7,15 +7,18 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
+use crate::actors::requests::privileged;
+use crate::core::access::secret_policy::SecretUse;
 use crate::core::cutover::server_order::{ServerAnswer, ServerOrder};
+use crate::core::cutover::state::Cutover;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::ids::NodeId;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, Task};
+use crate::core::ids::{JobName, NodeId};
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::member::name_of;
 use crate::core::placement::ranking::{Outcome, rank};
-use crate::mysql::cutover;
 use crate::mysql::source::replica_set::ReplicaSet;
+use crate::mysql::{credentials, cutover};
 use crate::wire::json::Json;
 use crate::wire::message::{Request, Response};
 
@@ -30,8 +33,8 @@ pub(crate) struct RemoteServer<'a> {
     peer: &'a PeerHandle,
     spec: &'a JobSpec,
     task: Task,
-    /// The server, or all of `hosts`.
-    servers: Vec<DatabaseSpec>,
+    /// `None` for the primary of that side.
+    server: Option<(String, u16)>,
     /// The peer that reached it last; `None` if one is to be found.
     via: Option<NodeId>,
 }
@@ -39,16 +42,11 @@ pub(crate) struct RemoteServer<'a> {
 impl<'a> RemoteServer<'a> {
     /// The server that this task of a job connects to.
     pub(crate) fn new(peer: &'a PeerHandle, spec: &'a JobSpec, task: Task) -> Self {
-        let servers = if task == Task::Source {
-            spec.source.servers()
-        } else {
-            vec![spec.database(task).clone()]
-        };
         Self {
             peer,
             spec,
             task,
-            servers,
+            server: None,
             via: None,
         }
     }
@@ -57,7 +55,7 @@ impl<'a> RemoteServer<'a> {
     #[must_use]
     pub(crate) fn at(self, address: &(String, u16)) -> Self {
         Self {
-            servers: vec![self.spec.database(self.task).at(address)],
+            server: Some(address.clone()),
             ..self
         }
     }
@@ -128,14 +126,28 @@ impl<'a> RemoteServer<'a> {
     }
 
     async fn send(&self, node: &NodeId, order: &ServerOrder) -> Result<ServerAnswer, Fault> {
+        let (job, server) = (self.spec.name.clone(), self.server.clone());
         let response = if self.peer.me().is_self(node) {
-            timeout(ORDER_TIME_MAX, answer(self.servers.clone(), order)).await.ok()
+            let answered = timeout(ORDER_TIME_MAX, answer(self.peer, &job, self.task, server.as_ref(), order)).await;
+            if let Ok(answered) = answered {
+                return answered;
+            }
+            None
         } else {
-            let request = Request::OrderServer {
-                servers: Json::new(self.servers.clone()),
-                order: Json::new(order.clone()),
-            };
-            self.peer.me().ask(node, &request, ORDER_TIME_MAX).await
+            let (is_source, order) = (self.task == Task::Source, Json::new(order.clone()));
+            self.peer
+                .me()
+                .ask(
+                    node,
+                    &Request::OrderServer {
+                        job,
+                        is_source,
+                        server,
+                        order,
+                    },
+                    ORDER_TIME_MAX,
+                )
+                .await
         };
         match response {
             Some(Response::ServerOrdered { answer }) => Ok(answer.into_inner()),
@@ -161,14 +173,35 @@ pub(crate) fn is_transient(fault: &Fault) -> bool {
     fault.code == ErrorCode::NoPeerForDatabase || fault.code.is_connection_failure()
 }
 
-/// Carries out an order on the primary among these servers.
-pub(crate) async fn answer(servers: Vec<DatabaseSpec>, order: &ServerOrder) -> Response {
-    match async { cutover::carry_out(&ReplicaSet::new(servers).choose().await?, order).await }.await {
-        Ok(answer) => Response::ServerOrdered {
-            answer: Json::new(answer),
-        },
-        Err(error) => Response::Refused {
-            fault: Json::new(error.fault()),
-        },
-    }
+/// Carries out an order on one side of a job, as far as this machine's secret allows it.
+pub(crate) async fn answer(
+    peer: &PeerHandle,
+    job: &JobName,
+    task: Task,
+    server: Option<&(String, u16)>,
+    order: &ServerOrder,
+) -> Result<ServerAnswer, Fault> {
+    // A switch outlives a purge of its job.
+    let running = peer
+        .jobs()
+        .view()
+        .get(job)
+        .and_then(|record| Cutover::all(record).find_map(|cutover| cutover.spec));
+    let spec = match running {
+        Some(spec) => *spec,
+        None => privileged::known_job(peer, job).await?.1,
+    };
+    let servers = match (server, task) {
+        (Some(address), _) => vec![spec.database(task).at(address)],
+        (None, Task::Source) => spec.source.servers(),
+        (None, Task::Sink) => vec![spec.database(task).clone()],
+    };
+    let carried_out = async {
+        credentials::permit(&spec, task)?;
+        if *order != ServerOrder::Inspect {
+            credentials::permit_use(spec.database(task), SecretUse::Switch)?;
+        }
+        cutover::carry_out(&ReplicaSet::new(servers).choose().await?, spec.sink.meta_schema(), order).await
+    };
+    carried_out.await.map_err(|error| error.fault())
 }

@@ -68,6 +68,8 @@ pub(crate) async fn shut_target(
         target_uuid: ended.target_uuid.clone(),
         spec: record.newest_spec().map(|(dot, _)| dot.clone()).unwrap_or_default(),
         at: peer.wall_text(),
+        began: record.claim.as_ref().and_then(|claim| claim.began.clone()),
+        last: record.claim.as_ref().and_then(|claim| claim.last.clone()),
         ..Claim::default()
     };
     let (record, _) = peer

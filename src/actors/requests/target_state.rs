@@ -42,8 +42,6 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
     let others = eligible.into_iter().filter(|(id, _)| !me.is_self(id)).take(ASKED_MAX);
     let question = &Request::InspectTarget {
         job: record.name.clone(),
-        incarnation: record.incarnation,
-        spec: Json::new(spec.clone()),
     };
     let answers = others.map(|(id, _)| async move {
         match timeout(OTHERS_TIME_MAX, me.endpoint().ask(me.address_of(&id)?, question)).await {
@@ -55,8 +53,8 @@ pub(crate) async fn inspect_target(me: &PeerContext, record: &JobRecord, spec: &
     join_all(answers).await.into_iter().flatten().next().ok_or(own)
 }
 
-pub(crate) async fn answer(job: JobName, incarnation: Incarnation, spec: &JobSpec) -> Response {
-    match inspect_locally(spec, job, incarnation).await {
+pub(crate) async fn answer(record: &JobRecord, spec: &JobSpec) -> Response {
+    match inspect_locally(spec, record.name.clone(), record.incarnation).await {
         Ok(inspection) => Response::TargetSeen {
             inspection: Json::new(inspection),
         },

@@ -2,7 +2,7 @@
 //!
 //! The report is kept in the target every few seconds, so that a comparison goes on where it was when the job or the command comes back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,21 +14,29 @@ use tracing::{info, warn};
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::row_settlement::settle_rows;
 use crate::core::alert::verdict::VerifyVerdict;
+use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
-use crate::core::ids::{JobId, JobName};
-use crate::core::job::record::JobRecord;
+use crate::core::ids::{JobId, JobName, NodeId};
+use crate::core::job::record::{HoldKind, JobRecord};
 use crate::core::job::register::Register;
-use crate::core::job::spec::{DatabaseSpec, JobSpec};
+use crate::core::job::spec::{DatabaseSpec, JobSpec, Task};
 use crate::core::job::status::SinkStatus;
 use crate::core::placement::reach::address;
 use crate::core::placement::summary::Placed;
+use crate::core::scope::selection::EmptyRules;
 use crate::core::stream::progress::CopyRow;
 use crate::core::table::schema::{TableName, TableSchema};
-use crate::core::verify::question::RowsQuestion;
-use crate::core::verify::report::{TableResult, VerifyOrder, VerifyReport};
+use crate::core::verify::question::{RowsAnswer, RowsQuestion};
+use crate::core::verify::report::{Repair, TableResult, VerifyOrder, VerifyReport};
 use crate::flow::error::FlowError;
+use crate::flow::sink::verify_feed::Applied;
+use crate::mysql::credentials;
+use crate::mysql::error::Error;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
+use crate::mysql::source::binlog::heartbeat;
+use crate::mysql::source::schema::tables;
+use crate::mysql::source::session;
 use crate::mysql::verify::comparison::{self, AppliedNow, AskSource, IsCopiedAgain, VerifyArgs};
 use crate::mysql::verify::digester_pool::DigesterPool;
 use crate::wire::json::Json;
@@ -87,11 +95,15 @@ impl Verifications {
         order: Option<VerifyOrder>,
     ) -> Result<Option<VerifyReport>, Fault> {
         let claim = record.claim.as_ref().filter(|claim| !claim.is_released);
-        if claim.is_none() && order.is_none() {
+        if claim.is_none() && order.is_none() && !is_finished(record) {
             // The target has the last report, whoever compared.
             return self.answer_here(peer, record, order).await;
         }
-        let owner = claim.map(|claim| &claim.owner).ok_or_else(|| not_running(&record.name))?;
+        let owner = match is_finished(record) {
+            true => finished_owner(peer, record),
+            false => claim.map(|claim| claim.owner.clone()),
+        };
+        let owner = &owner.ok_or_else(|| not_running(&record.name))?;
         if peer.me().is_self(owner) {
             return self.answer_here(peer, record, order).await;
         }
@@ -126,15 +138,52 @@ impl Verifications {
     }
 
     /// Answers another peer about rows of a source.
-    pub async fn digest_rows(&self, peer: &PeerHandle, spec: &JobSpec, table: &TableSchema, rows: &RowsQuestion) -> Response {
-        match self.digesters.answer(&spec.source.endpoint, table, rows).await {
+    ///
+    /// # Errors
+    /// This machine's secret does not allow the question.
+    pub async fn digest_rows(
+        &self,
+        peer: &PeerHandle,
+        spec: &JobSpec,
+        server: &(String, u16),
+        table: &TableSchema,
+        rows: &RowsQuestion,
+    ) -> Result<Response, Fault> {
+        Ok(match self.answer_about_source(spec, server, table, rows).await {
             Ok(answer) => Response::RowsDigested {
                 answer: Json::new(answer),
             },
+            Err(error) if error.code() == ErrorCode::SecretUseForbidden => return Err(error.fault()),
             Err(error) => Response::Examined {
                 report: Json::new(Some(FlowError::from(error).report(peer.wall_text()))),
             },
+        })
+    }
+
+    async fn answer_about_source(
+        &self,
+        spec: &JobSpec,
+        server: &(String, u16),
+        table: &TableSchema,
+        rows: &RowsQuestion,
+    ) -> Result<RowsAnswer, Error> {
+        let server = spec.source.endpoint.at(server);
+        credentials::permit(spec, Task::Source)?;
+        credentials::permit_schemas(&server, [table.name.schema.as_str()])?;
+        if *rows != RowsQuestion::TableNames {
+            return self.digesters.answer(&server, table, rows).await;
         }
+        let mut session = session::connect(&server).await?;
+        let chosen = tables::chosen(&mut session, spec, EmptyRules::Accepted)
+            .await?
+            .map_err(tables::first)?;
+        let executed = heartbeat::read(&mut session).await?.executed;
+        session.close().await;
+        Ok(RowsAnswer {
+            tables: chosen.into_iter().map(|table| table.name).collect(),
+            executed,
+            ..RowsAnswer::default()
+        })
     }
 
     async fn answer_here(
@@ -145,6 +194,7 @@ impl Verifications {
     ) -> Result<Option<VerifyReport>, Fault> {
         let job = record.job_id();
         let spec = spec_of(record)?;
+        credentials::permit(&spec, Task::Sink).map_err(|error| error.fault())?;
         match order {
             Some(order) => self.start(peer, job, &spec, order).await.map(Some),
             None => {
@@ -180,9 +230,21 @@ impl Verifications {
         let sink = spec.require_mysql("`peer verify`")?;
         let target = Ownership::of(sink);
         let (tables, copy) = target.tables(&job).await.map_err(|error| error.fault())?;
-        if tables.is_empty() || sink_status(peer, &job.name).await.is_none() {
+        let is_finished = peer.jobs().view().get(&job.name).is_some_and(|record| is_finished(record));
+        if tables.is_empty() || !is_comparable(peer, &job.name).await {
             return Err(not_running(&job.name));
         }
+        if is_finished && order.repair == Repair::Apply {
+            let fix = "use `--repair dry` and run its statements, or copy again";
+            return Err(Fault::new(
+                ErrorCode::VerifyUnavailable,
+                format!("repair of job {}", job.name),
+                "a finished copy, which no longer owns the target",
+                "a job that runs",
+                fix,
+            ));
+        }
+        credentials::permit(spec, Task::Sink).map_err(|error| error.fault())?;
         let before = read_report(&target, &job).await?;
         let (tables, report) = begin(peer, tables, &copy, order, before)?;
         let (sender, receiver) = watch::channel(report.clone());
@@ -199,7 +261,16 @@ impl Verifications {
             digesters: self.digesters.clone(),
             settle: settle_rows(peer, &job, sink, ask_source.clone()),
             ask_source,
-            applied: applied(peer, &job),
+            applied: if is_finished {
+                Arc::new(|| {
+                    Some(Applied {
+                        is_final: true,
+                        ..Applied::default()
+                    })
+                })
+            } else {
+                applied(peer, &job)
+            },
             is_copied_again: copies(&target, &job, copy),
             report: sender.clone(),
         };
@@ -216,46 +287,70 @@ impl Verifications {
         Ok(report)
     }
 
-    /// The way to the source: through this peer if it may run the source task, else through the best one that may.
+    /// The way to the source: through the first peer that may run the source task and can log in.
     pub(super) fn ask_source(&self, peer: &PeerHandle, spec: &JobSpec) -> AskSource {
-        let (peer, spec, digesters) = (peer.clone(), spec.clone(), self.digesters.clone());
+        let (peer, spec, known) = (peer.clone(), Arc::new(spec.clone()), self.clone());
         Arc::new(move |table, rows| {
-            let (peer, mut spec, digesters) = (peer.clone(), spec.clone(), digesters.clone());
+            let (peer, spec, known) = (peer.clone(), Arc::clone(&spec), known.clone());
             Box::pin(async move {
-                spec.source.endpoint = streamed_server(&peer, &spec).await.ok_or(FlowError::Ended {
+                let server = streamed_server(&peer, &spec).await.ok_or(FlowError::Ended {
                     while_: "both sides were compared: the job is changing to another server of its source",
                 })?;
-                let me = peer.me();
-                let roster = me.roster().borrow().clone();
-                let placed = Placed::of(&spec, &roster, None, None);
-                let nobody = || FlowError::Ended {
+                let mut outcome = Err(FlowError::Ended {
                     while_: "both sides were compared: no peer may run the source",
-                };
-                let (source, _) = placed.source.eligible.first().ok_or_else(nobody)?;
-                if me.is_self(source) {
-                    return Ok(digesters.answer(&spec.source.endpoint, &table, &rows).await?);
+                });
+                for source in source_peers(&peer, &spec) {
+                    outcome = known
+                        .ask_peer(&peer, &source, &spec, (server.host.clone(), server.port), &table, &rows)
+                        .await;
+                    if !outcome
+                        .as_ref()
+                        .is_err_and(|error| error.disposition() == Disposition::Replace)
+                    {
+                        break;
+                    }
                 }
-                let question = Request::DigestRows {
-                    spec: Json::new(spec.clone()),
-                    table: Json::new(TableSchema::clone(&table)),
-                    rows: Json::new(rows),
-                };
-                let address = me.address_of(source).ok_or_else(nobody)?;
-                let silent = |_| FlowError::Silent { limit: DIGEST_TIME_MAX };
-                match timeout(DIGEST_TIME_MAX, me.endpoint().ask(address, &question))
-                    .await
-                    .map_err(silent)??
-                {
-                    Response::RowsDigested { answer } => Ok(answer.into_inner()),
-                    Response::Examined { report } => Err(report.into_inner().map_or_else(nobody, |report| FlowError::Reported {
-                        peer: source.clone(),
-                        report: Box::new(report),
-                    })),
-                    Response::Refused { fault } => Err(fault.into_inner().into()),
-                    _ => Err(nobody()),
-                }
+                outcome
             })
         })
+    }
+
+    async fn ask_peer(
+        &self,
+        peer: &PeerHandle,
+        source: &NodeId,
+        spec: &JobSpec,
+        server: (String, u16),
+        table: &TableSchema,
+        rows: &RowsQuestion,
+    ) -> Result<RowsAnswer, FlowError> {
+        let me = peer.me();
+        if me.is_self(source) {
+            return Ok(self.answer_about_source(spec, &server, table, rows).await?);
+        }
+        let question = Request::DigestRows {
+            job: spec.name.clone(),
+            server,
+            table: Json::new(table.clone()),
+            rows: Json::new(rows.clone()),
+        };
+        let gone = || FlowError::Ended {
+            while_: "both sides were compared: the peer of the source is gone",
+        };
+        let answered = timeout(
+            DIGEST_TIME_MAX,
+            me.endpoint().ask(me.address_of(source).ok_or_else(gone)?, &question),
+        )
+        .await;
+        match answered.map_err(|_| FlowError::Silent { limit: DIGEST_TIME_MAX })?? {
+            Response::RowsDigested { answer } => Ok(answer.into_inner()),
+            Response::Examined { report } => Err(report.into_inner().map_or_else(gone, |report| FlowError::Reported {
+                peer: source.clone(),
+                report: Box::new(report),
+            })),
+            Response::Refused { fault } => Err(fault.into_inner().into()),
+            _ => Err(gone()),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<JobId, Comparison>> {
@@ -264,9 +359,82 @@ impl Verifications {
     }
 }
 
+/// Returns the peers that may read the source, beginning with the one that has run the source task.
+fn source_peers(peer: &PeerHandle, spec: &JobSpec) -> Vec<NodeId> {
+    let last = peer
+        .jobs()
+        .view()
+        .get(&spec.name)
+        .and_then(|record| record.claim.as_ref()?.source.clone());
+    let mut eligible = Placed::of(spec, &peer.view().roster, None, None).source.eligible;
+    eligible.sort_by_key(|(id, _)| Some(id) != last.as_ref());
+    eligible.into_iter().map(|(id, _)| id).collect()
+}
+
+/// Whether the job was a copy without a stream, and is done.
+fn is_finished(record: &JobRecord) -> bool {
+    record.holds.values().any(|hold| hold.kind == HoldKind::Done)
+}
+
+/// Returns the peer that compares a finished copy: its last owner, or else the best one for its sink.
+fn finished_owner(peer: &PeerHandle, record: &JobRecord) -> Option<NodeId> {
+    let view = peer.view();
+    let best = || {
+        Some(
+            Placed::of(&record.job_spec()?, &view.roster, None, None)
+                .sink
+                .eligible
+                .first()?
+                .0
+                .clone(),
+        )
+    };
+    Some(record.claim.as_ref()?.owner.clone())
+        .filter(|owner| view.is_live(owner))
+        .or_else(best)
+}
+
+async fn is_comparable(peer: &PeerHandle, job: &JobName) -> bool {
+    peer.jobs().view().get(job).is_some_and(|record| is_finished(record)) || sink_status(peer, job).await.is_some()
+}
+
+/// Compares the tables, and then lists those that the job selects on the source and has not created on the target.
+async fn compare_all(args: VerifyArgs, target: &Ownership, job: &JobId) -> Result<(), FlowError> {
+    let (ask_source, applied, report, first) = (
+        args.ask_source.clone(),
+        args.applied.clone(),
+        args.report.clone(),
+        args.tables.first().cloned(),
+    );
+    comparison::run(args).await?;
+    let Some(first) = first.filter(|_| report.borrow().order.tables.is_empty()) else {
+        return Ok(());
+    };
+    let unknown = async |selected: Vec<TableName>| {
+        let known = BTreeSet::from_iter(target.tables(job).await?.0.into_iter().map(|table| table.name));
+        Ok::<_, FlowError>(Vec::from_iter(selected.into_iter().filter(|name| !known.contains(name))))
+    };
+    let selected = ask_source(first, RowsQuestion::TableNames).await?;
+    let mut missing = unknown(selected.tables).await?;
+    if !missing.is_empty() {
+        comparison::await_applied(&applied, &selected.executed).await?;
+        missing = unknown(missing).await?;
+    }
+    report.send_modify(|report| {
+        report.tables.extend(missing.iter().map(|name| TableResult {
+            source: name.to_string(),
+            target: name.to_string(),
+            definition_differences: vec!["the job selects the table, but has not created it on the target".to_owned()],
+            is_done: true,
+            ..TableResult::default()
+        }));
+    });
+    Ok(())
+}
+
 /// Returns the server of `hosts` that the job's stream reads, since another one may be behind the target; `None` if it reads none at the moment.
 async fn streamed_server(peer: &PeerHandle, spec: &JobSpec) -> Option<DatabaseSpec> {
-    if spec.source.standbys.is_empty() {
+    if spec.source.standbys.is_empty() || peer.jobs().view().get(&spec.name).is_some_and(|record| is_finished(record)) {
         return Some(spec.source.endpoint.clone());
     }
     let sink = sink_status(peer, &spec.name).await.filter(|sink| sink.reason.is_none())?;
@@ -304,7 +472,9 @@ pub(super) fn begin(
             .iter()
             .flat_map(|before| &before.tables)
             .find(|known| known.source == name);
-        let is_copied = copy.iter().all(|row| row.table != table.name || row.is_done);
+        let is_copied = copy
+            .iter()
+            .all(|row| row.table != table.name || row.is_done && !row.lacks_indexes);
         TableResult {
             target: table.on_target().name.to_string(),
             left_out: left_out(table, is_copied).map(str::to_owned),
@@ -350,7 +520,7 @@ async fn run(
 ) -> bool {
     // One that goes on after an interruption has read its first rows at some earlier time.
     let started_at = (report.borrow().rows() == 0).then(Instant::now);
-    let mut comparing = std::pin::pin!(comparison::run(args));
+    let mut comparing = std::pin::pin!(compare_all(args, &target, job));
     let mut ticks = interval(KEEP_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let ended = loop {
@@ -359,14 +529,14 @@ async fn run(
             () = stop.cancelled() => break Err(FlowError::Ended { while_: "both sides were compared: an operator stopped it" }),
             _ = ticks.tick() => {}
         }
-        if sink_status(&peer, &job.name).await.is_none() {
+        if !is_comparable(&peer, &job.name).await {
             break Err(NOT_HERE);
         }
         report.send_modify(|report| report.seen_at = Some(peer.wall_text()));
         let so_far = report.borrow().clone();
         store_report(&target, job, &so_far).await;
     };
-    let has_lost_sink = ended.is_err() && sink_status(&peer, &job.name).await.is_none();
+    let has_lost_sink = ended.is_err() && !is_comparable(&peer, &job.name).await;
     let last = VerifyReport {
         seen_at: Some(peer.wall_text()),
         has_lost_sink,
@@ -468,11 +638,10 @@ fn not_running(job: &JobName) -> Fault {
     Fault::new(
         ErrorCode::VerifyUnavailable,
         format!("comparison of job {job}"),
-        "no peer runs its sink at the moment",
+        "the job does not stream: it is paused, stopped or starting, or it has failed",
         "a job that runs: both sides are compared at the same position",
         format!(
-            "see `peer status {job}`, and ask again when it streams. If it stands because rows are missing on the target: `peer set {job} \
-             sink.on_conflict=source-wins`, then `peer resume {job}`"
+            "see `peer status {job}`, and ask again when it streams. If it has paused at a conflict, run `peer resolve {job} --keep source`"
         ),
     )
 }

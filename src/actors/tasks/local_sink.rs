@@ -14,9 +14,9 @@ use crate::actors::tasks::message::{StartSink, TasksMsg};
 use crate::actors::tasks::sink_task::{SinkTask, SinkTaskArgs, SinkTaskMsg};
 use crate::actors::tasks::source_choice::{source_chooser, source_leaver};
 use crate::core::ids::{Epoch, JobId, NodeId, SourceEpoch};
-use crate::core::job::record::{Claim, Dot, LastProgress};
+use crate::core::job::record::{Claim, Dot, FirstCommit, LastProgress};
 use crate::core::job::spec::{JobSpec, Task};
-use crate::core::job::status::{ErrorReport, SinkStatus};
+use crate::core::job::status::{ErrorReport, SinkPhase, SinkStatus};
 use crate::core::job::task_report::{ERRORS_MAX, TaskBrief, TaskReport};
 use crate::core::member::name_of;
 use crate::flow::sink::task::SinkArgs;
@@ -51,7 +51,7 @@ impl LocalSink {
     /// # Errors
     /// The actor did not start.
     pub(crate) async fn start(
-        start: StartSink,
+        mut start: StartSink,
         old: Option<Self>,
         me: &PeerContext,
         tasks: &ActorRef<TasksMsg>,
@@ -59,6 +59,7 @@ impl LocalSink {
         let published = old.as_ref().and_then(|old| old.published.clone());
         // A purged job of this name was another one: its errors and its progress say nothing about this one.
         let old = old.filter(|old| old.start.job == start.job);
+        start.began = start.began.or_else(|| old.as_ref()?.start.began.clone());
         let (status_in, status) = watch::channel(SinkStatus::default());
         let (events_in, events) = mpsc::channel(SINK_EVENTS_MAX);
         let (live, live_out) = watch::channel(Arc::new(start.spec.clone()));
@@ -68,6 +69,7 @@ impl LocalSink {
             .into_iter()
             .chain(start.last.clone());
         let last = known.max_by_key(|last| last.at_ms);
+        let lag_before = me.view().observed_lags.lag_ms(&start.job, last.as_deref(), me.wall_ms());
         let choose_source = source_chooser(live_out.clone(), me.roster());
         let flow = SinkArgs {
             job: start.job.clone(),
@@ -79,9 +81,14 @@ impl LocalSink {
             spill: me.spill().clone(),
             instance: start.instance.clone(),
             epoch_seen: start.epoch_seen,
-            lag_before: last.as_ref().map(|last| Duration::from_millis(last.lag_ms(me.wall_ms()))),
+            lag_before: lag_before.map(Duration::from_millis),
+            committed_before: start
+                .began
+                .as_ref()
+                .map(|_| last.as_ref().map(|last| last.applied.clone()).unwrap_or_default()),
             restarts: start.restarts,
             skips: start.skips.clone(),
+            conflict_order: start.conflict_order.clone(),
             rivals: start.rivals.clone(),
             endpoint: me.endpoint().clone(),
             leave_source: source_leaver(choose_source.clone(), live_out.clone(), me.roster()),
@@ -144,6 +151,7 @@ impl LocalSink {
     /// Records that the task ended at `now_ms` (wall clock). Returns the claim with the job's last progress, for the job table to
     /// keep while nothing runs; `None` if this run never owned the target or has nothing new to report.
     pub(crate) fn ended(&mut self, now_ms: u64) -> Option<Claim> {
+        self.follow_status();
         self.actor = None;
         let claim = self.claim.as_mut()?;
         let last = Box::new(LastProgress::of(&self.status.borrow(), now_ms)?);
@@ -151,6 +159,28 @@ impl LocalSink {
         claim.rewrites += 1;
         self.last = Some(last);
         Some(claim.clone())
+    }
+
+    /// Returns the claim to publish if the job has made its first commit, or if the progress of the previous sink is out of date.
+    pub(crate) fn follow_status(&mut self) -> Option<Claim> {
+        let (claim, status) = (self.claim.as_mut().filter(|_| self.actor.is_some())?, self.status.borrow());
+        let has_begun = claim.began.is_none() && status.phase != SinkPhase::Starting;
+        let is_measured = claim.last.is_some() && !status.read.is_empty();
+        if has_begun {
+            let (source_uuid, target_uuid) = (status.source_uuid.clone(), claim.target_uuid.clone());
+            claim.began = Some(Box::new(FirstCommit {
+                source_uuid,
+                target_uuid,
+            }));
+            self.start.began.clone_from(&claim.began);
+        }
+        if is_measured {
+            (claim.last, self.last) = (None, None);
+        }
+        (has_begun || is_measured).then(|| {
+            claim.rewrites += 1;
+            claim.clone()
+        })
     }
 
     /// Keeps an error for `peer status`.

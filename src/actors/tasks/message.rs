@@ -9,7 +9,8 @@ use crate::actors::peer_context::PeerContext;
 use crate::actors::placement_message::PlacementMsg;
 use crate::core::check::circular::Rivals;
 use crate::core::ids::{Epoch, Incarnation, JobId, JobInstanceId, JobName, SourceEpoch};
-use crate::core::job::record::{Claim, Dot, LastProgress};
+use crate::core::job::conflict_order::ConflictOrder;
+use crate::core::job::record::{Claim, Dot, FirstCommit, LastProgress};
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, SinkSpec};
 use crate::core::job::status::SourceStatus;
@@ -43,9 +44,11 @@ pub struct StartSink {
     pub moves: u64,
     /// How far the job was when its last sink ended, as the job table has it.
     pub last: Option<Box<LastProgress>>,
+    pub began: Option<Box<FirstCommit>>,
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
+    pub conflict_order: Option<ConflictOrder>,
     /// Other jobs in the job table that may conflict with this one and keep it from running.
     pub rivals: Rivals,
 }
@@ -63,6 +66,7 @@ impl StartSink {
             target_uuid,
             spec: self.dot.clone(),
             moves: self.moves,
+            began: self.began.clone(),
             ..Claim::default()
         }
     }

@@ -253,9 +253,19 @@ impl TasksState {
             .follow(table.records().map(AsRef::as_ref), self.me.node(), now_ms, |job| {
                 sinks.get(job).is_some_and(LocalSink::is_running)
             });
-        for sink in self.sinks.values_mut() {
+        let mut claims = Vec::new();
+        for (job, sink) in &mut self.sinks {
             sink.publish_brief(&self.me);
+            claims.extend(sink.follow_status().map(|claim| (job.clone(), claim)));
         }
+        for (job, claim) in claims {
+            self.claim(&job, claim);
+        }
+        self.me.observe_lags(|job| {
+            table
+                .get(&job.name)
+                .is_some_and(|record| record.incarnation == job.incarnation)
+        });
     }
 
     /// What is known of a job here; `None` if neither task ever ran.

@@ -37,6 +37,8 @@ pub struct RevokePeer {
     pub undo: bool,
 }
 
+const NODES_PER_ENTRY: usize = 12;
+
 impl PeerCommand for RevokePeer {
     type Answer = RevocationView;
 
@@ -57,12 +59,26 @@ impl PeerCommand for RevokePeer {
             let mut names = peer.me().endpoint().revocations().key_names(&nodes);
             names.insert(self.peer.clone());
             for name in names {
-                list.revoke(peer.new_id(), &name, nodes.clone());
+                // An entry has a limited size, and a hostile member may have used any number of ids.
+                list.revoke(peer.new_id(), &name, nodes.iter().take(NODES_PER_ENTRY).cloned().collect());
+                for more in Vec::from_iter(nodes.iter().cloned()).chunks(NODES_PER_ENTRY).skip(1) {
+                    list.revoke(peer.new_id(), &name, more.iter().cloned().collect());
+                }
             }
         }
         let stored = peer.access().revocations.merge(list).await;
         let mut reached = peer.access().exchange_with_all().await;
         stored.map_err(|error| CommandError::failed(error.fault()))?;
+        if !self.undo && !peer.access().revocations.list().has_name(&self.peer) {
+            let fix =
+                "`peer members` lists the revoked names; take back those that you do not know with `peer revoke NAME --undo`";
+            return Err(CommandError::local(
+                "revocation",
+                "a list of revocations that is full",
+                "room for one more",
+                fix,
+            ));
+        }
         reached.silent.retain(|name| *name != self.peer);
         Ok(RevocationView {
             peer_key: (!named.is_empty()).then(|| named.iter().all(|member| member.has_peer_key())),

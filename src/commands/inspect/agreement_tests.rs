@@ -20,7 +20,7 @@ fn status_jobs_and_alerts_agree() {
             "10 min behind",
             vec![Lag],
         ),
-        (json!({"error": "gone"}), "stuck", "is stuck", vec![Stalled]),
+        (json!({"error": "gone"}), "stuck", "is stalled", vec![Stalled]),
         (json!({"no_sink": true}), "starting", "is starting", vec![Stalled]),
         (
             json!({"no_sink": true, "owner": "dead"}),

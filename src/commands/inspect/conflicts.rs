@@ -107,6 +107,7 @@ fn put_conflict(text: &mut String, conflict: &Conflict, width: u16) {
     let by = match conflict.author.as_str() {
         "" if conflict.reason.is_empty() => String::new(),
         "" => format!(": {}", conflict.reason),
+        author if conflict.reason.is_empty() => format!(" by {author}"),
         author => format!(" by {author}: {}", conflict.reason),
     };
     put_wrapped(

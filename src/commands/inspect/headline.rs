@@ -28,6 +28,9 @@ pub(crate) fn headline(view: &StatusView, now: &str) -> String {
         view.switch
             .filter(|phase| phase.is_running())
             .map(|_| format!("It is being switched: see `peer switch {name} --show`.")),
+        view.source_breach
+            .as_ref()
+            .map(|breach| format!("{breach} See `peer explain PEER2072`.")),
         view.health.purge_in_ms.map(purge_warning),
     ];
     Vec::from_iter(sentences.into_iter().flatten()).join(" ")
@@ -64,7 +67,7 @@ fn situation(view: &StatusView, now: &str) -> (String, String) {
         ),
         (JobSituation::Failed, _) => failed(view, now),
         (JobSituation::Done, _) => ("is done: all of its tables are copied".to_owned(), String::new()),
-        _ if view.state == JobPhase::Streaming => streaming(view),
+        _ if view.state.follows_source() => streaming(view),
         _ if view.state == JobPhase::Copying => copying(view),
         _ => starting(view, now),
     }
@@ -144,8 +147,8 @@ fn streaming(view: &StatusView) -> (String, String) {
     if view.health.caught_up {
         return ("is streaming and up to date".to_owned(), String::new());
     }
-    let verb = if view.health.situation == JobSituation::Stuck {
-        "is stuck"
+    let verb = if view.state == JobPhase::Stalled || view.health.situation == JobSituation::Stuck {
+        "is stalled"
     } else {
         "is streaming"
     };
@@ -338,7 +341,7 @@ pub(crate) mod tests {
     #[test]
     fn a_conflict_names_the_row_and_the_command() {
         let text =
-            "row id = 17 of shop.orders is missing on the target; the source's update needs it otherwise, in transaction u:7";
+            "row id = 17 of shop.orders is missing on the target, so the source's update cannot be applied, in transaction u:7";
         let conflict = ErrorReport {
             summary: Some("row id = 17 of shop.orders is missing on the target".into()),
             ..error(ErrorCode::RowConflict, text, "")
@@ -418,7 +421,7 @@ pub(crate) mod tests {
         )];
         assert_eq!(
             headline(&late, NOW),
-            "orders is stuck, 39 s behind: the target failed: the table is full. Make room on the disk."
+            "orders is stalled, 39 s behind: the target failed: the table is full. Make room on the disk."
         );
         late.health.caught_up = true;
         assert_eq!(headline(&late, NOW), "orders is streaming and up to date.");

@@ -26,7 +26,7 @@ use crate::commands::text::some_text;
 use crate::core::access::role::Role;
 use crate::core::apply::commit_sizes::RecentCommits;
 use crate::core::apply::row_by_row::{Reason, RowByRow};
-use crate::core::cutover::state::{Cutover, CutoverPhase};
+use crate::core::cutover::state::{Cutover, CutoverPhase, SourceBreach};
 use crate::core::error_code::ErrorCode;
 use crate::core::health::judgement::JobHealth;
 use crate::core::health::summary::{Desired, JobPhase, JobSummary};
@@ -138,6 +138,9 @@ pub struct StatusView {
     /// How far its last switch is; absent if it had none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch: Option<CutoverPhase>,
+    /// How the old source was found open or written after the switch; `None` if it was not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_breach: Option<String>,
     /// `host:port` of the new primary; absent until a switch has committed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switched_to: Option<String>,
@@ -191,7 +194,8 @@ impl StatusView {
         let mut view = Self::unmeasured(&record.name.0, record.incarnation.0, record.version(), seen.desired());
         (view.state, view.lag_ms, view.health) = (seen.phase, seen.lag_ms(now_ms), health);
         view.binlog = report.binlog;
-        if let Some(Cutover { phase, target, .. }) = Cutover::of(record) {
+        if let Some(Cutover { phase, target, .. }) = Cutover::current(record) {
+            view.source_breach = SourceBreach::of(record).map(|breach| breach.text);
             view.switch = Some(phase);
             view.switched_to = (phase >= CutoverPhase::Committed).then(|| format!("{}:{}", target.0, target.1));
         }
@@ -222,7 +226,7 @@ impl StatusView {
         view.totals.conflicts = report.sink.as_ref().map(|sink| sink.totals.conflicts);
         view.totals.owner_changes = record.claim.as_ref().map(|claim| claim.moves);
         // Why this peer could not start the job does not matter once another one runs it.
-        let reason = reason.filter(|_| !matches!(view.state, JobPhase::Copying | JobPhase::Streaming) || seen.is_owned_here());
+        let reason = reason.filter(|_| !view.state.has_started() || seen.is_owned_here());
         let reason = reason.or_else(|| report.retries.first().map(RetryReport::text));
         view.reason = match awaits {
             Some(name) => Some(redactable!("waiting for {name} to come back (restart announced)")),
@@ -243,7 +247,7 @@ impl StatusView {
             fix: error.fix.map(|fix| named(fix, &record.name)),
             ..error
         });
-        let runs = matches!(view.state, JobPhase::Copying | JobPhase::Streaming | JobPhase::Done);
+        let runs = view.state.has_started() || view.state == JobPhase::Done;
         let is_well = runs && view.reason.is_none() && view.retries.is_empty();
         let is_old = |error: &ErrorReport| parse_rfc3339(&error.at).is_none_or(|at_ms| at_ms + SOLVED_AFTER_MS < now_ms);
         let has_recovered = report.sink.as_ref().is_some_and(|sink| sink.has_recovered);
@@ -531,6 +535,7 @@ impl FailureView {
             error: ErrorReport {
                 fix: match hold.kind {
                     HoldKind::Pause => advice,
+                    _ if advice.to_string().contains("`peer purge") && !is_held => advice,
                     _ => redactable!("{}; the job stays failed until `peer restart {job}`{resume}", advice),
                 },
                 faults: Vec::new(),

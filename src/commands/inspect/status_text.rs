@@ -90,7 +90,7 @@ fn is_searching_for_peers(view: &StatusView) -> bool {
 
 /// Both tasks have their peers.
 fn runs(view: &StatusView) -> bool {
-    matches!(view.state, JobPhase::Copying | JobPhase::Streaming)
+    view.state.has_started()
 }
 
 fn put_source(line: &mut String, view: &StatusView, width: u16) {
@@ -180,8 +180,10 @@ fn put_troubles(line: &mut String, view: &StatusView, width: u16) {
     if let Some(newest) = view.solved_errors.first() {
         let count: u64 = view.solved_errors.iter().map(ErrorReport::times).sum();
         let words = format!(
-            "{count} earlier errors, the last at {}; `peer history {}` lists them",
-            newest.at, view.name
+            "{count} earlier {}, the last at {}; see `peer history {}`",
+            if count == 1 { "error" } else { "errors" },
+            newest.at,
+            view.name
         );
         put_wrapped(line, "solved", &words, width);
     }

@@ -34,8 +34,9 @@ const HELP: &str = "\
 Both servers work out digests of the same rows, and only digests travel. What
 differs is looked at again once the target has applied what the source showed,
 at last row by row: rows on their way are no difference. Without --repair apply
-nothing is written to the tables. Exit code 1 says that rows differ. After an
-interruption the same command goes on where it was.";
+nothing is written to the tables. Definitions are compared too. Exit code 1 means
+that something differs or could not be compared. After an interruption the same
+command continues where it was.";
 
 /// Compare the rows of both sides while they change
 #[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
@@ -77,6 +78,7 @@ impl Verify {
     fn order(&self) -> VerifyOrder {
         VerifyOrder {
             cutover: None,
+            definitions_only: false,
             tables: self.tables.clone(),
             one_of: self.sample,
             rows_per_s: self.rate,
@@ -199,18 +201,32 @@ impl VerifyView {
         };
         let done = report.tables.iter().filter(|table| table.is_done).count();
         let repaired: u64 = report.tables.iter().map(|table| table.repaired).sum();
-        let different = match report.differences() {
-            0 if repaired > 0 => format!("{} repaired", rows(repaired)),
-            0 => "no difference".to_owned(),
-            1 => "1 row differs".to_owned(),
-            differences => format!("{} differ", rows(differences)),
+        let unsettled: u64 = report.tables.iter().map(|table| table.unsettled).sum();
+        let tables = |number| {
+            if number == 1 {
+                "1 table".to_owned()
+            } else {
+                format!("{number} tables")
+            }
         };
-        let unsettled = match report.tables.iter().map(|table| table.unsettled).sum() {
-            0 => String::new(),
-            unsettled => format!(", {} not comparable", rows(unsettled)),
+        let found = [
+            (report.differences() == 1).then(|| "1 row differs".to_owned()),
+            (report.differences() > 1).then(|| format!("{} differ", rows(report.differences()))),
+            (report.differences() == 0 && repaired > 0).then(|| format!("{} repaired", rows(repaired))),
+            (report.differing_definitions() > 0)
+                .then(|| format!("{} with a different definition", tables(report.differing_definitions()))),
+            (report.incomplete_tables() > 0).then(|| format!("{} not fully compared", tables(report.incomplete_tables()))),
+            (unsettled > 0).then(|| format!("{} not comparable", rows(unsettled))),
+        ];
+        let different = match Vec::from_iter(found.into_iter().flatten()).join(", ") {
+            found if !found.is_empty() => found,
+            _ if !report.is_done => "not finished".to_owned(),
+            _ if report.order.definitions_only => "no difference in the definitions".to_owned(),
+            _ if report.order.one_of > 1 => "no difference in the sample".to_owned(),
+            _ => "no difference".to_owned(),
         };
         format!(
-            "{}: {done} of {} tables, {} compared, {different}{unsettled}",
+            "{}: {done} of {} tables, {} compared, {different}",
             self.name,
             report.tables.len(),
             rows(report.rows())
@@ -235,6 +251,21 @@ impl AnswerText for VerifyView {
             ]
         });
         text.push_str(&table(&["TABLE", "ON THE TARGET", "ROWS", "RESULT"], lines, width));
+        for result in report
+            .tables
+            .iter()
+            .filter(|result| result.definition_differences.len() + result.definition_notes.len() > 0)
+        {
+            let _ = writeln!(text, "{}: definition", result.source);
+            result
+                .definition_differences
+                .iter()
+                .for_each(|found| put_wrapped(&mut text, "", found, width));
+            result
+                .definition_notes
+                .iter()
+                .for_each(|note| put_wrapped(&mut text, "note", note, width));
+        }
         let mut named = report.tables.iter().flat_map(|result| &result.named);
         if named.any(|found| found.statement.is_some()) {
             let _ = writeln!(text, "{REPAIR_SESSION};");
@@ -273,8 +304,8 @@ impl AnswerText for VerifyView {
 
     fn refusal(&self) -> Option<Faults> {
         let report = self.report.as_ref()?;
-        let has_failed = report.tables.iter().any(|table| table.failure.is_some());
-        (report.differences() > 0 || report.reason.is_some() || has_failed).then(Faults::default)
+        let is_unproven = report.reason.is_some() || report.is_done && report.incomplete_tables() > 0;
+        (report.differences() > 0 || report.differing_definitions() > 0 || is_unproven).then(Faults::default)
     }
 }
 
@@ -290,9 +321,12 @@ fn verdict(result: &TableResult, one_of: u64) -> String {
         unsettled => format!(", {} changed too often to be compared", rows(unsettled)),
     };
     match (result.differences, result.is_done) {
+        (0, _) if !result.definition_differences.is_empty() => format!("the definition differs{unsettled}"),
+        (0, false) if result.rows == 0 => "not compared yet".to_owned(),
         (0, false) => format!("equal so far{unsettled}"),
         (0, true) if one_of > 1 => format!("equal in the sample{unsettled}"),
-        (0, true) => format!("equal{unsettled}"),
+        (0, true) if result.unsettled > 0 => format!("equal except that{}", &unsettled[1..]),
+        (0, true) => "equal".to_owned(),
         (differences, _) if result.repaired > 0 => {
             format!(
                 "{} differed, {} repaired{unsettled}",
@@ -309,7 +343,7 @@ fn difference(found: &NamedDifference) -> String {
     let what = match found.kind {
         DifferenceKind::Missing => "missing on the target".to_owned(),
         DifferenceKind::Extra => "only on the target".to_owned(),
-        DifferenceKind::Different if found.columns.is_empty() => "other values".to_owned(),
+        DifferenceKind::Different if found.columns.is_empty() => "other values, possibly in a stored generated column".to_owned(),
         DifferenceKind::Different => found.columns.iter().map(column).collect::<Vec<_>>().join(", "),
     };
     match (found.key.as_str(), found.rows) {

@@ -112,7 +112,7 @@ impl WaitView {
         let is_copied = status.copy.tables.is_some() && status.copy.tables_done == status.copy.tables;
         Self {
             name: status.name,
-            reached: missing.is_empty() && is_copied && status.state == JobPhase::Streaming,
+            reached: missing.is_empty() && is_copied && status.state.follows_source(),
             missing: missing.to_string(),
             state: status.state,
             headline: status.headline,
@@ -124,7 +124,7 @@ impl WaitView {
         !self.reached
             && matches!(
                 self.state,
-                JobPhase::Unplaced | JobPhase::Starting | JobPhase::Copying | JobPhase::Streaming
+                JobPhase::Unplaced | JobPhase::Starting | JobPhase::Copying | JobPhase::Streaming | JobPhase::Stalled
             )
     }
 }

@@ -21,8 +21,8 @@ use crate::core::job::spec::JobSpec;
 const HELP: &str = "\
 Examples: peer grants orders        peer grants orders.toml
 
-What has a dot, a slash or is `-` is a file. Put the passwords in place of … and
-run each part on its database. What stands behind -- is not always needed.";
+What has a dot, a slash or is `-` is a file. Replace <password> and run each
+part on its database. Statements that are commented out are not always needed.";
 
 /// The SQL for a job's two accounts
 ///
@@ -88,6 +88,17 @@ impl PeerCommand for PrintGrants {
             JobOrText::Text(text) => text.parse().await?,
             JobOrText::Name(name) => readable_spec(&*living_job(peer, &name)?)?,
         };
+        // A line break in a name would end a comment, or a statement of the mysql client.
+        let printed = serde_json::to_value(JobGrants::of(&spec)).unwrap_or_default();
+        if has_control_character(&printed) {
+            let fix = "write these grants by hand, or rename the schema";
+            return Err(CommandError::usage(
+                "grants",
+                "a name with a control character",
+                "names that are safe to print as SQL",
+                fix,
+            ));
+        }
         if self.switch {
             spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
             return Ok(GrantsView {
@@ -96,6 +107,15 @@ impl PeerCommand for PrintGrants {
             });
         }
         Ok(GrantsView::of(&spec))
+    }
+}
+
+fn has_control_character(value: &serde_json::Value) -> bool {
+    match value {
+        serde_json::Value::String(text) => text.contains(char::is_control),
+        serde_json::Value::Array(items) => items.iter().any(has_control_character),
+        serde_json::Value::Object(fields) => fields.values().any(has_control_character),
+        _ => false,
     }
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod holds;
 pub(crate) mod move_task;
 pub mod plan;
 pub(crate) mod purge;
+pub(crate) mod resolve;
 pub(crate) mod resync;
 pub(crate) mod revert;
 pub(crate) mod set;

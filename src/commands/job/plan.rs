@@ -473,7 +473,10 @@ fn result(view: &PlanView) -> String {
     let version = view.version.unwrap_or(0);
     let runs = if view.running { ", which runs," } else { "" };
     match view.result {
-        PlanResult::Create => "a new job; `peer submit` takes it".to_owned(),
+        PlanResult::Create if view.tables_faults.is_empty() && view.faults.is_empty() => {
+            "a new job; `peer check` shows whether its databases are ready".to_owned()
+        }
+        PlanResult::Create => "a new job, with errors that you must correct first".to_owned(),
         PlanResult::Unchanged => format!("nothing would change: version {version} has this content"),
         PlanResult::Update => {
             let count = view.differences.len();
@@ -564,6 +567,7 @@ mod tests {
             is_self: name == "bj-1",
         };
         ClusterView {
+            observed_lags: Default::default(),
             roster: Arc::new(peers.map(member).to_vec()),
             facts: Arc::new(peers.map(facts).to_vec()),
         }

@@ -15,11 +15,11 @@ use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope, check_job};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
-use crate::commands::job_change::{change_job, living_job};
+use crate::commands::job_change::{change_job, living_job, refuse_after_switch, refuse_during_switch};
 use crate::commands::target::readable_spec;
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
 use crate::core::access::role::Role;
-use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverOptions, CutoverPhase, obstacle};
+use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverOptions, CutoverPhase, CutoverProceed, obstacle};
 use crate::core::cutover::way_back::way_back;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
@@ -59,12 +59,32 @@ pub struct Switch {
     /// Carry the views, routines, triggers, events and accounts that the target lacks
     #[arg(long)]
     objects: bool,
-    /// Do not compare the rows
+    /// Compare only the definitions, not the rows
     #[arg(long)]
     no_verify: bool,
     /// Start no job in the other direction
     #[arg(long)]
     no_way_back: bool,
+    /// Run this shell command here just before writes are held; the switch is aborted if it fails
+    #[arg(long, value_name = "COMMAND")]
+    #[serde(skip)]
+    exec_before: Option<String>,
+    /// Run this shell command here as soon as a server takes writes again; PEER_SWITCH_PRIMARY names that server
+    #[arg(long, value_name = "COMMAND")]
+    #[serde(skip)]
+    exec_after: Option<String>,
+    /// Wait for `proceed` before writes are held
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_hook: bool,
+    /// Let a switch that waits for its hook hold the writes
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    proceed: bool,
+    /// The switch to show, instead of the last one
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
 }
 
 /// Long enough for another peer to take over from a dead one, and for the sink to move.
@@ -78,7 +98,7 @@ impl PeerCommand for Switch {
     type Answer = SwitchView;
 
     const ROUTES: &'static [Route] = &[
-        Route::get("/v1/jobs/{job}/switch").flag("show"),
+        Route::get("/v1/jobs/{job}/switch").flag("show").query(),
         Route::post("/v1/jobs/{job}/switch").json(),
     ];
     const TIME_MAX: Duration = CHECKED_ANSWER_TIME_MAX.saturating_mul(2);
@@ -110,48 +130,81 @@ impl PeerCommand for Switch {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<SwitchView, CommandError> {
-        let record = living_job(peer, &self.job)?;
-        let refuse = |found: &str| {
+        let is_about_running = self.show || self.abort || self.proceed;
+        let known = peer
+            .jobs()
+            .view()
+            .get(&self.job)
+            .filter(|record| is_about_running && Cutover::all(record).next().is_some())
+            .cloned();
+        let record = known.map_or_else(|| living_job(peer, &self.job), Ok)?;
+        let refuse = |found: &str, expected| {
             CommandError::exists(obstacle(
                 &self.job,
                 found,
-                "a switch that runs and is not decided",
-                "see `peer help switch`",
+                expected,
+                format!("see `peer switch {} --show`", self.job),
             ))
         };
-        match Cutover::of(&record) {
+        let undecided = "a switch that runs and is not decided";
+        let last = match &self.id {
+            Some(id) => Cutover::all(&record).find(|cutover| cutover.id == *id),
+            None => Cutover::current(&record),
+        };
+        match last {
             Some(last) if self.show => Ok(SwitchView::of(&self.job, last)),
-            Some(last) if self.abort && matches!(last.phase, CutoverPhase::Preparing | CutoverPhase::Holding) => {
-                change_job(
-                    peer,
-                    &self.job,
-                    JobTableChange::Register(CutoverAbort(last.number).write(record.incarnation)),
-                    "switch",
-                    None,
-                )
-                .await?;
+            Some(last) if is_about_running && last.phase.is_running() && last.phase <= CutoverPhase::Holding => {
+                let write = match self.abort {
+                    true => CutoverAbort(last.number).write(record.incarnation),
+                    false => CutoverProceed(last.number).write(record.incarnation),
+                };
+                change_job(peer, &self.job, JobTableChange::Register(write), "switch", None).await?;
                 Ok(SwitchView::of(&self.job, last))
             }
-            Some(_) if self.abort => Err(refuse("its last switch is decided")),
-            None if self.show || self.abort => Err(refuse("it was never switched")),
-            Some(last) if last.phase.is_running() || Cutover::has_retired(&record) => Ok(SwitchView::of(&self.job, last)),
-            last => {
-                self.begin(peer, &record, last.map_or(1, |last| last.number.saturating_add(1)))
-                    .await
-            }
+            Some(_) if is_about_running => Err(refuse("its last switch is decided", undecided)),
+            None if self.id.is_some() => Err(refuse(
+                "somebody else began a switch at the same time, and that one is carried out",
+                "one switch at a time",
+            )),
+            None if is_about_running => Err(refuse("it was never switched", undecided)),
+            Some(last) if last.phase.is_running() => Err(refuse("it is being switched already", "one switch at a time")),
+            Some(_) if Cutover::has_retired(&record) => Err(refuse("it was switched already", "a job that streams")),
+            _ => self.begin(peer, &record).await,
         }
     }
 }
 
 impl Switch {
-    /// Returns the command that shows how far this switch is.
+    /// Returns the command that shows how far the switch with this id is.
     #[must_use]
-    pub fn shown(&self) -> Self {
+    pub fn shown(&self, id: &str) -> Self {
         Self {
             job: self.job.clone(),
             show: true,
+            id: Some(id.to_owned()),
             ..Self::default()
         }
+    }
+
+    /// Returns the command that reports the result of `--exec-before`.
+    #[must_use]
+    pub fn after_hook(&self, id: &str, has_succeeded: bool) -> Self {
+        Self {
+            show: false,
+            proceed: has_succeeded,
+            abort: !has_succeeded,
+            ..self.shown(id)
+        }
+    }
+
+    /// The commands of `--exec-before` and `--exec-after`. Only the command line runs them; they are never sent to a peer.
+    pub fn hooks(&self) -> (Option<&str>, Option<&str>) {
+        (self.exec_before.as_deref(), self.exec_after.as_deref())
+    }
+
+    /// Lets the peer know that it has to wait for `--exec-before`.
+    pub fn announce_hook(&mut self) {
+        self.has_hook = self.exec_before.is_some();
     }
 
     /// Whether the command line stays until the switch has ended.
@@ -159,7 +212,15 @@ impl Switch {
         !self.show && !self.check && !self.dry_run
     }
 
-    async fn begin(self, peer: &PeerHandle, record: &JobRecord, number: u16) -> Result<SwitchView, CommandError> {
+    async fn begin(self, peer: &PeerHandle, record: &JobRecord) -> Result<SwitchView, CommandError> {
+        if self.hooks() != (None, None) {
+            return Err(CommandError::usage(
+                "--exec-before and --exec-after",
+                "a hook in the admin shell",
+                "the command line, which runs hooks on its own machine",
+                "run `peer switch` instead",
+            ));
+        }
         let spec = readable_spec(record)?;
         spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
         let back = way_back(&spec, StartPoint::Now).name;
@@ -172,10 +233,17 @@ impl Switch {
             objects: self.objects,
             no_verify: self.no_verify,
             no_way_back: self.no_way_back,
+            has_hook: self.has_hook,
         };
         let (mut cutover, faults) = readiness::check(peer, &spec, options).await;
         if faults.is_empty() {
             cutover.steps.push(format!("Checked: {} can be switched.", self.job));
+            if !self.is_followed() {
+                cutover.steps.push(format!(
+                    "Not compared: definitions and rows. The switch does that first, and `peer verify {}` does it now.",
+                    self.job
+                ));
+            }
             cutover
                 .steps
                 .extend(self.dry_run.then(|| planned_steps(&cutover, &back)).into_iter().flatten());
@@ -187,11 +255,28 @@ impl Switch {
                 ..SwitchView::of(&self.job, cutover)
             });
         }
-        cutover.number = faults.or(number).map_err(CommandError::exists)?;
+        faults.or(()).map_err(CommandError::exists)?;
+        // Another command may have begun a switch during the check.
+        let record = living_job(peer, &self.job)?;
+        refuse_during_switch(&record)?;
+        refuse_after_switch(&record)?;
+        cutover.number = Cutover::all(&record)
+            .map(|earlier| earlier.number)
+            .max()
+            .unwrap_or(0)
+            .saturating_add(1);
+        (cutover.incarnation, cutover.instance) = (record.incarnation, record.instance().clone());
+        cutover.id = format!(
+            "{}/{}/{}-{:x}",
+            record.name,
+            record.instance(),
+            cutover.number,
+            rand::random::<u32>()
+        );
         change_job(
             peer,
             &self.job,
-            JobTableChange::Register(cutover.write(record.incarnation)),
+            JobTableChange::Register(cutover.publication(record.incarnation)),
             "switch",
             None,
         )
@@ -207,7 +292,7 @@ fn planned_steps(
     back: &JobName,
 ) -> Vec<String> {
     let steps = [
-        (!options.no_verify, "compare both sides while they are in use".to_owned()),
+        (true, "compare both sides while they are in use".to_owned()),
         (options.objects, "make what the target lacks, and try its triggers".to_owned()),
         (!options.wait_for_quiet, format!("make {}:{} read-only", source.0, source.1)),
         (
@@ -236,6 +321,15 @@ fn planned_steps(
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchView {
     pub name: String,
+    #[serde(default)]
+    pub id: String,
+    /// `host:port` of the source and of the target.
+    #[serde(default)]
+    pub source: String,
+    #[serde(default)]
+    pub target: String,
+    /// The one of the two that takes the writes; `None` while it runs, or if somebody else has closed the source.
+    pub primary: Option<String>,
     /// How far it is; `None` if it was only checked.
     pub phase: Option<CutoverPhase>,
     pub options: CutoverOptions,
@@ -249,8 +343,18 @@ pub struct SwitchView {
 
 impl SwitchView {
     fn of(job: &JobName, cutover: Cutover) -> Self {
+        let [source, target] = [&cutover.source, &cutover.target].map(|(host, port)| format!("{host}:{port}"));
+        let primary = match cutover.phase {
+            CutoverPhase::Opened | CutoverPhase::Done => Some(target.clone()),
+            CutoverPhase::Refused | CutoverPhase::Aborted if !cutover.has_lost_source => Some(source.clone()),
+            _ => None,
+        };
         Self {
             name: job.0.clone(),
+            id: cutover.id,
+            source,
+            target,
+            primary,
             phase: Some(cutover.phase),
             options: cutover.options,
             steps: cutover.steps,

@@ -40,6 +40,9 @@ pub struct AuditEntry {
     /// How many refusals before this one were only counted, because they came too fast.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub left_out: u64,
+    /// Another peer sent the request. Such entries have a list of their own, so that they do not push out those of people.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_peer: bool,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks with a reference")]

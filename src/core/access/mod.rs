@@ -5,4 +5,5 @@ pub mod caller;
 pub mod job_pattern;
 pub(crate) mod revocation;
 pub mod role;
+pub mod secret_policy;
 pub mod token;

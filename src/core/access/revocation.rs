@@ -14,6 +14,10 @@ use crate::core::ids::NodeId;
 #[serde(transparent)]
 pub struct RevocationList(BTreeMap<String, Revocation>);
 
+/// The whole list must fit one message of 1 MiB, whatever a hostile member adds. Revocations that were undone make room.
+const REVOCATIONS_MAX: usize = 400;
+const REVOCATION_BYTES_MAX: usize = 1024;
+
 /// Of two with one id the greater one counts, so `is_undone` must stay the first field.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Revocation {
@@ -45,7 +49,21 @@ impl RevocationList {
     /// Adds what the list of another peer knows.
     pub fn merge(&mut self, theirs: Self) {
         for (id, revocation) in theirs.0 {
-            if self.0.get(&id).is_none_or(|mine| *mine < revocation) {
+            let bytes = id.len() + revocation.name.len() + revocation.nodes.iter().map(|node| node.0.len() + 3).sum::<usize>();
+            if self.0.len() >= REVOCATIONS_MAX && !self.0.contains_key(&id) && !revocation.is_undone {
+                self.0.retain(|_, known| !known.is_undone);
+            }
+            let is_plain = |text: &str| !text.contains(char::is_control);
+            let fits = bytes <= REVOCATION_BYTES_MAX
+                && is_plain(&id)
+                && is_plain(&revocation.name)
+                && revocation.nodes.iter().all(|node| is_plain(&node.0));
+            if fits
+                && self
+                    .0
+                    .get(&id)
+                    .map_or(self.0.len() < REVOCATIONS_MAX, |mine| *mine < revocation)
+            {
                 self.0.insert(id, revocation);
             }
         }

@@ -1,7 +1,7 @@
-//! The tokens of a cluster: names with versions, so that two peers' tables become one without anybody who leads.
+//! The tokens of a cluster, as a table that any two peers can merge.
 //!
 //! Kept and exchanged by `actors::access`. Of a token only its digest is stored: 256 random bits cannot be guessed from it. A removed
-//! token leaves its name and version, or a peer that was away would bring it back.
+//! token leaves its digest, and no record that another peer sends can outrank that.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,20 +13,20 @@ use crate::core::stable_hash::hex256;
 
 /// What every token begins with: people and scanners of leaked secrets recognise it.
 pub const TOKEN_PREFIX: &str = "peer_";
-/// Most names, removed ones included. The whole table is one message between peers of at most 1 MiB; a name takes 300 to 600 bytes.
+/// Most tokens, removed ones included. The whole table is one message between peers of at most 1 MiB; a name takes 300 to 600 bytes.
 pub const TOKENS_MAX: usize = 1000;
+/// Records of other peers are taken only while the table fits that message, so that a hostile member cannot stop removals from spreading.
+const TABLE_BYTES_MAX: usize = 700 << 10;
+const REMOVED_BYTES_MAX: usize = 500;
 /// Seconds after its end in which a token is still listed, and its name is taken. Longer than the clocks of two peers differ.
 const ENDED_KEPT_MAX: u64 = 24 * 3600;
 
 /// One token, without the token itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TokenRecord {
-    /// Grows with each change of this name. Of two records the one with the higher version counts.
-    version: u64,
-    /// Of two changes made at once a removal wins.
+    /// Of two records of one token the greater one counts, so this must stay the first field.
     is_removed: bool,
-    /// SHA-256 of the token as hex digits; empty once it is removed.
-    digest: String,
+    name: String,
     pub role: Role,
     #[serde(default, skip_serializing_if = "JobPattern::is_everything")]
     pub jobs: JobPattern,
@@ -37,6 +37,13 @@ pub struct TokenRecord {
     pub author: String,
     /// When, as RFC 3339 text.
     pub at: String,
+}
+
+impl TokenRecord {
+    /// Its size in a message, with its digest.
+    fn bytes(&self) -> usize {
+        serde_json::to_vec(self).map_or(0, |json| json.len()) + 70
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +62,7 @@ pub enum TokenError {
     /// It was never made, or removed.
     #[error("no such token")]
     Absent,
-    #[error("{TOKENS_MAX} names are in use, removed ones included")]
+    #[error("{TOKENS_MAX} tokens exist, removed ones included")]
     Full,
 }
 
@@ -71,6 +78,7 @@ pub enum TokenRefusal {
     },
 }
 
+/// The records by the SHA-256 of their tokens, in hex.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TokenTable(BTreeMap<String, TokenRecord>);
@@ -81,9 +89,9 @@ impl TokenTable {
     /// # Errors
     /// It is not valid at `now`, seconds since 1970.
     pub fn find(&self, token: &str, now: u64) -> Result<(&str, &TokenRecord), TokenRefusal> {
-        let digest = hex256(token.as_bytes());
-        let found = self.living().find(|(_, record)| record.digest == digest);
-        let (name, record) = found.ok_or(TokenRefusal::Unknown)?;
+        let record = self.0.get(&hex256(token.as_bytes())).filter(|record| !record.is_removed);
+        let record = record.ok_or(TokenRefusal::Unknown)?;
+        let name = record.name.as_str();
         if record.expires_at.is_some_and(|end| now >= end) {
             return Err(TokenRefusal::Expired { name: name.to_owned() });
         }
@@ -95,46 +103,36 @@ impl TokenTable {
     /// # Errors
     /// [`TokenError::Exists`] or [`TokenError::Full`].
     pub fn add(&mut self, name: &str, token: &str, new: NewToken, author: &str, at: &str) -> Result<(), TokenError> {
-        let old = self.0.get(name);
-        if old.is_some_and(|old| !old.is_removed) {
+        if self.living().any(|(known, _)| known == name) {
             return Err(TokenError::Exists);
         }
-        if old.is_none() && self.0.len() >= TOKENS_MAX {
+        if self.0.len() >= TOKENS_MAX {
             return Err(TokenError::Full);
         }
         let record = TokenRecord {
-            version: old.map_or(1, |old| old.version + 1),
             is_removed: false,
-            digest: hex256(token.as_bytes()),
+            name: name.to_owned(),
             role: new.role,
             jobs: new.jobs,
             expires_at: new.expires_at,
             author: author.to_owned(),
             at: at.to_owned(),
         };
-        self.0.insert(name.to_owned(), record);
+        self.0.insert(hex256(token.as_bytes()), record);
         Ok(())
     }
 
-    /// Removes a token.
+    /// Removes all tokens of a name: the two sides of a partition may each have added one.
     ///
     /// # Errors
     /// [`TokenError::Absent`].
     pub fn remove(&mut self, name: &str, author: &str, at: &str) -> Result<(), TokenError> {
-        let record = self.0.get_mut(name).filter(|record| !record.is_removed);
-        let record = record.ok_or(TokenError::Absent)?;
-        *record = TokenRecord {
-            version: record.version + 1,
-            is_removed: true,
-            digest: String::new(),
-            jobs: JobPattern::default(),
-            // From then on no peer has a copy that is valid, and the name can be forgotten.
-            expires_at: record.expires_at,
-            role: Role::Viewer,
-            author: author.to_owned(),
-            at: at.to_owned(),
-        };
-        Ok(())
+        let mut outcome = Err(TokenError::Absent);
+        for record in self.0.values_mut().filter(|record| record.name == name && !record.is_removed) {
+            (record.is_removed, record.jobs) = (true, JobPattern::default());
+            (record.author, record.at, outcome) = (author.to_owned(), at.to_owned(), Ok(()));
+        }
+        outcome
     }
 
     /// Forgets the names of tokens that ended long before `now`, removed or not; returns whether there were any.
@@ -150,23 +148,36 @@ impl TokenTable {
     pub fn merge(&mut self, mut theirs: Self, now: u64) -> bool {
         let mut is_changed = self.forget_ended(now);
         theirs.forget_ended(now);
-        for (name, record) in theirs.0 {
-            let is_newer = self.0.get(&name).is_none_or(|mine| *mine < record);
+        let mut room = TABLE_BYTES_MAX.saturating_sub(self.0.values().map(TokenRecord::bytes).sum());
+        for (digest, mut record) in theirs.0 {
+            let is_newer = match self.0.get(&digest) {
+                // Only a removal changes a token. Its name and its end stay, so that it is neither hidden nor forgotten early.
+                Some(mine) => {
+                    (record.name, record.expires_at) = (mine.name.clone(), mine.expires_at);
+                    record.is_removed && *mine < record && record.bytes() <= mine.bytes().max(REMOVED_BYTES_MAX)
+                }
+                None => {
+                    let fits = self.0.len() < 2 * TOKENS_MAX && digest.len() == 64 && record.bytes() <= room;
+                    room -= if fits { record.bytes() } else { 0 };
+                    fits
+                }
+            };
             if is_newer {
-                self.0.insert(name, record);
+                self.0.insert(digest, record);
                 is_changed = true;
             }
         }
         is_changed
     }
 
-    /// Takes from a snapshot the names that are unknown here, whatever their versions, and returns those that are not removed.
+    /// Takes from a snapshot the names that are unknown here, and returns those that are not removed.
     ///
     /// # Errors
     /// [`TokenError::Full`].
     pub fn restore(&mut self, saved: &Self) -> Result<BTreeSet<String>, TokenError> {
         let mut lost = saved.clone();
-        lost.0.retain(|name, _| !self.0.contains_key(name));
+        lost.0
+            .retain(|digest, saved| !self.0.contains_key(digest) && self.0.values().all(|known| known.name != saved.name));
         if self.0.len() + lost.0.len() > TOKENS_MAX {
             return Err(TokenError::Full);
         }
@@ -177,8 +188,10 @@ impl TokenTable {
 
     /// The tokens that were not removed, by name.
     pub fn living(&self) -> impl Iterator<Item = (&str, &TokenRecord)> {
-        let living = self.0.iter().filter(|(_, record)| !record.is_removed);
-        living.map(|(name, record)| (name.as_str(), record))
+        let living = self.0.values().filter(|record| !record.is_removed);
+        let mut living = Vec::from_iter(living.map(|record| (record.name.as_str(), record)));
+        living.sort();
+        living.into_iter()
     }
 
     /// Digest of the table: equal tables have equal ones.
@@ -215,6 +228,21 @@ mod tests {
         assert_eq!(table.find("peer_1", 0), Err(TokenRefusal::Unknown));
         assert_eq!(table.remove("ci", "anna", "t"), Err(TokenError::Absent));
         assert!(!serde_json::to_string(&table).expect("serializes").contains("peer_1"));
+    }
+
+    #[test]
+    fn x2_no_record_of_another_peer_outranks_a_removal() {
+        let mut here = TokenTable::default();
+        here.add("ci", "peer_1", new(Role::Admin), "anna", "t").expect("is new");
+        let mut forged = here.clone();
+        forged
+            .0
+            .values_mut()
+            .for_each(|record| (record.name, record.at, record.expires_at) = ("~".into(), "9999".into(), None));
+        here.merge(forged.clone(), 0);
+        here.remove("ci", "anna", "t").expect("is still listed under its name");
+        here.merge(forged, 0);
+        assert_eq!(here.find("peer_1", 0), Err(TokenRefusal::Unknown));
     }
 
     #[test]
@@ -255,7 +283,7 @@ mod tests {
             // A step that is refused changes nothing.
             let _ = match is_removal {
                 true => table.remove(&name, "a", &text),
-                false => table.add(&name, &text, new(Role::Viewer), "a", &text),
+                false => table.add(&name, &format!("{name}-{text}"), new(Role::Viewer), "a", &text),
             };
         }
         table

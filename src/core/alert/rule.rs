@@ -37,10 +37,12 @@ pub enum AlertRule {
     Expiry,
     ClockSkew,
     Test,
+    /// The old source of a switched job is writable, or was written.
+    OldSource,
 }
 
 /// Each rule with its name and its default threshold. The thresholds outlast a takeover or a restart, and leave time to act; they are guesses.
-const RULES: [(AlertRule, &str, u64); 13] = [
+const RULES: [(AlertRule, &str, u64); 14] = [
     (AlertRule::Lag, "lag", 5 * MINUTE_MS),
     (AlertRule::Stalled, "stalled", 5 * MINUTE_MS),
     (AlertRule::Failed, "failed", 0),
@@ -54,6 +56,7 @@ const RULES: [(AlertRule, &str, u64); 13] = [
     (AlertRule::Expiry, "expiry", 14 * 24 * HOUR_MS),
     (AlertRule::ClockSkew, "clock_skew", 5_000),
     (AlertRule::Test, "test", 0),
+    (AlertRule::OldSource, "old_source", 0),
 ];
 
 impl AlertRule {
@@ -78,7 +81,7 @@ impl AlertRule {
     /// Returns its place when several are due: what loses data or explains other trouble, then what stops a job, then the rest.
     pub fn priority(self) -> u8 {
         match self {
-            Self::Binlog | Self::PeerGone => 0,
+            Self::Binlog | Self::PeerGone | Self::OldSource => 0,
             Self::Failed | Self::Conflict | Self::Held | Self::Unplaced | Self::Stalled => 1,
             Self::Verify | Self::Lag => 2,
             Self::Paused | Self::Expiry | Self::ClockSkew | Self::Test => 3,
@@ -98,6 +101,7 @@ impl AlertRule {
             Self::Unplaced => "has no peer that may run it".to_owned(),
             Self::Verify => "has rows that differ between source and target, or tables that cannot be compared".to_owned(),
             Self::Binlog => format!("needs binlog that its source has purged, or may purge within {time}"),
+            Self::OldSource => "was switched, but its old source is writable or has been written".to_owned(),
             Self::PeerGone => "does not answer".to_owned(),
             Self::Expiry if matches!(subject, AlertSubject::Token(_)) => format!("expires within {time}"),
             Self::Expiry if matches!(subject, AlertSubject::Job(_)) => {

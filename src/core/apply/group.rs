@@ -10,6 +10,7 @@ use crate::core::apply::net_effect::{FoldError, NetEffect, TableEffect};
 use crate::core::row::change::{Change, Row};
 use crate::core::row::layout::{RowError, RowLayout};
 use crate::core::row::row_counter::counted_column;
+use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::origin::Origin;
@@ -182,6 +183,8 @@ pub struct Group {
     pub parts: Vec<TxnPart>,
     /// GTIDs that are applied with it; empty for a part of a large transaction that is not the last.
     pub added: GtidSet,
+    /// The last transactions of `added`.
+    pub fingerprint: Fingerprint,
     /// End of its last transaction in the source's binlog.
     pub position: BinlogPosition,
     /// Commit time of its last transaction on the source, microseconds since the epoch.
@@ -287,6 +290,7 @@ impl Grouper {
         self.is_inside = !part.is_last;
         if part.is_last {
             self.group.added.add(&part.gtid);
+            self.group.fingerprint.record(&part.gtid, part.commit_us);
             if let Some(prepared) = &part.prepared {
                 self.group.added.add(prepared);
             }
@@ -418,7 +422,7 @@ mod tests {
 
     #[test]
     fn behind_a_loop_guard_a_key_may_be_inserted_twice() {
-        let (mut grouper, origin) = (grouper(), Origin::default().through("a server"));
+        let (mut grouper, origin) = (grouper(), Origin::default().through("a-server"));
         for (number, ids) in [(1, &[1][..]), (2, &[2, 1]), (3, &[3]), (4, &[1])] {
             grouper
                 .push(TxnPart {

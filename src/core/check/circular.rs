@@ -107,22 +107,13 @@ pub(crate) fn rings(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -> Vec<Rin
     let search = Search {
         home: sources(spec),
         start: address(spec.sink.endpoint()),
+        meta_schema: spec.sink.meta_schema(),
         by_source,
     };
     if !search.leads_home() {
         return Vec::new();
     }
     own.iter().filter_map(|table| search.worst_ring(table)).collect()
-}
-
-pub(crate) fn guarded_jobs<'a>(table: impl Iterator<Item = &'a JobRecord>) -> Vec<String> {
-    let has_guard = |record: &&JobRecord| {
-        record.is_alive()
-            && record
-                .newest_spec()
-                .is_some_and(|(_, entry)| entry.spec["sink"]["loop_guard"] == true)
-    };
-    table.filter(has_guard).map(|record| record.name.0.clone()).collect()
 }
 
 /// A copy that ends carries nothing back.
@@ -144,6 +135,8 @@ fn sources(spec: &JobSpec) -> Vec<Address> {
 struct Search<'a> {
     home: Vec<Address>,
     start: Address,
+    /// A guard reads only the marks in its own meta schema.
+    meta_schema: &'a str,
     by_source: HashMap<Address, Vec<&'a OtherJob>>,
 }
 
@@ -229,7 +222,10 @@ impl<'a> Search<'a> {
                         is_closed: passed.iter().all(|one| one.is_wanted),
                         is_certain,
                         other_name: (!is_same_table).then(|| chosen.to.to_string()),
-                        guards: passed.iter().filter(|one| one.spec.has_loop_guard()).count(),
+                        guards: passed
+                            .iter()
+                            .filter(|one| one.spec.has_loop_guard() && one.spec.sink.meta_schema() == self.meta_schema)
+                            .count(),
                     });
                 }
                 if seen.len() < HOPS_MAX && seen.insert((&other.spec.name, folded(&chosen.to))) {
@@ -339,7 +335,7 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
         words(job, &named),
         "no way back for the rows of a table, or a loop guard: each change would go round for ever",
         format!(
-            "write loop = \"guard\" under [sink] in all of these jobs, which must be in one cluster (docs/two-way.md); or leave the table out of one \
+            "write loop = \"guard\" under [sink] in all of these jobs, which must share a cluster and a meta_schema (docs/two-way.md); or leave the table out of one \
              of them with [[exclude]]; or `peer purge {other}` when the direction has changed"
         ),
     )
@@ -358,7 +354,15 @@ pub(crate) fn duplicate_path(spec: &JobSpec, own: &[Own], others: &[OtherJob]) -
         .collect();
     own.iter().find_map(|table| {
         let carries = |job: &&&JobSpec| choose_one(&job.tables, &job.selection, &table.source).is_some();
-        let hop = |job: &&JobSpec| (address(&job.source.endpoint), address(job.sink.endpoint()));
+        // A site with several `hosts` is known by the one that jobs write to.
+        let is_written = |server: &Address| jobs.iter().any(|job| address(job.sink.endpoint()) == *server);
+        let site = |job: &JobSpec| {
+            sources(job)
+                .into_iter()
+                .find(is_written)
+                .unwrap_or_else(|| address(&job.source.endpoint))
+        };
+        let hop = |job: &&JobSpec| (site(job), address(job.sink.endpoint()));
         let hops: BTreeSet<(Address, Address)> = jobs.iter().filter(carries).map(hop).collect();
         let (from, to) = hops
             .iter()

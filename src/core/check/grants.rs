@@ -12,6 +12,7 @@ use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, SinkSpec, StartPo
 use crate::core::kafka::commands::grant_rights;
 use crate::core::placement::reach::address;
 use crate::core::scope::protected_schemas::shadow_schema;
+use crate::core::scope::protected_schemas::trial_schema;
 use crate::core::scope::selection::{NamePattern, TableRule, rules_of};
 
 /// With these an account reads the binlog and asks where it ends.
@@ -21,8 +22,8 @@ pub const ROW_PRIVILEGES: [&str; 4] = ["SELECT", "INSERT", "UPDATE", "DELETE"];
 /// What the sink does with definitions: it makes tables that are not there yet, and follows the source's DDL.
 pub const DEFINITION_PRIVILEGES: [&str; 5] = ["CREATE", "ALTER", "INDEX", "DROP", "REFERENCES"];
 
-/// In place of the password, which is printed nowhere.
-const PASSWORD: &str = "'…'";
+/// In place of the password, which is printed nowhere. It is a syntax error, so that no account gets it by accident.
+const PASSWORD: &str = "<password>";
 const EVERYTHING: &str = "*.*";
 const LABELS_REASON: &str = "only to read ENUM and SET labels with an emoji or a question mark, on servers such as MySQL 8.0";
 
@@ -52,7 +53,7 @@ pub struct AccountGrants {
     pub address: String,
     /// The account as SQL names it.
     pub account: String,
-    /// The first one makes the account.
+    /// The first two create the account and set its password.
     pub statements: Vec<GrantStatement>,
 }
 
@@ -76,10 +77,11 @@ impl JobGrants {
 
     /// The statements that `peer switch` needs beyond those. On the way back, each account does the work of the other.
     pub fn of_switch(spec: &JobSpec) -> Self {
-        use GrantNeed::{Always, Sometimes};
+        use GrantNeed::Always;
         let Self { mut source, mut target } = Self::of(&way_back(spec, StartPoint::Now));
+        let schemas = scopes(rules_of(&spec.tables, &spec.selection).iter().map(target_scope));
         for account in [&mut source, &mut target] {
-            account.statements.remove(0);
+            account.statements.drain(..2);
             account.statements.retain(|statement| statement.need != GrantNeed::CheckOnly);
             account
                 .statements
@@ -87,14 +89,12 @@ impl JobGrants {
                 .for_each(|statement| statement.reason.insert_str(0, "way back: "));
             let reason = "sets read_only, and writes in spite of it; --wait-for-quiet does without";
             account.grant(Always, "SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN", EVERYTHING, reason);
-            let reason = "lists routines and accounts, and sees who is connected";
-            account.grant(Always, "PROCESS /*!80020 , SHOW_ROUTINE */", EVERYTHING, reason);
-            account.grant(Always, "SELECT", "mysql.*", reason);
-            account.statements.push(GrantStatement {
-                sql: format!("GRANT ALL PRIVILEGES ON *.* TO {} WITH GRANT OPTION", account.account),
-                need: Sometimes,
-                reason: "only for --objects, which makes accounts, and objects in their name".to_owned(),
-            });
+            let reason = "finds whatever could write in spite of read_only: accounts, routines, events and open transactions";
+            account.grant(Always, "PROCESS, EVENT /*!80020 , SHOW_ROUTINE */", EVERYTHING, reason);
+            for scope in ["mysql.*", "performance_schema.*"] {
+                account.grant(Always, "SELECT", scope, reason);
+            }
+            account.grant_for_objects(&schemas, &schema_scope(&trial_schema(spec.sink.meta_schema())));
         }
         Self {
             source: target,
@@ -178,6 +178,12 @@ fn target(sink: &MysqlSink, rules: &[TableRule]) -> AccountGrants {
             "sees in the target's binlog which rows its own site has changed",
         );
     }
+    account.grant(
+        Sometimes,
+        "CONNECTION_ADMIN",
+        EVERYTHING,
+        "only if the target has read_only = ON",
+    );
     let reason = "only for `peer status` to name the session whose lock the job waits for";
     account.grant(Sometimes, "SELECT", "performance_schema.*", reason);
     let reason = "sees whether the target replicates from another server too";
@@ -201,14 +207,18 @@ impl AccountGrants {
     fn new(endpoint: &DatabaseSpec) -> Self {
         let account = format!("'{}'@'%'", endpoint.user.replace('\\', "\\\\").replace('\'', "''"));
         let create = GrantStatement {
-            sql: format!("CREATE USER IF NOT EXISTS {account} IDENTIFIED BY {PASSWORD}"),
+            sql: format!("CREATE USER IF NOT EXISTS {account} ACCOUNT LOCK"),
             need: GrantNeed::Always,
-            reason: "put the password that the job's text names in place of …".to_owned(),
+            reason: format!("replace {PASSWORD} by the job's password in quotes; it replaces that of an existing account"),
+        };
+        let set_password = GrantStatement {
+            sql: format!("ALTER USER {account} IDENTIFIED BY {PASSWORD} ACCOUNT UNLOCK"),
+            ..create.clone()
         };
         Self {
             address: address(endpoint),
             account,
-            statements: vec![create],
+            statements: vec![create, set_password],
         }
     }
 
@@ -220,11 +230,50 @@ impl AccountGrants {
         });
     }
 
+    fn grant_for_objects(&mut self, schemas: &[String], trial_schema: &str) {
+        use GrantNeed::Sometimes;
+        let reason = "only for --objects: creates views, routines, triggers and events";
+        for scope in schemas {
+            self.grant(
+                Sometimes,
+                "CREATE VIEW, SHOW VIEW, CREATE ROUTINE, ALTER ROUTINE, EXECUTE, LOCK TABLES",
+                scope,
+                reason,
+            );
+        }
+        self.grant(Sometimes, "CREATE, DROP, TRIGGER", trial_schema, reason);
+        self.grant(
+            Sometimes,
+            "SET_USER_ID",
+            EVERYTHING,
+            "only for --objects, before MySQL 8.2: keeps their definers",
+        );
+        self.grant(
+            Sometimes,
+            "SET_ANY_DEFINER, ALLOW_NONEXISTENT_DEFINER",
+            EVERYTHING,
+            "only for --objects, from MySQL 8.2 on: keeps their definers",
+        );
+        self.grant(
+            Sometimes,
+            "SYSTEM_USER",
+            EVERYTHING,
+            "only for --objects, if a definer is an administrator such as root",
+        );
+        let reason = "only for --objects, if the other server lacks accounts: creates them with rights on these schemas";
+        self.grant(Sometimes, "CREATE USER", EVERYTHING, reason);
+        for scope in schemas {
+            self.grant(Sometimes, "CREATE TEMPORARY TABLES, GRANT OPTION", scope, reason);
+        }
+    }
+
     pub fn with_password(&self, password: &str) -> Vec<GrantStatement> {
         let password = format!("'{}'", password.replace('\\', "\\\\").replace('\'', "''"));
         let mut statements = self.statements.clone();
-        if let Some(create) = statements.first_mut() {
-            create.sql = create.sql.replace(PASSWORD, &password);
+        if let Some(statement) = statements.get_mut(1)
+            && let Some((before, after)) = statement.sql.rsplit_once(PASSWORD)
+        {
+            statement.sql = format!("{before}{password}{after}");
         }
         statements
     }
@@ -288,15 +337,15 @@ pub fn schema_pattern(schema: &str) -> String {
 }
 
 /// The plain characters that every name begins with which the expression fits.
-fn literal_prefix(expression: &str) -> &str {
+pub(crate) fn literal_prefix(expression: &str) -> &str {
     let is_plain = |c: char| c.is_alphanumeric() || c == '_';
     let end = expression.find(|c| !is_plain(c)).unwrap_or(expression.len());
     let (plain, rest) = expression.split_at(end);
     if expression.contains('|') {
         return "";
     }
-    // The last character may be there any number of times, none included.
-    match rest.starts_with(['*', '?', '{']) {
+    // The last character may be there any number of times, none included: `a+{0}` matches no `a`.
+    match rest.starts_with(['*', '?', '{', '+']) {
         true => plain.char_indices().next_back().map_or("", |(at, _)| &plain[..at]),
         false => plain,
     }
@@ -325,15 +374,16 @@ mod tests {
         assert_eq!(
             needed(&grants.source),
             [
-                "CREATE USER IF NOT EXISTS 'repl'@'%' IDENTIFIED BY '…'",
+                "CREATE USER IF NOT EXISTS 'repl'@'%' ACCOUNT LOCK",
+                "ALTER USER 'repl'@'%' IDENTIFIED BY <password> ACCOUNT UNLOCK",
                 "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO 'repl'@'%'",
                 "GRANT SELECT ON `my_shop`.`orders` TO 'repl'@'%'",
                 "GRANT SELECT ON `m`.* TO 'repl'@'%'",
             ]
         );
-        assert!(needed(&grants.target)[1].contains("TRIGGER, EVENT ON `my\\_shop`.* TO "));
+        assert!(needed(&grants.target)[2].contains("TRIGGER, EVENT ON `my\\_shop`.* TO "));
         assert!(!format!("{grants:?}").contains("hunter2"));
-        assert!(grants.source.with_password("it's")[0].sql.ends_with("IDENTIFIED BY 'it''s'"));
+        assert!(grants.source.with_password("it's")[1].sql.contains("IDENTIFIED BY 'it''s'"));
     }
 
     #[test]

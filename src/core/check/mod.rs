@@ -4,6 +4,8 @@ pub(crate) mod circular;
 pub mod cluster;
 pub mod finding;
 pub mod grants;
+pub mod guard_context;
+pub(crate) mod log_coverage;
 pub(crate) mod overlap;
 pub mod report;
 pub(crate) mod table_plan;

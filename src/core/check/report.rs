@@ -291,6 +291,12 @@ impl Checks {
         Faults(self.0.iter().filter(fails).map(|check| check.finding.fault()).collect())
     }
 
+    /// Everything that keeps the job from running now, including what the cluster lacks.
+    pub fn failures(&self) -> Faults {
+        let failed = self.0.iter().filter(|check| check.finding.severity == Severity::Fail);
+        Faults(failed.map(|check| check.finding.fault()).collect())
+    }
+
     /// What an operator should know of a job that is taken all the same.
     pub fn remarks(&self) -> Vec<CheckLine> {
         let is_remark = |check: &&CheckLine| check.finding.severity >= Severity::Warn;

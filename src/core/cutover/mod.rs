@@ -1,5 +1,10 @@
 //! A cut-over: applications move from the source of a job to its target (docs/switch.md).
 
+pub(crate) mod decision;
+pub(crate) mod definers;
+pub(crate) mod machine;
 pub(crate) mod server_order;
+#[cfg(test)]
+mod simulation;
 pub(crate) mod state;
 pub(crate) mod way_back;

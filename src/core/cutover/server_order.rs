@@ -2,7 +2,7 @@
 //!
 //! Sent by `actors::requests::remote_server`, carried out by `mysql::cutover`. Every order may be repeated, and may arrive late.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -18,8 +18,19 @@ pub enum ServerOrder {
     Inspect,
     /// Answer with a [`Survey`] of these schemas.
     Survey(Vec<String>),
+    /// Answer with the definition of a stored program.
     Show(ServerObject),
-    /// Make an object unless it is there. An event is made disabled.
+    /// Create an account unless it is there.
+    CreateAccount(Box<AccountDefinition>),
+    /// Answer with the next AUTO_INCREMENT values in these schemas.
+    ReadCounters(Vec<String>),
+    /// Raise those that are lower.
+    RaiseCounters(Vec<(TableName, u64)>),
+    /// Answer whether an open transaction may have written to these schemas.
+    FindWriters(Vec<String>),
+    /// Answer with an account and its rights on these schemas.
+    ShowAccount(ServerObject, Vec<String>),
+    /// Create a stored program unless it is there. An event is created disabled.
     Create(ObjectDefinition),
     /// Make a trigger on an empty copy of its table, and drop both again.
     TryTrigger(ObjectDefinition),
@@ -32,24 +43,75 @@ pub enum ServerOrder {
     /// On the source: decide against the cut-over and take writes again, unless it is decided.
     Abort(CutoverTerms),
     /// On the target: shut the fence of this job for good, so that a peer which has missed the cut-over cannot run it again.
-    Retire(CutoverTerms, JobId, JobInstanceId),
+    Retire(JobId, JobInstanceId),
     /// On the target: answer with what it had executed when this was first asked. The way back begins there.
     MarkStart(CutoverTerms),
     /// On the target: let applications write and events run, once.
     Open(CutoverTerms),
 }
 
+impl ServerOrder {
+    /// The name in the audit.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Inspect
+            | Self::Survey(_)
+            | Self::Show(_)
+            | Self::ShowAccount(..)
+            | Self::ReadCounters(_)
+            | Self::FindWriters(_) => "switch-inspect",
+            Self::Create(_) | Self::CreateAccount(_) | Self::TryTrigger(_) => "switch-create",
+            Self::Prepare(_) | Self::RaiseCounters(_) | Self::MarkStart(_) => "switch-prepare",
+            Self::Hold(_) => "switch-hold",
+            Self::Commit(..) | Self::Abort(_) => "switch-decide",
+            Self::Retire(..) => "switch-retire",
+            Self::Open(_) => "switch-open",
+        }
+    }
+
+    /// The schemas that the order reads or changes.
+    pub fn schemas(&self) -> Vec<&str> {
+        match self {
+            Self::Inspect | Self::Retire(..) => Vec::new(),
+            Self::Survey(schemas) | Self::ReadCounters(schemas) | Self::FindWriters(schemas) | Self::ShowAccount(_, schemas) => {
+                schemas.iter().map(String::as_str).collect()
+            }
+            Self::RaiseCounters(counters) => counters.iter().map(|(table, _)| table.schema.as_str()).collect(),
+            Self::Show(object)
+            | Self::Create(ObjectDefinition { object, .. })
+            | Self::TryTrigger(ObjectDefinition { object, .. }) => vec![&object.scope],
+            Self::CreateAccount(account) => account.grants.iter().map(|grant| grant.schema.as_str()).collect(),
+            Self::Prepare(terms)
+            | Self::Hold(terms)
+            | Self::Commit(terms, _)
+            | Self::Abort(terms)
+            | Self::MarkStart(terms)
+            | Self::Open(terms) => terms.events.iter().map(|event| event.scope.as_str()).collect(),
+        }
+    }
+
+    /// Whether the order handles code or credentials, whose effects no list of schemas can confine.
+    pub fn is_unconfined(&self) -> bool {
+        matches!(
+            self,
+            Self::Create(_) | Self::CreateAccount(_) | Self::TryTrigger(_) | Self::ShowAccount(..)
+        )
+    }
+}
+
 /// What both servers must know of a cut-over.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CutoverTerms {
-    /// Names it among all cut-overs of all jobs.
+    /// Names it among all cut-overs of all jobs. Those of one instance of a job differ only after the last `/`.
     pub id: String,
-    /// The schema in which its row is kept.
-    pub meta_schema: String,
     /// False with `--wait-for-quiet`.
     pub holds_writes: bool,
+    /// If so, a source that is read-only before the hold was closed by somebody else.
+    pub was_source_writable: bool,
     /// A job will write to the old source afterwards.
     pub has_way_back: bool,
+    /// The source is also put into `offline_mode`.
+    pub uses_offline_mode: bool,
     /// The events that stop on the source and start on the target.
     pub events: Vec<ServerObject>,
 }
@@ -61,6 +123,7 @@ pub struct ServerAnswer {
     pub address: (String, u16),
     /// `read_only` is off.
     pub is_writable: bool,
+    pub is_offline: bool,
     /// `gtid_executed`.
     pub executed: GtidSet,
     /// Whether the cut-over is committed; `None` if it is not decided, or the order was not about that.
@@ -69,6 +132,10 @@ pub struct ServerAnswer {
     pub survey: Survey,
     /// `None` unless it was asked for.
     pub definition: Option<ObjectDefinition>,
+    /// `None` unless it was asked for.
+    pub account: Option<Box<AccountDefinition>>,
+    pub counters: Vec<(TableName, u64)>,
+    pub has_writers: bool,
 }
 
 /// What a server has beside tables, and what the job's account may do there.
@@ -78,16 +145,29 @@ pub struct Survey {
     pub objects: Vec<ServerObject>,
     /// The enabled events, and the accounts that use the schemas.
     pub active: Vec<ServerObject>,
-    /// The connected accounts that `read_only` does not stop.
+    /// The base tables in the schemas.
+    pub tables: Vec<TableName>,
+    /// The accounts that may write to the schemas and that `read_only` does not stop, other than the job's own.
     pub privileged: Vec<String>,
+    /// Those of them that are connected.
+    pub connected: Vec<String>,
+    /// The stored programs through which any account can write to the schemas in spite of `read_only`.
+    pub unfenced: Vec<ServerObject>,
+    /// The programs in the schemas whose definer has SYSTEM_USER, which the job's account lacks.
+    pub protected: Vec<ServerObject>,
+    /// It is a member of a replication group, whose elections change `super_read_only`.
+    pub is_group_member: bool,
+    /// It ignores SET PERSIST when it starts.
+    pub ignores_persisted: bool,
     /// The active authentication plugins, each with the accounts that use it.
     pub plugins: BTreeMap<String, Vec<ServerObject>>,
     /// The account sees all of these.
     pub sees_all: bool,
     /// It may set `read_only`, and write in spite of it.
     pub may_hold: bool,
-    /// It may make objects in the name of others.
+    /// It may create programs in the name of others.
     pub may_define: bool,
+    pub may_create_accounts: bool,
     /// MySQL's own replication writes to the server.
     pub is_replica: bool,
 }
@@ -130,18 +210,64 @@ impl fmt::Display for ServerObject {
     }
 }
 
-/// How an object is made. Debug leaves the statements out, since those of an account have the hash of its password.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// A stored program. This is the only SQL text in an order, and the target accepts nothing but one CREATE of that very object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObjectDefinition {
     pub object: ServerObject,
-    /// The session variables under which it was made, with their values.
+    /// The session variables under which it was created, with their values.
     pub settings: Vec<(String, String)>,
-    /// The CREATE statement with its definer, and behind that of an account its grants.
-    pub statements: Vec<String>,
+    pub statement: String,
 }
 
-impl fmt::Debug for ObjectDefinition {
+/// An account with its rights on the job's schemas, including those through roles. Global and administrative rights are not part of it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountDefinition {
+    pub account: ServerObject,
+    pub plugin: String,
+    /// The hash of the password.
+    pub authentication: Vec<u8>,
+    /// `ssl_type` of `mysql.user`.
+    pub tls: String,
+    /// The required cipher, issuer and subject; empty if there is no such requirement.
+    pub tls_details: [String; 3],
+    pub is_locked: bool,
+    pub is_expired: bool,
+    pub connections_max: u32,
+    pub grants: Vec<SchemaGrant>,
+}
+
+/// Leaves the hash of the password out.
+impl fmt::Debug for AccountDefinition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "definition of {}", self.object)
+        write!(f, "definition of {}", self.account)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SchemaGrant {
+    pub schema: String,
+    /// `TABLE`, `FUNCTION` or `PROCEDURE`, and its name; `None` for the whole schema.
+    pub object: Option<(String, String)>,
+    pub column: Option<String>,
+    pub privilege: String,
+}
+
+impl AccountDefinition {
+    /// Returns its rights, for a sentence.
+    pub fn rights(&self) -> String {
+        let mut by_object = BTreeMap::<String, BTreeSet<&str>>::new();
+        for grant in &self.grants {
+            let object = grant.object.as_ref().map_or("*", |(_, name)| name);
+            by_object
+                .entry(format!("{}.{object}", grant.schema))
+                .or_default()
+                .insert(&grant.privilege);
+        }
+        let rights = by_object
+            .into_iter()
+            .map(|(object, privileges)| format!("{} on {}", Vec::from_iter(privileges).join(", "), one_line(&object)));
+        Some(Vec::from_iter(rights).join("; "))
+            .filter(|rights| !rights.is_empty())
+            .unwrap_or_else(|| "no rights".to_owned())
     }
 }

@@ -8,16 +8,19 @@ use crate::core::job::spec::{ExistingTable, JobSpec, StartPoint};
 
 const SUFFIX: &str = "-back";
 
-/// Returns the job with its two ends exchanged, each with its account and its placement. The way back of `orders` is `orders-back`, and the
-/// other way round.
+/// The way back of `orders` is `orders-back`, and the other way round.
+pub(crate) fn way_back_name(job: &JobName) -> JobName {
+    JobName(
+        job.0
+            .strip_suffix(SUFFIX)
+            .map_or_else(|| format!("{:.59}{SUFFIX}", job.0), str::to_owned),
+    )
+}
+
+/// Returns the job with its two ends exchanged, each with its account and its placement.
 pub(crate) fn way_back(spec: &JobSpec, start: StartPoint) -> JobSpec {
-    let name = spec
-        .name
-        .0
-        .strip_suffix(SUFFIX)
-        .map_or_else(|| format!("{:.59}{SUFFIX}", spec.name.0), str::to_owned);
     let mut back = JobSpec {
-        name: JobName(name),
+        name: way_back_name(&spec.name),
         resyncs: BTreeMap::new(),
         ..spec.clone()
     };

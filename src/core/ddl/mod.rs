@@ -1,5 +1,6 @@
 //! Schema changes: reading the statement, deciding what it means for the target.
 
+pub(crate) mod confinement;
 pub mod ddl_plan;
 pub mod interpreter;
 pub(crate) mod online_change;

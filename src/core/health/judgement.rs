@@ -13,9 +13,11 @@ use crate::core::alert::rule::AlertRule;
 use crate::core::alert::settings::AlertPolicy;
 use crate::core::alert::subject::AlertSubject;
 use crate::core::alert::verdict::VerifyVerdict;
+use crate::core::cutover::state::SourceBreach;
 use crate::core::error_code::ErrorCode;
 use crate::core::health::summary::{JobPhase, JobSummary};
 use crate::core::job::merge::Effective;
+use crate::core::job::register::Register;
 use crate::core::job::timeline::{JobSample, Timeline};
 use crate::core::stream::lag::BEHIND_MS;
 use crate::core::wall_time::parse_rfc3339;
@@ -162,7 +164,10 @@ pub fn judge(job: &JobSummary<'_>, timeline: &Timeline, context: &HealthContext)
     let has_warning = purge_in_ms.is_some() || context.alerted.contains(&subject);
     JobHealth {
         situation,
-        attention: situation.attention(is_lasting, has_warning),
+        attention: match SourceBreach::of(job.record) {
+            Some(_) => Attention::Act,
+            None => situation.attention(is_lasting, has_warning),
+        },
         since_ms: match situation {
             JobSituation::Late => timeline.behind_for(context.now).map(|time| context.wall_ms_ago(time)),
             JobSituation::Stuck | JobSituation::Unplaced => stalled_for.map(|time| context.wall_ms_ago(time)),
@@ -214,7 +219,7 @@ fn plain_situation(job: &JobSummary<'_>) -> JobSituation {
         JobPhase::Unplaced => JobSituation::Unplaced,
         JobPhase::Starting => JobSituation::Starting,
         JobPhase::Copying => JobSituation::Copying,
-        JobPhase::Streaming => JobSituation::Streaming,
+        JobPhase::Streaming | JobPhase::Stalled => JobSituation::Streaming,
         JobPhase::Stopped => JobSituation::Stopped,
         JobPhase::Held => JobSituation::Held,
         JobPhase::Failed => JobSituation::Failed,
@@ -236,7 +241,6 @@ fn stall(job: &JobSummary<'_>) -> Option<StallCause> {
 
 fn judged_lag_ms(job: &JobSummary<'_>, is_stall_lasting: bool, wall_ms: u64) -> Option<u64> {
     match job.phase {
-        // Only a released claim has recent progress. That of an owner that was killed may be days old.
         JobPhase::Starting if job.record.claim.as_ref()?.is_released => job.lag_ms(wall_ms),
         // Changes queue behind the rows of a copy, so its lag means little while it makes progress.
         JobPhase::Copying if !is_stall_lasting => None,

@@ -3,6 +3,7 @@
 //! `summary` collects the facts and `judgement::judge` judges them. Status, jobs, the overview, metrics and alerts only render the result.
 
 pub mod judgement;
+pub mod observed_lags;
 pub mod summary;
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::health::observed_lags::ObservedLags;
 use crate::core::job::merge::{Effective, effective};
 use crate::core::job::record::{Claim, Hold, HoldKind, JobRecord};
 use crate::core::job::spec::JobSpec;
@@ -21,6 +22,7 @@ pub struct JobSummary<'a> {
     pub claim: Option<&'a Claim>,
     pub phase: JobPhase,
     brief: Option<TaskBrief>,
+    observed: Option<&'a ObservedLags>,
     /// Gossip does not carry it, so it is `None` without [`Self::with_report`].
     pub(super) binlog: Option<BinlogReport>,
 }
@@ -51,10 +53,20 @@ impl<'a> JobSummary<'a> {
             claim: claim.filter(|_| owner.is_some_and(Member::is_live)),
             phase: JobPhase::Starting,
             brief,
+            observed: None,
             binlog: None,
         };
         job.phase = job.derive_phase();
         job
+    }
+
+    /// Adds what this peer remembers of sinks that have died.
+    #[must_use]
+    pub fn with_observed(self, observed: &'a ObservedLags) -> Self {
+        Self {
+            observed: Some(observed),
+            ..self
+        }
     }
 
     /// Replaces the measurements from gossip with the answer of the job's peers. If no sink answered, its lag is unknown.
@@ -63,6 +75,13 @@ impl<'a> JobSummary<'a> {
         self.binlog.clone_from(&report.binlog);
         if let Some(sink) = &report.sink {
             self.brief = Some(TaskBrief::of(self.record.incarnation, sink, report.errors.last()));
+            if self.phase.follows_source() {
+                self.phase = if sink.is_stalled {
+                    JobPhase::Stalled
+                } else {
+                    JobPhase::Streaming
+                };
+            }
         } else if let Some(brief) = &mut self.brief {
             (brief.lag_ms, brief.is_caught_up) = (None, false);
         }
@@ -88,6 +107,7 @@ impl<'a> JobSummary<'a> {
                 SinkPhase::Copying => JobPhase::Copying,
                 // The spec asks for tables that the target does not have yet.
                 SinkPhase::Streaming if is_outdated(&brief.scope) => JobPhase::Copying,
+                SinkPhase::Streaming if brief.is_stalled => JobPhase::Stalled,
                 SinkPhase::Streaming => JobPhase::Streaming,
             },
             None if self.placed().is_none_or(has_no_peer) => JobPhase::Unplaced,
@@ -101,10 +121,14 @@ impl<'a> JobSummary<'a> {
         owner.is_some_and(|owner| owner.is_self)
     }
 
-    /// The lag that the sink measures. Without a measurement it is an upper bound: the time since a sink last recorded its progress.
+    /// The lag that the sink measures. Without a measurement it is the time since the target was last known to be current.
     pub fn lag_ms(&self, now_ms: u64) -> Option<u64> {
         let measured = self.brief.as_ref().and_then(|brief| brief.lag_ms);
-        measured.or_else(|| Some(self.record.last_progress()?.lag_ms(now_ms)))
+        let last = self.record.last_progress();
+        measured.or_else(|| match self.observed.filter(|_| self.phase != JobPhase::Done) {
+            Some(observed) => observed.lag_ms(&self.record.job_id(), last, now_ms),
+            None => last.map(|last| last.lag_ms(now_ms)),
+        })
     }
 
     /// The brief of the sink; `None` if there is no sink or the job is held.
@@ -151,7 +175,7 @@ impl<'a> JobSummary<'a> {
 
 /// The state of a job.
 ///
-/// unplaced → starting → copying → streaming → done; any of them → paused | stopped | held | failed, and back to unplaced when the holds
+/// unplaced → starting → copying → streaming ⇄ stalled → done; any of them → paused | stopped | held | failed, and back to unplaced when the holds
 /// are lifted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -162,6 +186,8 @@ pub enum JobPhase {
     Starting,
     Copying,
     Streaming,
+    /// The copy is complete and a sink runs, but it makes no progress, or cannot show that it follows the job's endpoints.
+    Stalled,
     /// By an operator, by a conflict, or by a schema change that needs consent.
     Paused,
     Stopped,
@@ -172,17 +198,28 @@ pub enum JobPhase {
 }
 
 impl JobPhase {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Unplaced,
         Self::Starting,
         Self::Copying,
         Self::Streaming,
+        Self::Stalled,
         Self::Paused,
         Self::Stopped,
         Self::Held,
         Self::Failed,
         Self::Done,
     ];
+
+    /// Whether a sink runs and its copy is complete.
+    pub fn follows_source(self) -> bool {
+        matches!(self, Self::Streaming | Self::Stalled)
+    }
+
+    /// Whether a sink runs and has committed.
+    pub fn has_started(self) -> bool {
+        self == Self::Copying || self.follows_source()
+    }
 
     /// The name, as in JSON.
     pub fn as_str(self) -> &'static str {
@@ -191,6 +228,7 @@ impl JobPhase {
             Self::Starting => "starting",
             Self::Copying => "copying",
             Self::Streaming => "streaming",
+            Self::Stalled => "stalled",
             Self::Paused => "paused",
             Self::Stopped => "stopped",
             Self::Held => "held",

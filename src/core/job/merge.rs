@@ -1,6 +1,6 @@
 //! The rules of the job table: how two records of one job become one, and what the result means.
 //!
-//! A larger incarnation wins whole. Within one: the context is the pointwise maximum; specs and holds keep what both have,
+//! A larger incarnation wins whole, except for cut-overs. Within one: the context is the pointwise maximum; specs and holds keep what both have,
 //! and what one has and the other has not seen; restart and claim are maxima; history, past specs, moves and skips are the
 //! newest of the union. Every part is a join, so merges are commutative, associative and idempotent, and neither order, loss nor repetition of
 //! messages matters. A hold is removed only by someone who saw it: a stop is never lost to a concurrent start or edit.
@@ -38,8 +38,8 @@ const LIVE_FIELDS: [&str; 5] = ["link", "apply", "restart", "reschedule", RESYNC
 pub fn merge(a: &JobRecord, b: &JobRecord) -> JobRecord {
     debug_assert_eq!(a.name, b.name, "records of two jobs never meet");
     match a.incarnation.cmp(&b.incarnation) {
-        Ordering::Greater => return a.clone(),
-        Ordering::Less => return b.clone(),
+        Ordering::Greater => return with_lasting_fields(a.clone(), b),
+        Ordering::Less => return with_lasting_fields(b.clone(), a),
         Ordering::Equal => {}
     }
     let mut vv = a.vv.clone();
@@ -62,6 +62,16 @@ pub fn merge(a: &JobRecord, b: &JobRecord) -> JobRecord {
         claim: newer_claim(a.claim.as_ref(), b.claim.as_ref()).cloned(),
         extra: merge_extra(&a.extra, &b.extra),
     }
+}
+
+/// Adds the registers of `earlier` that outlive an incarnation: a cut-over that holds writes must be finished even if its job is purged.
+pub(crate) fn with_lasting_fields(mut record: JobRecord, earlier: &JobRecord) -> JobRecord {
+    let lasting = earlier.extra.iter().filter(|(field, _)| field.starts_with("cutover"));
+    record.extra = merge_extra(
+        &record.extra,
+        &lasting.map(|(field, value)| (field.clone(), value.clone())).collect(),
+    );
+    record
 }
 
 /// Returns SHA-256 of the canonical JSON: equal records, equal hash, unknown fields included.

@@ -1,5 +1,6 @@
 //! Jobs: what an operator asks for, the record that peers share, and what may happen to it.
 
+pub mod conflict_order;
 pub(crate) mod database_group;
 pub(crate) mod failure;
 pub(crate) mod kafka_sink;

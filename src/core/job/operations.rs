@@ -8,7 +8,9 @@ use serde_json::{Map, Value};
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Incarnation, JobInstanceId, JobName};
 use crate::core::job::failure::{CONFLICT_REASON, Cause, Move, RunId, SCHEMA_CHANGE_REASON, merge_moves};
-use crate::core::job::merge::{RESYNCS, claim_order, has_one_meaning, in_force, merge_history, merge_past, with_orders};
+use crate::core::job::merge::{
+    RESYNCS, claim_order, has_one_meaning, in_force, merge_history, merge_past, with_lasting_fields, with_orders,
+};
 use crate::core::job::record::{Claim, Dot, Extra, HistoryEntry, Hold, HoldKind, JobRecord, SpecEntry};
 use crate::core::job::setting::Setting;
 use crate::core::job::skip::{self, REASON_CHARS_MAX, Skip};
@@ -19,12 +21,12 @@ use crate::core::snapshot::{RestoreOutcome, without_running_cutover};
 use crate::core::stream::gtid_set::Gtid;
 use crate::core::table::schema::TableName;
 
-/// Who acts: the store's identity, the next unused counter, and what is shown of it.
+/// Who acts: its identity, the next unused counter, and what is shown of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Actor {
-    /// Random per store creation.
+    /// Random for each start of a peer: one whose `data_dir` was rolled back does not know all of its earlier events.
     pub id: String,
-    /// The next dot's counter; the caller makes it durable before a record with it leaves the peer.
+    /// The least counter of the next dot.
     pub next: u64,
     /// Name of the peer that was asked, for display.
     pub author: String,
@@ -34,14 +36,13 @@ pub struct Actor {
 
 impl Actor {
     fn dot(&mut self, record: &mut JobRecord) -> Dot {
+        let seen = record.vv.entry(self.id.clone()).or_default();
+        *seen = seen.saturating_add(1).max(self.next);
+        self.next += 1;
         let dot = Dot {
             actor: self.id.clone(),
-            counter: self.next,
+            counter: *seen,
         };
-        self.next += 1;
-        let seen = record.vv.entry(dot.actor.clone()).or_default();
-        debug_assert!(*seen < dot.counter, "actor {} reused counter {}", dot.actor, dot.counter);
-        *seen = (*seen).max(dot.counter);
         dot
     }
 
@@ -134,7 +135,7 @@ pub fn submit(
     let dot = actor.dot(&mut record);
     record.spec.insert(dot.clone(), entry(spec, 1, actor));
     actor.note(&mut record, dot, "submit", "");
-    Ok(Written::Changed(record))
+    Ok(Written::Changed(current.into_iter().fold(record, with_lasting_fields)))
 }
 
 /// Replaces every spec that was seen by a new one. Holds stay.
@@ -328,7 +329,7 @@ pub fn skip(record: &JobRecord, gtid: &Gtid, reason: &str, actor: &mut Actor) ->
     Ok(Written::Changed(record))
 }
 
-/// Ends the incarnation. The tombstone keeps the history and nothing else.
+/// Ends the incarnation. The tombstone keeps the history and the cut-overs.
 pub fn purge(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, OperationError> {
     let old = living(record)?;
     let mut gone = JobRecord {
@@ -339,7 +340,7 @@ pub fn purge(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, Operati
     gone.history = old.history.clone();
     let dot = actor.dot(&mut gone);
     actor.note_at(&mut gone, old.version(), dot, "purge", "");
-    Ok(gone)
+    Ok(with_lasting_fields(gone, &old))
 }
 
 /// Returns the record that a restore writes; `None` if the cluster knows the name. A job comes back paused, because nobody knows what
@@ -347,7 +348,7 @@ pub fn purge(record: &JobRecord, actor: &mut Actor) -> Result<JobRecord, Operati
 pub fn restore(saved: JobRecord, current: Option<&JobRecord>, actor: &mut Actor) -> Option<JobRecord> {
     match RestoreOutcome::of(&saved, current) {
         RestoreOutcome::Kept | RestoreOutcome::Purged | RestoreOutcome::Switched => None,
-        RestoreOutcome::Restored => Some(saved),
+        RestoreOutcome::Restored => Some(without_running_cutover(saved)),
         RestoreOutcome::Paused | RestoreOutcome::SwitchInterrupted => hold(
             &without_running_cutover(saved),
             HoldKind::Pause,

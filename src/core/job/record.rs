@@ -26,7 +26,7 @@ pub type Extra = Map<String, Value>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Dot {
-    /// Random per store creation, so that a lost store never issues an old dot again.
+    /// See `core::job::operations::Actor::id`.
     pub actor: String,
     /// Grows with each event of that actor.
     pub counter: u64,
@@ -224,11 +224,21 @@ pub struct Claim {
     /// How often the sink has moved from one peer to another. Absent in the stored text before the first time.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub moves: u64,
-    /// How far the job was when a sink of it ended last; `None` if none has ended yet, or if it told nothing.
+    /// `None` until the job has committed. After that, a target without progress has lost it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began: Option<Box<FirstCommit>>,
+    /// How far the job was when its last sink ended; `None` if that is unknown, or if a later sink has reached the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<Box<LastProgress>>,
     #[serde(flatten)]
     pub extra: Extra,
+}
+
+/// The servers between which a job made its first commit.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FirstCommit {
+    pub source_uuid: String,
+    pub target_uuid: String,
 }
 
 /// How far a job was when its sink ended, for people who look at it while nothing runs. The target has the truth.

@@ -90,6 +90,12 @@ pub struct SinkStatus {
     pub lag_ms: Option<u64>,
     /// It follows the source closely (docs/status.md).
     pub caught_up: bool,
+    /// It has a `reason`, or it lags and nothing has moved for some seconds.
+    #[serde(default)]
+    pub is_stalled: bool,
+    /// `Progress::source_uuid`.
+    #[serde(default)]
+    pub source_uuid: String,
     /// Rows per second over the last seconds.
     pub rows_per_s: f64,
     /// Rows of the copy per second over the last seconds; `None` if it does not copy, or not for long enough to know.

@@ -94,6 +94,9 @@ pub struct TaskBrief {
     /// See [`SinkStatus::caught_up`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_caught_up: bool,
+    /// See [`SinkStatus::is_stalled`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
     /// Rows per second, whole.
     pub rows_per_s: u64,
     /// Why it does not get on, or the newest error while it starts; cut.
@@ -135,6 +138,7 @@ impl TaskBrief {
             phase: status.phase,
             lag_ms: status.lag_ms,
             is_caught_up: status.caught_up,
+            is_stalled: status.is_stalled,
             rows_per_s: status.rows_per_s.max(0.0) as u64,
             error: status.reason.as_ref().or(newest).map(|text| text.map(cut)),
             scope: status.scope.clone(),

@@ -12,6 +12,7 @@ use crate::core::ids::{Epoch, Seq};
 use crate::core::kafka::fence::FenceRecord;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::catalog::Catalog;
+use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
@@ -46,6 +47,8 @@ struct ProgressValue {
     epoch: Epoch,
     updated_at_ms: u64,
     gtid_set: Position,
+    #[serde(default)]
+    fingerprint: Fingerprint,
     source_uuid: String,
     position: BinlogPosition,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -97,6 +100,7 @@ impl MetaContent {
         let progress = Progress {
             seq: stored.commit_seq,
             executed: stored.gtid_set,
+            fingerprint: stored.fingerprint,
             source_uuid: stored.source_uuid,
             position: stored.position,
             tables: names
@@ -194,6 +198,7 @@ pub(crate) fn progress_record(progress: &Progress, split: &SplitTransactions, ep
         epoch,
         updated_at_ms: at_ms,
         gtid_set: progress.executed.clone(),
+        fingerprint: progress.fingerprint.clone(),
         source_uuid: progress.source_uuid.clone(),
         position: progress.position.clone(),
         split: split.clone(),

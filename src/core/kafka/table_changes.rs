@@ -36,6 +36,7 @@ pub(crate) fn after_ddl(before: &Progress, ddl: &Ddl, wanted: &Wanted) -> Result
     outcome.finish(before).apply(&mut after);
     if !ddl.has_rows() {
         after.executed.add(&ddl.gtid);
+        after.fingerprint.record(&ddl.gtid, ddl.commit_us);
         after.position.clone_from(&ddl.position);
     }
     Ok((after, copied))

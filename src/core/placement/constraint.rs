@@ -16,6 +16,7 @@ use crate::core::job::spec::Constraint;
 use crate::core::member::Attributes;
 use crate::core::placement::attribute_name;
 use crate::core::placement::version_constraint::{Dialect, VersionRule};
+use crate::core::scope::name_regex::PATTERN_BYTES_MAX;
 
 /// Largest compiled pattern, in bytes. Trades patterns nobody writes for bounded memory; a guess.
 const REGEX_BYTES_MAX: usize = 256 << 10;
@@ -366,6 +367,9 @@ thread_local! {
 
 /// The pattern, compiled or remembered: the same text always gives the same.
 fn pattern_of(pattern: &str) -> Result<Regex, regex::Error> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return Err(regex::Error::Syntax(format!("it is longer than {PATTERN_BYTES_MAX} bytes")));
+    }
     REMEMBERED.with_borrow_mut(|remembered| {
         if let Some((_, compiled)) = remembered.iter().find(|(text, _)| text == pattern) {
             return compiled.clone();

@@ -1,5 +1,6 @@
 //! What a job replicates: which tables, rows and columns, and under which names they reach the target.
 
+pub mod allowed_schemas;
 pub mod job_scope;
 pub(crate) mod matcher;
 pub(crate) mod merge;

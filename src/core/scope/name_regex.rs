@@ -14,6 +14,9 @@ const COMPILED_BYTES_MAX: usize = 512 << 10;
 /// What a search may keep beside it, in bytes. Names are short: less memory costs nothing that can be measured.
 const SEARCH_BYTES_MAX: usize = 128 << 10;
 
+/// Longest text of a pattern. The size limit applies only after parsing, which takes up to 7 KB for each class such as `\w`.
+pub(crate) const PATTERN_BYTES_MAX: usize = 4096;
+
 /// An expression that fits whole names.
 #[derive(Clone)]
 pub struct NameRegex {
@@ -46,10 +49,18 @@ impl NameRegex {
 }
 
 fn compile(text: &str) -> Result<Regex, String> {
-    let built = RegexBuilder::new(&format!("^(?:{text})$"))
-        .size_limit(COMPILED_BYTES_MAX)
-        .dfa_size_limit(SEARCH_BYTES_MAX)
-        .build();
+    if text.len() > PATTERN_BYTES_MAX {
+        return Err(format!("it is longer than {PATTERN_BYTES_MAX} bytes"));
+    }
+    let build = |text: &str| {
+        RegexBuilder::new(text)
+            .size_limit(COMPILED_BYTES_MAX)
+            .dfa_size_limit(SEARCH_BYTES_MAX)
+            .build()
+    };
+    // A text such as `a)?(.*` would break out of the anchors.
+    let is_balanced = if text.contains(')') { build(text).map(drop) } else { Ok(()) };
+    let built = is_balanced.and_then(|()| build(&format!("^(?:{text})$")));
     built.map_err(|error| match error {
         regex::Error::CompiledTooBig(_) => "it is too large when compiled: write + or * instead of counts like {64}".to_owned(),
         other => other.to_string(),
@@ -91,7 +102,7 @@ mod tests {
             let regex = NameRegex::new(text);
             assert!(regex.regex().is_err_and(|reason| reason.contains("too large")), "{text}");
         }
-        assert!(NameRegex::new("(").regex().is_err());
+        assert!(NameRegex::new("(").regex().is_err() && NameRegex::new("shop)?(?:.*").regex().is_err());
     }
 
     #[test]

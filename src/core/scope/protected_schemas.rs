@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
+use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::scope::selection::SYSTEM_SCHEMAS;
 use crate::core::table::schema::TableName;
 
@@ -22,10 +23,18 @@ pub(crate) fn shadow_schema(meta_schema: &str) -> String {
     format!("{meta_schema}_shadow")
 }
 
+/// The schema in which `peer switch` tries triggers.
+pub(crate) fn trial_schema(meta_schema: &str) -> String {
+    format!("{meta_schema}_trial")
+}
+
 /// Schemas that are never written to, without regard to case: servers with `lower_case_table_names` above 0 fold it, and on the others nobody
 /// needs a `MYSQL` beside `mysql`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ProtectedSchemas(BTreeSet<String>);
+pub struct ProtectedSchemas {
+    names: BTreeSet<String>,
+    allowed: AllowedSchemas,
+}
 
 impl ProtectedSchemas {
     /// Those that are known without asking the target.
@@ -39,13 +48,19 @@ impl ProtectedSchemas {
     /// The same and these: schemas of the target in which tables of peer's were found.
     #[must_use]
     pub fn with(mut self, schemas: impl IntoIterator<Item = String>) -> Self {
-        self.0.extend(schemas.into_iter().map(|schema| folded(&schema)));
+        self.names.extend(schemas.into_iter().map(|schema| folded(&schema)));
         self
+    }
+
+    /// The same, and every schema that the secret of the target does not allow.
+    #[must_use]
+    pub fn limited_to(self, allowed: AllowedSchemas) -> Self {
+        Self { allowed, ..self }
     }
 
     /// Tells whether no job writes to this schema.
     pub fn contains(&self, schema: &str) -> bool {
-        self.0.contains(&folded(schema)) || schema.to_lowercase().starts_with(FILE_NAME_PREFIX)
+        self.names.contains(&folded(schema)) || schema.to_lowercase().starts_with(FILE_NAME_PREFIX)
     }
 
     /// Decides whether peer may make, change or fill this table of the target.
@@ -53,6 +68,15 @@ impl ProtectedSchemas {
     /// # Errors
     /// It may not.
     pub fn allow(&self, table: &TableName) -> Result<(), Fault> {
+        if !self.allowed.allows(&table.schema) {
+            return Err(Fault::new(
+                ErrorCode::SecretUseForbidden,
+                format!("table {table} of the target"),
+                "a schema that the secret does not allow",
+                self.allowed.to_string(),
+                "skip the table with [[exclude]], or add its schema with `peer secret allow`",
+            ));
+        }
         if !self.contains(&table.schema) {
             return Ok(());
         }

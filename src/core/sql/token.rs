@@ -144,6 +144,41 @@ pub fn characters(text: &[u8], client_collation: u16) -> Option<String> {
     (at == text.len()).then_some(found)
 }
 
+/// Whether the server would find the same characters in a text. It ends a character early at a byte that cannot continue it, and
+/// skips only one byte after a backslash.
+pub(crate) fn is_unambiguous(text: &[u8], client_collation: u16) -> bool {
+    let Some(bytes) = bytes_of(client_collation) else {
+        return text.is_ascii();
+    };
+    let is_big5 = matches!(client_collation, 1 | 84);
+    let mut rest = text;
+    while let Some(&first) = rest.first() {
+        let Some((character, after)) = rest.split_at_checked(length(bytes, first, rest.get(1).copied())) else {
+            return false;
+        };
+        let is_valid = match (*character.get(1).unwrap_or(&0), character.len()) {
+            (_, 1) => first != b'\\' || after.first().is_none_or(|next| length(bytes, *next, None) == 1),
+            (_, 4) => first < 0xff && (0x81..0xff).contains(&character[2]) && character[3].is_ascii_digit(),
+            (0x40..=0x7e, 2) if bytes != Bytes::Ujis && (is_big5 || bytes != Bytes::Double(0xa1)) => {
+                first <= if is_big5 { 0xf9 } else { 0xfe }
+            }
+            _ => {
+                first < 0xff
+                    && character[1..]
+                        .iter()
+                        .all(|byte| !byte.is_ascii() || byte.is_ascii_alphabetic())
+            }
+        };
+        // However the server splits bytes above ASCII, it reads the next one by itself if that continues no character.
+        let is_harmless = !character.iter().any(u8::is_ascii) && after.first().is_none_or(|next| *next < b'0');
+        if !is_valid && !is_harmless {
+            return false;
+        }
+        rest = after;
+    }
+    true
+}
+
 /// Bytes of the character that begins with `first`.
 fn length(bytes: Bytes, first: u8, second: Option<u8>) -> usize {
     match bytes {
@@ -163,7 +198,7 @@ pub fn tokens(text: &str, escapes: Escapes) -> Vec<SqlToken> {
 
 /// The tokens of a statement, each with the bytes of `text` it stands in, quotes included.
 pub fn spanned(text: &str, escapes: Escapes) -> Vec<(SqlToken, Range<usize>)> {
-    let mut found = Vec::new();
+    let (mut found, mut open_comments) = (Vec::new(), 0);
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         let from = text.len() - rest.len();
@@ -174,11 +209,17 @@ pub fn spanned(text: &str, escapes: Escapes) -> Vec<(SqlToken, Range<usize>)> {
             '#' => skip_line(after),
             '-' if is_line_comment(rest) => skip_line(after),
             '/' if rest.starts_with("/*") => match versioned(rest) {
-                Some((_, content)) => content,
+                Some((_, content)) => {
+                    open_comments += 1;
+                    content
+                }
                 None => rest[2..].split_once("*/").map_or("", |parts| parts.1),
             },
             // The end of a versioned comment, whose content was read as part of the statement.
-            '*' if rest.starts_with("*/") => &rest[2..],
+            '*' if open_comments > 0 && rest.starts_with("*/") => {
+                open_comments -= 1;
+                &rest[2..]
+            }
             '\'' | '"' | '`' => {
                 let (content, after) = quoted(after, c, escapes.are_in(c));
                 let token = match c {
@@ -203,19 +244,26 @@ pub fn spanned(text: &str, escapes: Escapes) -> Vec<(SqlToken, Range<usize>)> {
     found
 }
 
+/// Returns, for each byte offset in `read`, the `characters` of a statement, the offset in the statement itself.
+pub(crate) fn byte_offsets(text: &[u8], client_collation: u16, read: &str) -> Vec<usize> {
+    if text == read.as_bytes() {
+        return Vec::from_iter(0..=text.len());
+    }
+    let (bytes, mut offsets, mut at) = (bytes_of(client_collation).unwrap_or(Bytes::Single), Vec::new(), 0);
+    for character in read.chars() {
+        offsets.extend(std::iter::repeat_n(at, character.len_utf8()));
+        at += text
+            .get(at)
+            .map_or(0, |first| length(bytes, *first, text.get(at + 1).copied()));
+    }
+    offsets.push(at);
+    offsets
+}
+
 /// The bytes of the statement that hold these bytes of its `characters`.
 pub fn bytes_of_characters(text: &[u8], client_collation: u16, read: &str, span: Range<usize>) -> Range<usize> {
-    if text == read.as_bytes() {
-        return span;
-    }
-    let bytes = bytes_of(client_collation).unwrap_or(Bytes::Single);
-    let offset = |end: usize| {
-        read[..end].chars().fold(0, |at, _| match text.get(at) {
-            Some(first) => at + length(bytes, *first, text.get(at + 1).copied()),
-            None => at,
-        })
-    };
-    offset(span.start)..offset(span.end)
+    let offsets = byte_offsets(text, client_collation, read);
+    offsets[span.start]..offsets[span.end]
 }
 
 fn is_word(c: char) -> bool {

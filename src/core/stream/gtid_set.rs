@@ -54,6 +54,14 @@ pub struct GtidSet {
 }
 
 impl Gtid {
+    /// Checks one that was not parsed from text.
+    pub(crate) fn validated(self) -> Result<Self, GtidError> {
+        match self.source.tag.is_empty() && (1..=NUMBER_MAX).contains(&self.number) {
+            true => Ok(self),
+            false => Self::parse(&self.to_string()),
+        }
+    }
+
     /// Reads `uuid:number` or `uuid:tag:number`.
     pub fn parse(text: &str) -> Result<Self, GtidError> {
         let mut parts = text.trim().split(':').map(str::trim);
@@ -192,6 +200,17 @@ impl GtidSet {
         self.intervals
             .iter()
             .map(|(source, intervals)| (source, intervals.as_slice()))
+    }
+
+    /// Iterates over the single transactions, of which there may be billions.
+    pub fn iter(&self) -> impl Iterator<Item = Gtid> {
+        self.sources().flat_map(|(source, intervals)| {
+            let numbers = intervals.iter().flat_map(|(first, last)| *first..=*last);
+            numbers.map(|number| Gtid {
+                source: source.clone(),
+                number,
+            })
+        })
     }
 }
 

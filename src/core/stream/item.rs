@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use crate::core::row::change::{Change, Key, Row};
 use crate::core::stream::catalog::Catalog;
+use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::log_details::LogDetails;
 use crate::core::stream::origin::Origin;
@@ -89,6 +90,7 @@ pub enum Item {
     Start {
         /// `G0` of docs/algorithms/copy.md.
         executed: Position,
+        fingerprint: Fingerprint,
         source_uuid: String,
         /// Tables that will be copied, in order; empty for `start = "now"`.
         copy: Vec<CopyPlan>,

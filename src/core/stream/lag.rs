@@ -39,14 +39,26 @@ pub(crate) struct LagClock {
     still_since: Option<Duration>,
     /// Commit times of transactions received and not applied, oldest first.
     pending_us: VecDeque<u64>,
+    /// The lag at local time zero, as earlier sinks left it.
+    inherited: Option<Duration>,
 }
 
 impl LagClock {
+    pub(crate) fn inheriting(inherited: Option<Duration>) -> Self {
+        Self {
+            inherited,
+            ..Self::default()
+        }
+    }
+
     /// The source said what it has executed at `source_now_us`; `applied` is what the target has.
     pub(crate) fn heartbeat(&mut self, executed: GtidSet, source_now_us: u64, applied: &GtidSet, now: Duration) {
         let is_reached = executed.is_subset_of(applied);
-        if is_reached || self.level_us.is_none() {
+        if is_reached {
             self.level_us = Some(source_now_us);
+        } else if self.level_us.is_none() {
+            let inherited_us = self.inherited.map_or(0, |lag| as_ms(lag + now).saturating_mul(1000));
+            self.level_us = Some(source_now_us.saturating_sub(inherited_us));
         }
         self.still_since = if is_reached { None } else { self.still_since.or(Some(now)) };
         self.last = Some(Heartbeat {
@@ -57,7 +69,7 @@ impl LagClock {
         });
     }
 
-    /// A transaction arrived that was committed on the source at `commit_us`.
+    /// A transaction arrived that was committed on the source at `commit_us`, which is 0 if that is unknown.
     pub(crate) fn received(&mut self, commit_us: u64) {
         self.pending_us.push_back(commit_us);
     }
@@ -65,7 +77,7 @@ impl LagClock {
     /// The `transactions` oldest received ones are done with; `applied` is what the target has now.
     pub(crate) fn applied(&mut self, transactions: usize, applied: &GtidSet, now: Duration) {
         let mut done = self.pending_us.drain(..transactions.min(self.pending_us.len()));
-        self.level_us = done.next_back().or(self.level_us);
+        self.level_us = done.next_back().filter(|us| *us > 0).or(self.level_us);
         self.still_since = self.still_since.map(|_| now);
         if let Some(last) = &mut self.last
             && !last.is_reached
@@ -79,6 +91,7 @@ impl LagClock {
 
     /// What was received and not applied is gone with its stream; it will come again.
     pub(crate) fn forget_received(&mut self) {
+        self.level_us = self.oldest_us();
         self.pending_us.clear();
     }
 
@@ -87,20 +100,24 @@ impl LagClock {
         !self.pending_us.is_empty()
     }
 
-    /// The lag; None before the first heartbeat.
+    /// Since when changes are missing on the target, if any are.
+    fn oldest_us(&self) -> Option<u64> {
+        self.pending_us.iter().copied().find(|us| *us > 0).or(self.level_us)
+    }
+
+    /// The lag; `None` before the first heartbeat, unless a lag was inherited.
     pub(crate) fn lag_ms(&self, now: Duration) -> Option<u64> {
-        let last = self.last.as_ref()?;
+        let Some(last) = &self.last else {
+            return self.inherited.map(|lag| as_ms(lag + now));
+        };
         let silence = now.saturating_sub(last.at);
         if last.is_reached {
             return Some(if silence < SILENCE_MAX { 0 } else { as_ms(silence) });
         }
-        let source_now_us = last.source_now_us + u64::try_from(silence.as_micros()).unwrap_or(u64::MAX / 2);
-        let oldest_us = self
-            .pending_us
-            .front()
-            .copied()
-            .or(self.level_us)
-            .unwrap_or(last.source_now_us);
+        let source_now_us = last
+            .source_now_us
+            .saturating_add(u64::try_from(silence.as_micros()).unwrap_or(u64::MAX));
+        let oldest_us = self.oldest_us().unwrap_or(last.source_now_us);
         let behind = Duration::from_micros(source_now_us.saturating_sub(oldest_us));
         let still = self.still_since.map_or(Duration::ZERO, |since| now.saturating_sub(since));
         Some(as_ms(behind.max(still).max(if silence < SILENCE_MAX {
@@ -132,6 +149,20 @@ mod tests {
 
     const fn s(n: u64) -> Duration {
         Duration::from_secs(n)
+    }
+
+    #[test]
+    fn a_retry_that_fails_does_not_reset_the_lag() {
+        let (executed, second) = (
+            GtidSet::parse("3e11fa47-71ca-11e1-9e33-c80aa9429562:1").unwrap(),
+            Duration::from_secs(1),
+        );
+        let mut clock = LagClock::inheriting(Some(25 * second));
+        clock.heartbeat(executed, 100_000_000, &GtidSet::default(), second);
+        assert_eq!(clock.lag_ms(second), Some(26_000));
+        clock.received(76_000_000);
+        clock.forget_received();
+        assert_eq!(clock.lag_ms(second), Some(24_000));
     }
 
     #[test]
@@ -196,13 +227,13 @@ mod tests {
     }
 
     #[test]
-    fn what_a_dead_stream_took_with_it_no_longer_counts_as_received() {
+    fn e7_the_lag_survives_the_loss_of_a_stream() {
         let mut clock = LagClock::default();
         clock.heartbeat(set(1), 5_000_000, &set(1), s(0));
         clock.received(1_000);
         clock.forget_received();
         clock.heartbeat(set(2), 6_000_000, &set(1), s(1));
-        assert_eq!(clock.lag_ms(s(1)), Some(1000));
+        assert_eq!((clock.lag_ms(s(1)), clock.is_waiting()), (Some(5999), false));
     }
 
     /// On a slow link each heartbeat names more than what is there, and the target is always done with what arrived.

@@ -2,6 +2,8 @@
 
 pub mod catalog;
 pub(crate) mod failover;
+pub mod fingerprint;
+pub(crate) mod gap;
 pub mod gtid_set;
 pub mod item;
 pub(crate) mod lag;

@@ -10,6 +10,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::stable_hash::hex256;
 use crate::core::stream::gtid_set::{Gtid, SourceId};
 
 /// Databases that are remembered: as many as the column holds.
@@ -17,12 +18,20 @@ const DATABASES_MAX: usize = 27;
 /// Begins the comment at the front of a statement.
 const COMMENT: &str = "/* peer:origin=";
 /// Begins the names of the marker tables in a DROP TABLE.
-const MARKER_TABLE: &str = "origin_";
+pub(crate) const MARKER_TABLE: &str = "origin_";
+
+/// Hex digits of a key: what is left of the 64 characters in the name of a marker table.
+const KEY_DIGITS: usize = 12;
 
 /// The `server_uuid`s of these databases, the one where the transaction was written first of all in front. Empty if an application wrote it on
 /// the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Origin(Vec<String>);
+#[serde(from = "Vec<String>", into = "Vec<String>")]
+pub struct Origin {
+    servers: Vec<String>,
+    /// Signs the origin in the text of a statement; empty for the origin of rows.
+    key: String,
+}
 
 impl Origin {
     /// Reads what [`Origin`] writes as text. `None` if that is no list of `server_uuid`s.
@@ -32,45 +41,66 @@ impl Origin {
         }
         let is_uuid = |uuid: &str| uuid.len() == 36 && uuid.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
         let all: Vec<String> = text.split(',').map(str::to_owned).collect();
-        all.iter().all(|uuid| is_uuid(uuid)).then_some(Self(all))
+        all.iter().all(|uuid| is_uuid(uuid)).then_some(Self {
+            servers: all,
+            key: String::new(),
+        })
     }
 
     /// An application wrote the transaction on the source.
     pub fn is_local(&self) -> bool {
-        self.0.is_empty()
+        self.servers.is_empty()
     }
 
     /// The transaction was in this database.
     pub fn contains(&self, server_uuid: &str) -> bool {
-        self.0.iter().any(|uuid| uuid == server_uuid)
+        self.servers.iter().any(|uuid| uuid == server_uuid)
     }
 
-    /// Reads the origin in the text of a DDL statement. `None` if peer did not write it.
+    /// Returns the key with which an instance of a job signs its statements. Only readers of the meta schema can compute it.
+    pub fn key_of(instance: &str) -> String {
+        hex256(instance.as_bytes())[..KEY_DIGITS].to_owned()
+    }
+
+    #[must_use]
+    pub fn signed(self, key: &str) -> Self {
+        Self {
+            key: key.to_owned(),
+            ..self
+        }
+    }
+
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Reads the origin that the text of a DDL statement claims. The caller must check its key.
     pub fn of_statement(text: &str) -> Option<Self> {
         if let Some(rest) = text.trim_start().strip_prefix(COMMENT) {
-            return Self::parse(rest.split_once(" */")?.0);
+            let (servers, key) = rest.split_once(" */")?.0.split_once(" key=")?;
+            return Some(Self::parse(servers)?.signed(key));
         }
         if !text.starts_with("DROP") {
             return None;
         }
-        let names = text
-            .split('`')
-            .filter_map(|name| Some(name.strip_prefix(MARKER_TABLE)?.split_once('_')?.0));
-        let passed: Vec<&str> = names.collect();
-        Self::parse(&passed.join(",")).filter(|origin| !origin.is_local())
+        let markers = Vec::from_iter(
+            text.split('`')
+                .filter_map(|name| name.strip_prefix(MARKER_TABLE)?.split_once('_')),
+        );
+        let key = markers.first()?.1.get(..KEY_DIGITS)?;
+        let servers = Vec::from_iter(markers.iter().map(|(server, _)| *server));
+        Some(Self::parse(&servers.join(","))?.signed(key))
     }
 
     /// The comment for the front of a statement.
     pub fn comment(&self) -> String {
-        format!("{COMMENT}{self} */ ")
+        format!("{COMMENT}{self} key={} */ ", self.key)
     }
 
     /// Returns the names of the marker tables for a DROP TABLE. With the connection's id in them, two jobs do not drop each other's.
     pub fn marker_tables(&self, connection_id: u32) -> Vec<String> {
-        self.0
-            .iter()
-            .map(|uuid| format!("{MARKER_TABLE}{uuid}_{connection_id}"))
-            .collect()
+        let name = |uuid| format!("{MARKER_TABLE}{uuid}_{}{connection_id:x}", self.key);
+        self.servers.iter().map(name).collect()
     }
 
     /// Adds the server that gave a transaction its GTID. That is not the one where it is read if MySQL's own replication brought it there.
@@ -86,18 +116,36 @@ impl Origin {
     /// The origin of what is written elsewhere with this transaction, which was read from this source.
     #[must_use]
     pub fn through(&self, source_uuid: &str) -> Self {
-        let mut all = self.0.clone();
-        if !source_uuid.is_empty() && !self.contains(source_uuid) {
+        let mut all = self.servers.clone();
+        // Origins come from other peers, and go into SQL comments and the names of tables.
+        let is_plain =
+            (1..=36).contains(&source_uuid.len()) && source_uuid.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+        if is_plain && !self.contains(source_uuid) {
             all.push(source_uuid.to_owned());
         }
         let forgotten = all.len().saturating_sub(DATABASES_MAX);
-        Self(all.split_off(forgotten))
+        Self {
+            servers: all.split_off(forgotten),
+            key: self.key.clone(),
+        }
+    }
+}
+
+impl From<Vec<String>> for Origin {
+    fn from(servers: Vec<String>) -> Self {
+        servers.iter().fold(Self::default(), |origin, server| origin.through(server))
+    }
+}
+
+impl From<Origin> for Vec<String> {
+    fn from(origin: Origin) -> Self {
+        origin.servers
     }
 }
 
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.join(","))
+        f.write_str(&self.servers.join(","))
     }
 }
 
@@ -122,6 +170,7 @@ mod tests {
     #[test]
     fn a_statement_says_where_it_was_by_a_comment_or_by_marker_tables() {
         let origin = Origin::default().through(&uuid(1)).through(&uuid(2));
+        let origin = origin.signed(&Origin::key_of("instance"));
         let altered = format!("{}ALTER TABLE t ADD c INT", origin.comment());
         assert_eq!(Origin::of_statement(&altered), Some(origin.clone()));
         let along: Vec<String> = origin.marker_tables(7).iter().map(|name| format!("`m`.`{name}`")).collect();

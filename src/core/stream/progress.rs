@@ -8,6 +8,7 @@ use crate::core::ids::Seq;
 use crate::core::row::change::Key;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::catalog::Catalog;
+use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::table::schema::{TableName, TableSchema};
@@ -19,7 +20,10 @@ pub struct Progress {
     pub seq: Seq,
     /// Transactions of the source that are in the target. Empty at seq 0.
     pub executed: Position,
-    /// Server the set came from; empty at seq 0.
+    /// Proves which history `executed` belongs to.
+    #[serde(default)]
+    pub fingerprint: Fingerprint,
+    /// The server at which the job began, whichever one it reads now; empty at seq 0.
     pub source_uuid: String,
     /// Where that was in the binlog; a hint.
     pub position: BinlogPosition,

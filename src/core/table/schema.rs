@@ -120,9 +120,24 @@ pub struct Column {
     /// Virtual or stored generated: present in row images, never written.
     pub is_generated: bool,
     /// `utf8mb4` and the like; None for types without one.
+    #[serde(default, deserialize_with = "bare_word")]
     pub charset: Option<String>,
     /// `utf8mb4_0900_ai_ci` and the like; None for types without one.
+    #[serde(default, deserialize_with = "bare_word")]
     pub collation: Option<String>,
+}
+
+/// Definitions come from other peers too, and these names go into SQL without quotes.
+fn bare_word<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    let word = Option::<String>::deserialize(deserializer)?;
+    match word
+        .iter()
+        .flat_map(|word| word.bytes())
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    {
+        true => Ok(word),
+        false => Err(serde::de::Error::custom("invalid name of a character set or collation")),
+    }
 }
 
 impl Column {

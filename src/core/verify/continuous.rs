@@ -83,7 +83,7 @@ pub struct PassResult {
     pub age_s: u64,
     pub rows: u64,
     pub differences: u64,
-    /// Tables whose comparison failed: nobody knows whether they are equal.
+    /// Tables whose comparison failed, or whose definitions differ.
     #[serde(skip_serializing_if = "is_zero")]
     pub failed_tables: u64,
     /// The first of them, and why it failed. `None` if none did.
@@ -101,7 +101,13 @@ impl PassResult {
         let mut failed = pass
             .tables
             .iter()
-            .filter_map(|table| Some(table.failure.as_ref()?.map(|failure| format!("{}: {failure}", table.source))))
+            .filter_map(|table| {
+                let failure = table
+                    .failure
+                    .clone()
+                    .or_else(|| Some(table.definition_differences.first()?.clone().into()))?;
+                Some(failure.map(|failure| format!("{}: {failure}", table.source)))
+            })
             .peekable();
         Self {
             ended_at,

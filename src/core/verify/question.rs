@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::row::change::Key;
 use crate::core::stream::gtid_set::GtidSet;
+use crate::core::table::schema::TableName;
+use crate::core::verify::outline::TableOutline;
 
 /// Keys in one question: each becomes a condition of its own.
 pub(crate) const KEYS_MAX: usize = 500;
@@ -29,7 +31,7 @@ pub enum RowsQuestion {
         /// The number of the first one that is read, below `one_of`.
         first: u64,
     },
-    /// The digest of each row of a range, of [`ROWS_MAX`] + 1 rows at most; of a table without a key all rows.
+    /// The digest of each row of a range, of [`ROWS_MAX`] + 1 rows at most.
     Rows {
         /// The range begins behind this key. `None` if it begins with the first row.
         low: Option<Key>,
@@ -42,6 +44,13 @@ pub enum RowsQuestion {
     Contents(Vec<Key>),
     /// One of the rows with this digest, and how many there are, of a table without a key.
     Alike(String),
+    /// The digests of the 4096 buckets into which the rows of a table without a key fall by their own digests. A bucket's name is its key.
+    Buckets,
+    /// The digest and the count of each distinct row in these buckets.
+    InBuckets(Vec<Key>),
+    Outline,
+    /// The tables that the job selects. It is about no particular table.
+    TableNames,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,6 +64,10 @@ pub struct RowsAnswer {
     /// To `Contents` and `Alike`: the rows as the target has or would have them, their bytes as hex.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contents: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outline: Option<TableOutline>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tables: Vec<TableName>,
     /// What the server had executed after it was read: the rows show nothing later.
     pub executed: GtidSet,
 }

@@ -6,6 +6,7 @@ use serde_json::Value;
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
 use crate::core::table::schema::TableName;
+use crate::core::verify::outline::OutlineComparison;
 use crate::core::verify::suspects::DifferenceKind;
 
 /// Differing rows of each table that are named unless more are asked for. All are counted.
@@ -34,7 +35,10 @@ pub struct VerifyOrder {
     pub limit: Option<usize>,
     /// The number of the cut-over that asks, so that it goes on with nobody else's comparison. `None` if an operator asks.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cutover: Option<u16>,
+    pub cutover: Option<u32>,
+    /// Compares no rows.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub definitions_only: bool,
     /// Ends the comparison that runs, instead of starting one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stop: bool,
@@ -90,6 +94,12 @@ pub struct TableResult {
     pub repaired: u64,
     /// Rows that changed so often that they could not be compared.
     pub unsettled: u64,
+    /// How the definitions differ, a sentence each.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub definition_differences: Vec<String>,
+    /// Harmless differences of the definitions, and the parts that were not compared.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub definition_notes: Vec<String>,
     /// The first rows that differ.
     pub named: Vec<NamedDifference>,
     pub is_done: bool,
@@ -172,15 +182,36 @@ impl VerifyReport {
             .sum()
     }
 
-    /// Whether it has read every row of the job, and all of them are equal or were repaired.
+    /// Records how the definitions of a table differ, as far as there is room.
+    pub(crate) fn set_definition(&mut self, table: usize, mut found: OutlineComparison) {
+        if self.named_chars >= NAMED_CHARS_MAX {
+            found.differences.truncate(1);
+            found.differences.fill("the definitions differ".to_owned());
+            found.notes.clear();
+        }
+        self.named_chars += found.differences.iter().chain(&found.notes).map(String::len).sum::<usize>();
+        let result = &mut self.tables[table];
+        (result.definition_differences, result.definition_notes) = (found.differences, found.notes);
+    }
+
+    pub fn differing_definitions(&self) -> usize {
+        self.tables
+            .iter()
+            .filter(|table| !table.definition_differences.is_empty())
+            .count()
+    }
+
+    /// Tables of which some or all rows could not be compared.
+    pub fn incomplete_tables(&self) -> usize {
+        let is_incomplete = |table: &&TableResult| table.left_out.is_some() || table.failure.is_some() || table.unsettled > 0;
+        self.tables.iter().filter(is_incomplete).count()
+    }
+
+    /// Whether it has read every comparable row of the job, and all of them and all definitions are equal or were repaired.
     pub fn proves_equal(&self) -> bool {
-        let is_whole = self.is_done && self.order.tables.is_empty() && self.order.one_of <= 1;
-        is_whole
-            && self.differences() == 0
-            && self
-                .tables
-                .iter()
-                .all(|table| table.failure.is_none() && table.unsettled == 0)
+        let is_whole = self.is_done && self.order.tables.is_empty() && self.order.one_of <= 1 && !self.order.definitions_only;
+        let is_compared = |table: &TableResult| table.failure.is_none() && table.unsettled == 0;
+        is_whole && self.differences() == 0 && self.differing_definitions() == 0 && self.tables.iter().all(is_compared)
     }
 
     /// Rows of the source that were read, in all tables.

@@ -4,6 +4,7 @@
 //! not depend on either: a stuck target must not stop the lag from growing. Behind one lock that is held for
 //! moments only. It decides nothing.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use crate::core::link::wait_clock::WaitClock;
 use crate::core::redactable::Redactable;
 use crate::core::scope::job_scope::JobScope;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
-use crate::core::stream::lag::LagClock;
+use crate::core::stream::lag::{BEHIND_MS, LagClock};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::table::schema::TableName;
@@ -47,8 +48,6 @@ const BUSY_AFTER: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub struct SinkMeter {
     started_at: Instant,
-    /// How far behind the target was when the flow started; `None` if the job is new.
-    lag_before: Option<Duration>,
     feed: VerifyFeed,
     state: Mutex<State>,
 }
@@ -78,13 +77,25 @@ struct State {
     lock_wait: Option<LockWait>,
     queue: Depth,
     target_wait: WaitClock,
+    /// When something was last committed, or a part of a large transaction applied.
+    moved_at: Duration,
+    causes: BTreeMap<StallSource, Redactable>,
+    /// Applied transactions that the source had not committed at the last heartbeats, and since when.
+    uncommitted: Option<(GtidSet, Duration)>,
+}
+
+/// Where a cause was found for which a job is not up to date. The first one is reported, and hides errors that follow from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StallSource {
+    Target,
+    TargetAddress,
+    SourceAddress,
 }
 
 impl Default for SinkMeter {
     fn default() -> Self {
         Self {
             started_at: Instant::now(),
-            lag_before: None,
             feed: VerifyFeed::default(),
             state: Mutex::default(),
         }
@@ -96,7 +107,10 @@ impl SinkMeter {
     /// rows that change.
     pub fn new(lag_before: Option<Duration>, feed: VerifyFeed) -> Self {
         Self {
-            lag_before,
+            state: Mutex::new(State {
+                lag: LagClock::inheriting(lag_before),
+                ..State::default()
+            }),
             feed,
             ..Self::default()
         }
@@ -107,6 +121,7 @@ impl SinkMeter {
         let mut state = self.lock();
         state.status.epoch = epoch;
         state.is_started = !progress.is_fresh();
+        state.status.source_uuid.clone_from(&progress.source_uuid);
         state.received = progress.executed.gtids().clone();
         state.applied = progress.executed.gtids().clone();
         self.feed.begins_at(&state.applied);
@@ -136,6 +151,15 @@ impl SinkMeter {
         state.status.reason_code = code;
         state.status.reason = Some(reason);
         state.status.has_recovered = false;
+    }
+
+    /// Sets or clears a cause. Unlike the reason of [`Self::stuck`], it outlasts heartbeats.
+    pub fn set_cause(&self, source: StallSource, cause: Option<Redactable>) {
+        let causes = &mut self.lock().causes;
+        match cause {
+            Some(cause) => causes.insert(source, cause),
+            None => causes.remove(&source),
+        };
     }
 
     /// A batch arrived: its bytes on the link and unpacked.
@@ -168,6 +192,10 @@ impl SinkMeter {
         state.source_now_us = source_now_us;
         (state.status.reason, state.status.reason_code) = (None, None);
         state.status.read = executed.to_string();
+        state.uncommitted = match state.uncommitted.take() {
+            Some((known, since)) if !known.is_subset_of(&executed) => Some((known.subtract(&executed), since)),
+            _ => Some((state.applied.subtract(&executed), now)).filter(|(ahead, _)| !ahead.is_empty()),
+        };
         state.lag.heartbeat(executed, source_now_us, &state.applied, now);
     }
 
@@ -180,6 +208,9 @@ impl SinkMeter {
     pub fn large(&self, transaction: Option<LargeTransaction>) {
         let now = self.now();
         let state = &mut *self.lock();
+        if transaction.is_some() {
+            state.moved_at = now;
+        }
         state.status.transaction = transaction;
         state.waits_since = state.waits_since.map(|_| now);
     }
@@ -206,8 +237,8 @@ impl SinkMeter {
         self.lock().lock_wait = found;
     }
 
-    /// Returns whether a lock of somebody else may be the reason why nothing was committed lately.
-    pub fn may_wait_for_a_lock(&self) -> bool {
+    /// Returns whether the target has had work for a while, and has committed nothing.
+    pub fn is_waiting_for_target(&self) -> bool {
         let now = self.now();
         let state = self.lock();
         let since = state.work.as_ref().map(|(_, since)| *since).or(state.waits_since);
@@ -220,6 +251,11 @@ impl SinkMeter {
         self.lock()
             .last_heartbeat
             .is_some_and(|at| now.saturating_sub(at) < HEALTHY_SILENCE_MAX)
+    }
+
+    /// The job has made its first commit, with this `Progress::source_uuid`.
+    pub fn began_at(&self, source_uuid: &str) {
+        source_uuid.clone_into(&mut self.lock().status.source_uuid);
     }
 
     /// The source began a job that had no progress: `executed` is where, `copy` what it will copy.
@@ -298,8 +334,16 @@ impl SinkMeter {
         state.last_heartbeat = None;
         state.queue = Depth::default();
         state.prepared = None;
+        state.uncommitted = None;
+        state.causes.remove(&StallSource::SourceAddress);
         state.status.transaction = None;
         state.work = None;
+    }
+
+    /// Returns the applied GTIDs; `None` if this flow has seen no progress.
+    pub(super) fn committed_so_far(&self) -> Option<String> {
+        let state = self.lock();
+        state.is_started.then(|| state.applied.to_string())
     }
 
     /// What is committed, for the source.
@@ -319,8 +363,7 @@ impl SinkMeter {
         state.status.copy_rows_per_s = state.copy_rate(now);
         state.status.received = state.received.to_string();
         state.status.applied = state.applied.to_string();
-        let lag_before = self.lag_before.map(|lag| as_ms(lag + now));
-        state.status.lag_ms = state.lag.lag_ms(now).or(lag_before);
+        state.status.lag_ms = state.lag.lag_ms(now);
         state.status.work = state.activity(now);
         state
             .target_wait
@@ -333,9 +376,14 @@ impl SinkMeter {
         state.status.commits = state.commits.recent(now);
         state.status.row_by_row = state.row_by_row.report(now);
         state.status.verification = self.feed.report();
-        state.status.caught_up = state.status.phase == SinkPhase::Streaming && state.lag.is_caught_up(now);
-        self.feed.set_caught_up(state.status.caught_up);
-        state.status.clone()
+        let mut status = state.status.clone();
+        if let Some(cause) = state.cause(now) {
+            (status.reason, status.reason_code) = (Some(cause), None);
+        }
+        status.is_stalled = status.reason.is_some() || state.is_at_a_standstill(now);
+        status.caught_up = status.phase == SinkPhase::Streaming && state.causes.is_empty() && state.lag.is_caught_up(now);
+        self.feed.set_caught_up(status.caught_up);
+        status
     }
 
     /// Publishes the status and the metrics of `task` until `stop`, and once more then.
@@ -402,7 +450,7 @@ impl State {
     /// Returns why the copy must pause. The stream never waits for a chunk that is not open, so pausing the copy lets the lag
     /// fall.
     fn copy_held(&self, now: Duration) -> Option<CopyHeld> {
-        let lag_ms = self.lag.lag_ms(now)?;
+        let lag_ms = self.lag.lag_ms(now).filter(|_| !self.status.read.is_empty())?;
         let lag_max_ms = COPY_LAG_MAX.as_millis() as u64;
         let is_read = |table: &TableProgress| matches!(table.state.as_str(), "waiting" | "copying");
         (lag_ms > lag_max_ms && self.status.tables.iter().any(is_read)).then_some(CopyHeld { lag_ms, lag_max_ms })
@@ -423,7 +471,26 @@ impl State {
 
     /// Something was committed, or turned out to be empty.
     fn moved(&mut self, now: Duration) {
+        self.moved_at = now;
         self.waits_since = self.lag.is_waiting().then_some(now);
+    }
+
+    fn cause(&self, now: Duration) -> Option<Redactable> {
+        let blocks_copy = |(_, since): &&(GtidSet, Duration)| {
+            self.status.phase == SinkPhase::Copying && now.saturating_sub(*since) >= BUSY_AFTER
+        };
+        self.causes.values().next().cloned().or_else(|| {
+            let (gtids, _) = self.uncommitted.as_ref().filter(blocks_copy)?;
+            Some(
+                format!("the source has logged but not committed {gtids}, as when it waits for a semisynchronous replica").into(),
+            )
+        })
+    }
+
+    /// A schema change that runs without waiting for a lock counts as progress.
+    fn is_at_a_standstill(&self, now: Duration) -> bool {
+        let runs_statement = self.work.is_some() && self.lock_wait.is_none();
+        self.status.lag_ms >= Some(BEHIND_MS) && as_ms(now.saturating_sub(self.moved_at)) >= BEHIND_MS && !runs_statement
     }
 
     /// What the target is busy with: what was announced, else a change that is not committed for a while.
@@ -662,7 +729,7 @@ mod tests {
         meter.started(&set(5), &[]);
         tokio::time::advance(Duration::from_secs(60)).await;
         assert!(
-            meter.status().work.is_none() && !meter.may_wait_for_a_lock(),
+            meter.status().work.is_none() && !meter.is_waiting_for_target(),
             "nothing is to be done"
         );
         let gtid: Gtid = "3e11fa47-71ca-11e1-9e33-c80aa9429562:6".parse().expect("a GTID");
@@ -674,7 +741,7 @@ mod tests {
             holder: None,
             fix: "KILL 7".into(),
         };
-        assert!(meter.may_wait_for_a_lock());
+        assert!(meter.is_waiting_for_target());
         meter.lock_wait(Some(wait.clone()));
         let busy = meter.status();
         let work = busy.work.expect("a change waits");

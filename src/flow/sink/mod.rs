@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::core::apply::conflict::TargetInspection;
 use crate::core::check::finding::Finding;
 use crate::core::ids::{ClusterId, Epoch, JobId, JobInstanceId, NodeId, SourceEpoch};
+use crate::core::job::conflict_order::ConflictOrder;
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::ownership::fence::{AcquireRequest, EndedOwner, FenceRow};
@@ -54,12 +55,11 @@ pub trait Sink: Sized + Send {
     /// Looks for what the target lacks for this job. Changes nothing.
     fn examine(spec: &Self::Spec, job: &JobSpec) -> impl Future<Output = Result<Vec<Finding>, FlowError>> + Send;
 
-    /// Completes when the target cannot be reached from this peer, whatever the sink is waiting for at that time.
-    fn unreachable(spec: &Self::Spec) -> impl Future<Output = FlowError> + Send;
+    /// Completes when the target cannot be reached from this peer or its address has moved, whatever the sink is waiting for at that time.
+    fn unreachable(spec: &Self::Spec, meter: &SinkMeter) -> impl Future<Output = FlowError> + Send;
 
-    /// Finds out, as long as the flow runs, whose locks in the target keep the job waiting, and reports that to `meter`. Only for people who
-    /// look at the job; a kind of sink without locks has nothing to do here.
-    fn watch_locks(spec: &Self::Spec, job: &JobId, meter: &SinkMeter) -> impl Future<Output = Infallible> + Send {
+    /// Finds out, as long as the flow runs, why the target keeps the job waiting, and reports that to `meter`.
+    fn diagnose(spec: &Self::Spec, job: &JobId, meter: &SinkMeter) -> impl Future<Output = Infallible> + Send {
         let _ = (spec, job, meter);
         std::future::pending()
     }
@@ -143,6 +143,7 @@ pub struct ApplyJob {
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
+    pub conflict_order: Option<ConflictOrder>,
     /// Part of the identity with which the sink reads the target's binary log.
     pub cluster_id: ClusterId,
     /// For rows that wait longer than memory should.

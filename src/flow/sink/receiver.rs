@@ -23,7 +23,7 @@ use crate::core::table::schema::SchemaId;
 use crate::flow::byte_channel::ByteSender;
 use crate::flow::error::FlowError;
 use crate::flow::sink::SinkFeedback;
-use crate::flow::sink::meter::SinkMeter;
+use crate::flow::sink::meter::{SinkMeter, StallSource};
 use crate::flow::sink::window_budget::WindowShare;
 use crate::transport::stream::{FrameReceiver, FrameSender};
 use crate::wire::batch::{BATCH_BYTES_MAX, decode_batch, item_bytes};
@@ -160,12 +160,15 @@ fn follow(peer: &NodeId, message: SourceToSink, meter: &SinkMeter) -> Result<(),
     match message {
         SourceToSink::Accepted { .. } => Ok(()),
         SourceToSink::Heartbeat {
-            executed, source_now_us, ..
+            executed,
+            source_now_us,
+            doubt,
         } => {
             let executed = GtidSet::parse(&executed).map_err(|error| WireError::Malformed {
                 what: "a heartbeat",
                 reason: error.to_string(),
             })?;
+            meter.set_cause(StallSource::SourceAddress, doubt.map(Json::into_inner));
             meter.heartbeat(executed, source_now_us);
             Ok(())
         }

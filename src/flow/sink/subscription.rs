@@ -94,6 +94,7 @@ pub(crate) async fn run<S: Sink>(
         limits: LiveLimits::new(args.live.clone(), args.memory_bytes / 4),
         restarts: args.restarts,
         skips: args.skips.clone(),
+        conflict_order: args.conflict_order.clone(),
         cluster_id: args.cluster_id.clone(),
         spill: args.spill.clone(),
     };

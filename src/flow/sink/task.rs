@@ -17,7 +17,10 @@ use tracing::{info, warn};
 
 use crate::core::check::circular::Rivals;
 use crate::core::disposition::Disposition;
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
 use crate::core::ids::{ClusterId, Epoch, Generation, JobId, JobInstanceId, NodeId, Seq, SourceEpoch};
+use crate::core::job::conflict_order::ConflictOrder;
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::JobSpec;
 use crate::core::job::status::SinkStatus;
@@ -29,14 +32,13 @@ use crate::flow::byte_channel::ChannelClosed;
 use crate::flow::error::FlowError;
 use crate::flow::patterns::compile_patterns;
 use crate::flow::sink::meter::SinkMeter;
-use crate::flow::sink::prerequisites;
 use crate::flow::sink::series::task_label;
 use crate::flow::sink::source_choice::SourceChoice;
 use crate::flow::sink::source_reachability::SourceReachability;
 use crate::flow::sink::subscription::{self, SubscriptionEnd};
 use crate::flow::sink::verify_feed::VerifyFeed;
 use crate::flow::sink::window_budget::WindowBudget;
-use crate::flow::sink::{OwnershipStore, Sink};
+use crate::flow::sink::{OwnershipStore, Sink, prerequisites};
 use crate::store::spill::SpillFolder;
 use crate::transport::endpoint::Endpoint;
 
@@ -104,10 +106,13 @@ pub struct SinkArgs {
     pub epoch_seen: Epoch,
     /// How far behind the target is as the flow starts, as earlier sinks of the job published it; `None` if none did.
     pub lag_before: Option<Duration>,
+    /// `None` if the job has never committed. Otherwise the GTIDs that it is known to have applied, which may be empty.
+    pub committed_before: Option<String>,
     /// How often an operator asked for a restart. A further restart approves a schema change at which the job paused.
     pub restarts: u64,
     /// Source transactions that an operator skipped.
     pub skips: Skips,
+    pub conflict_order: Option<ConflictOrder>,
     /// Other jobs of the cluster that may conflict with this one and keep it from running.
     pub rivals: Rivals,
     pub endpoint: Endpoint,
@@ -153,8 +158,8 @@ pub async fn run<S: Sink>(args: SinkArgs, target: S::Spec, stop: CancellationTok
             () = time_out(&stop) => Err(FlowError::StopTimedOut { limit: STOP_LIMIT }),
             // No answer can arrive any more. The outcome of commits in flight is unknown; the next owner reads it from the
             // target.
-            error = S::unreachable(&target) => Err(error),
-            never = S::watch_locks(&target, &args.job, &meter) => match never {},
+            error = S::unreachable(&target, &meter) => Err(error),
+            never = S::diagnose(&target, &args.job, &meter) => match never {},
         };
         ended.cancel();
         outcome
@@ -209,6 +214,12 @@ async fn own<S: Sink>(
         let acquired = S::acquire(target, request(args)).await;
         let mut sink = acquired.map_err(|error| error.judged(has_run))?;
         let (epoch, seq) = (sink.epoch(), sink.progress().seq);
+        if sink.progress().is_fresh()
+            && let Some(applied) = meter.committed_so_far().or(args.committed_before.clone())
+        {
+            drop(sink.release().await);
+            return Err(lost_progress(&applied).into());
+        }
         idle = if last.is_some_and(|(_, before)| before == seq) {
             idle + 1
         } else {
@@ -260,6 +271,25 @@ async fn own<S: Sink>(
         }
         return Err(error);
     }
+}
+
+fn lost_progress(applied: &str) -> Fault {
+    let resume = match applied {
+        "" => String::new(),
+        applied => format!(
+            ". If its copy was complete and the target still has the rows, you can submit it with start = {{ gtid = \"{applied}\" }} instead, and then run `peer verify JOB`"
+        ),
+    };
+    Fault::new(
+        ErrorCode::ProgressLost,
+        "target",
+        "no progress, although the job has committed before",
+        "the job's position: it was deleted, or this is another server",
+        format!(
+            "point the job at the right target and run `peer restart JOB`. To copy again, run `peer purge JOB`, and submit the job with \
+             existing_table = \"truncate\" and start = \"snapshot\"{resume}"
+        ),
+    )
 }
 
 /// Waits before the start, because the job seems to have crashed its previous owners. An operator's restart ends the wait.

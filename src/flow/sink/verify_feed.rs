@@ -24,6 +24,8 @@ pub struct Applied {
     pub executed: GtidSet,
     /// Nothing is known that is still to be applied.
     pub is_caught_up: bool,
+    /// The job has ended, so nothing more will be applied.
+    pub is_final: bool,
 }
 
 /// The two directions for one sink. Clones share them.

@@ -1,10 +1,12 @@
 //! The heartbeat by which the sink measures its lag: the newest answer of the source, which overtakes everything that waits to be sent.
 //!
-//! Fed by `mysql::source::binlog::heartbeat` and the merge stage; feeds `flow::source::sender`.
+//! Fed by `mysql::stages::source_watch` and the merge stage; feeds `flow::source::sender`.
 
 use tokio::sync::watch;
 
+use crate::core::redactable::Redactable;
 use crate::core::stream::gtid_set::GtidSet;
+use crate::wire::json::Json;
 use crate::wire::message::SourceToSink;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -12,6 +14,8 @@ pub struct SourceHeartbeat {
     pub executed: GtidSet,
     /// Its clock, microseconds since the epoch.
     pub source_now_us: u64,
+    /// Why this answer may not be that of the job's endpoint; `None` if it is.
+    pub doubt: Option<Redactable>,
 }
 
 /// The sender's end of the heartbeat.
@@ -38,6 +42,7 @@ impl LatestHeartbeat {
         SourceToSink::Heartbeat {
             executed: answer.executed.subtract(&self.prepared.borrow()).to_string(),
             source_now_us: answer.source_now_us,
+            doubt: answer.doubt.map(Json::new),
         }
     }
 }

@@ -5,4 +5,6 @@
 mod call;
 pub mod cluster;
 pub mod error;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz_entry;
 pub mod producer;

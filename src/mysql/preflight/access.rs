@@ -139,9 +139,10 @@ pub fn check_secret(endpoint: &DatabaseSpec, side: &str) -> Finding {
             "it stands in the job's text, which every peer keeps",
             "a secret of the machines that log in",
             format!(
-                "password = {{ secret = \"{side}\" }} under [{}], and on each of them: peer secret set {side} --for {}",
+                "password = {{ secret = \"{side}\" }} under [{}], and on each of them: peer secret set {side} --for {}{}",
                 section(side),
-                secrets::endpoint(&endpoint.host, endpoint.port)
+                secrets::endpoint(&endpoint.host, endpoint.port),
+                if section(side) == "sink" { " --use write" } else { "" }
             ),
         ),
         Secret::Text(_) => Finding::bad(

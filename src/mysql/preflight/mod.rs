@@ -6,6 +6,7 @@
 //! a source task checks again when it begins.
 
 pub(super) mod access;
+pub(super) mod log_coverage;
 pub(super) mod other_jobs;
 pub(super) mod pair;
 pub(super) mod settings;
@@ -16,7 +17,7 @@ pub(super) mod source_tables;
 mod source_values;
 mod standbys;
 
-use crate::core::check::finding::Finding;
+use crate::core::check::finding::{Finding, Severity};
 use crate::core::check::report::{CheckQuestion, CheckReport, ClockReading, SourceFacts, TableFacts};
 use crate::core::job::spec::JobSpec;
 use crate::core::table::definition;
@@ -114,7 +115,12 @@ async fn source_essentials(
     let grants = Grants::read(session).await?;
     let is_xa_used = is_xa_used(session).await?;
     findings.push(access::check_replication(&grants, &spec.source.endpoint, is_xa_used));
-    findings.push(access::check_position(session, &grants).await);
+    let position = access::check_position(session, &grants).await;
+    let has_binlog = position.severity == Severity::Ok;
+    findings.push(position);
+    if has_binlog {
+        findings.extend(log_coverage::check(session, spec).await?);
+    }
     let tables = source_tables::check(session, spec, &grants, findings).await?;
     findings.push(source_tables::check_locks(&tables, &grants));
     Ok((grants, tables))

@@ -331,17 +331,7 @@ pub(super) async fn check_parents(session: &mut Session, tables: &[TableName]) -
             "every parent table is in the job",
         )]);
     }
-    let drops = outside.iter().map(|(schema, table, key, ..)| {
-        format!(
-            "ALTER TABLE {} DROP FOREIGN KEY {}",
-            quote::qualified(schema, table),
-            quote::identifier(key)
-        )
-    });
-    let fix = format!(
-        "{}; -- or take the parents into the job",
-        drops.collect::<Vec<_>>().join("; ")
-    );
+    let fix = "add the parent tables to the job's [[tables]], or fill them on the target in another way";
     let found: Vec<String> = outside
         .iter()
         .map(|(schema, table, _, above, parent)| format!("{schema}.{table} refers to {above}.{parent}"))

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::{DatabaseSpec, JobSpec, SinkSpec};
+use crate::core::job::spec::{DatabaseSpec, JobSpec};
 use crate::core::placement::reach::address;
 use crate::core::redactable::Redactable;
 use crate::core::stream::gtid_set::GtidSet;
@@ -30,7 +30,7 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
     let answers = join_all(
         others
             .iter()
-            .map(|server| timeout(INSPECTION_TIME_MAX, inspect(server, &spec.sink))),
+            .map(|server| timeout(INSPECTION_TIME_MAX, inspect(server, spec))),
     )
     .await;
     let mut findings = Vec::new();
@@ -57,9 +57,10 @@ pub(super) async fn check(primary: &mut Session, spec: &JobSpec, chosen: &Databa
 }
 
 /// Returns what a standby has executed, if its settings let a job read it.
-async fn inspect(server: &DatabaseSpec, sink: &SinkSpec) -> Result<GtidSet, Obstacle> {
+async fn inspect(server: &DatabaseSpec, spec: &JobSpec) -> Result<GtidSet, Obstacle> {
     let mut session = session::connect(server).await.map_err(obstacle)?;
-    let findings = settings::check(&mut session, sink).await.map_err(obstacle)?;
+    let mut findings = settings::check(&mut session, &spec.sink).await.map_err(obstacle)?;
+    findings.extend(super::log_coverage::check(&mut session, spec).await.map_err(obstacle)?);
     let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_replica_updates', 'log_slave_updates') AND Value = 'ON'";
     let logs_updates = session.first::<(String, String)>(sql).await.map_err(obstacle)?.is_some();
     let executed = heartbeat::read(&mut session).await.map_err(obstacle)?.executed;

@@ -21,11 +21,10 @@ use crate::core::job::skip::ddl_without_effect;
 use crate::core::job::status::LargeTransaction;
 use crate::core::redactable::redactable;
 use crate::core::row::row_counter;
-use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::{Chunk, CopyPlan, Item, TxnPart};
-use crate::core::stream::position::{BinlogPosition, Position};
-use crate::core::stream::progress::CopyRow;
+use crate::core::stream::position::BinlogPosition;
+use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::progress_edit::{ListEdit, ProgressEdit, Resumption};
 use crate::core::stream::schema_change::Ddl;
 use crate::core::stream::scope_change::ScopeChange;
@@ -70,6 +69,7 @@ impl<'a> Applier<'a> {
             grouper.set_table(id, table.on_target().into_owned());
         }
         target.writer().set_skips(job.skips.clone());
+        target.writer().set_conflict_order(job.conflict_order.clone());
         Self {
             first_tables: target.progress().is_fresh().then(Vec::new),
             target,
@@ -153,10 +153,20 @@ impl<'a> Applier<'a> {
             Item::Table { id, table } => self.name_table(id, table).await?,
             Item::Start {
                 executed,
+                fingerprint,
                 source_uuid,
                 copy,
                 catalog,
-            } => self.start(&executed, &source_uuid, &copy, catalog, stop).await?,
+            } => {
+                let first = Progress {
+                    executed,
+                    fingerprint,
+                    source_uuid,
+                    catalog,
+                    ..Progress::default()
+                };
+                self.start(first, &copy, stop).await?;
+            }
             Item::Reset { table } => self.reset(table).await?,
             Item::Ddl(ddl) => self.change_schema(&ddl, stop).await?,
             Item::Scope(change) => self.change_scope(&change).await?,
@@ -181,6 +191,9 @@ impl<'a> Applier<'a> {
             }
             return Ok(());
         }
+        if id.0 as usize > self.target.progress().tables.len() {
+            return Err(FlowError::out_of_order(format!("table {}", id.0), "a table of the job"));
+        }
         let known = self.target.progress().tables.get(id.0 as usize);
         // The source task does not learn that a staging table was swapped in.
         table.state.is_staged = known.is_some_and(|known| known.state.is_staged);
@@ -195,25 +208,15 @@ impl<'a> Applier<'a> {
         self.find_row_event_tables().await
     }
 
-    async fn start(
-        &mut self,
-        executed: &Position,
-        source_uuid: &str,
-        copy: &[CopyPlan],
-        catalog: Catalog,
-        stop: &CancellationToken,
-    ) -> Result<(), FlowError> {
+    async fn start(&mut self, first: Progress, copy: &[CopyPlan], stop: &CancellationToken) -> Result<(), FlowError> {
         let Some(tables) = self.first_tables.take() else {
             return Err(FlowError::out_of_order("a start", "no start: the target has progress"));
         };
         let (made, of, meter) = (self.target.writer().tables_made(), tables.len(), self.report.meter());
         // A job may have thousands of tables, and nothing else shows that it gets on.
         let seq = {
-            let mut starting =
-                std::pin::pin!(
-                    self.target
-                        .start(executed, source_uuid, tables, copy, self.job.spec.scope(), catalog)
-                );
+            let scope = Some(Box::new(self.job.spec.scope()));
+            let mut starting = std::pin::pin!(self.target.start(Progress { tables, scope, ..first }, copy));
             loop {
                 meter.works_on(Some(format!("{} of {of} tables made", made.load(Ordering::Relaxed))));
                 tokio::select! {
@@ -226,7 +229,9 @@ impl<'a> Applier<'a> {
         let seq = seq?;
         scope_run::clear_tables(self.target.writer(), stop).await?;
         self.find_row_event_tables().await?;
-        self.report.meter().started(executed.gtids(), &self.target.progress().copy);
+        let (first, meter) = (self.target.progress(), self.report.meter());
+        meter.began_at(&first.source_uuid);
+        meter.started(first.executed.gtids(), &first.copy);
         self.report_scope();
         self.report_commit(seq, &GtidSet::default(), 0, 0, None);
         Ok(())

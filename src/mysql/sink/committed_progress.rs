@@ -6,6 +6,7 @@
 use crate::core::apply::group::Group;
 use crate::core::ids::Seq;
 use crate::core::job::skip::Skips;
+use crate::core::stream::fingerprint::Fingerprint;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::item::Chunk;
 use crate::core::stream::origin::Origin;
@@ -20,10 +21,11 @@ use crate::mysql::sink::ownership::progress_commit::{ProgressCommit, front_mark}
 use crate::mysql::sink::ownership::progress_store;
 use crate::mysql::sink::target_tables::unknown_table;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct NextProgress {
     pub seq: Seq,
     pub executed: Position,
+    pub fingerprint: Fingerprint,
     pub position: BinlogPosition,
     /// Where the rows were before they came to the source.
     origin: Origin,
@@ -41,6 +43,7 @@ impl NextProgress {
         Self {
             seq: progress.seq,
             executed: progress.executed.clone(),
+            fingerprint: progress.fingerprint.clone(),
             position: progress.position.clone(),
             acknowledged: progress.acknowledged.clone(),
             origin: Origin::default(),
@@ -52,24 +55,19 @@ impl NextProgress {
 
     /// Returns the commit behind this one, which so far changes nothing else.
     pub(crate) fn following(&self) -> Self {
-        Self::behind(self.seq, &self.executed, &self.position, self.acknowledged.clone())
-    }
-
-    fn behind(seq: Seq, executed: &Position, position: &BinlogPosition, acknowledged: Option<GtidSet>) -> Self {
         Self {
-            acknowledged,
-            seq: seq.next(),
-            executed: executed.clone(),
-            position: position.clone(),
-            origin: Origin::default(),
-            copied: None,
-            edit: None,
-            replaced: None,
+            seq: self.seq.next(),
+            executed: self.executed.clone(),
+            fingerprint: self.fingerprint.clone(),
+            position: self.position.clone(),
+            acknowledged: self.acknowledged.clone(),
+            ..Self::default()
         }
     }
 
     pub(crate) fn add(&mut self, group: &Group) {
         self.executed.union(&group.added);
+        self.fingerprint.append(&group.fingerprint);
         self.position.clone_from(&group.position);
         self.origin.clone_from(&group.origin);
         self.acknowledged = group.acknowledged.as_deref().cloned();
@@ -120,12 +118,15 @@ impl CommittedProgress {
 
     /// Returns the next commit, which so far changes nothing but its number.
     pub(crate) fn next(&self) -> NextProgress {
-        NextProgress::behind(
-            self.progress.seq,
-            &self.progress.executed,
-            &self.progress.position,
-            self.progress.acknowledged.clone(),
-        )
+        let progress = &self.progress;
+        NextProgress {
+            seq: progress.seq.next(),
+            executed: progress.executed.clone(),
+            fingerprint: progress.fingerprint.clone(),
+            position: progress.position.clone(),
+            acknowledged: progress.acknowledged.clone(),
+            ..NextProgress::default()
+        }
     }
 
     pub(crate) fn after(&self, group: &Group) -> NextProgress {
@@ -179,6 +180,7 @@ impl CommittedProgress {
             Some(progress) => self.progress = *progress,
             None => {
                 (self.progress.seq, self.progress.executed) = (next.seq, next.executed);
+                self.progress.fingerprint = next.fingerprint;
                 (self.progress.position, self.progress.acknowledged) = (next.position, next.acknowledged);
             }
         }
@@ -238,6 +240,7 @@ impl CommittedProgress {
         ProgressCommit {
             seq: next.seq,
             executed: next.executed.to_string(),
+            fingerprint: next.fingerprint.to_string(),
             source_uuid: progress.source_uuid.clone(),
             origin: next.origin.through(&progress.source_uuid),
             position: next.position.clone(),

@@ -12,11 +12,12 @@ use tracing::{debug, warn};
 use crate::core::ids::JobId;
 use crate::core::job::spec::MysqlSink;
 use crate::core::job::status::{LockHolder, LockWait};
-use crate::flow::sink::meter::SinkMeter;
+use crate::flow::sink::meter::{SinkMeter, StallSource};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, of_job};
+use crate::mysql::sink::ownership::registered_session::blocked_commit;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for an answer. The server ends the query itself after half of it.
@@ -41,9 +42,10 @@ pub(crate) async fn watch(spec: &MysqlSink, job: &JobId, meter: &SinkMeter) -> I
     };
     loop {
         sleep(POLL_INTERVAL).await;
-        if meter.may_wait_for_a_lock() {
+        if meter.is_waiting_for_target() {
             watch.inspect(meter).await;
         } else if watch.session.is_some() {
+            meter.set_cause(StallSource::Target, None);
             watch.missed(meter);
             if watch.misses >= MISSES_MAX {
                 watch.end().await;
@@ -64,7 +66,7 @@ struct LockWatch<'a> {
 
 impl LockWatch<'_> {
     async fn inspect(&mut self, meter: &SinkMeter) {
-        let found = match self.find().await {
+        let found = match self.find(meter).await {
             Ok(found) => found,
             Err(error) => {
                 debug!(job = %self.job, %error, "locks of the target could not be looked at");
@@ -97,7 +99,7 @@ impl LockWatch<'_> {
         (self.misses, self.reported) = (0, None);
     }
 
-    async fn find(&mut self) -> Result<Option<LockWait>, Error> {
+    async fn find(&mut self, meter: &SinkMeter) -> Result<Option<LockWait>, Error> {
         if self.session.is_none() {
             let mut session = Session::connect(&self.spec.endpoint).await?;
             session.set_call_limit(ANSWER_LIMIT);
@@ -114,6 +116,7 @@ impl LockWatch<'_> {
             return Ok(None);
         }
         let own = own.join(", ");
+        meter.set_cause(StallSource::Target, blocked_commit(session, &own).await?.map(Into::into));
         let is_instrumented = session.first::<bool>("SELECT @@performance_schema").await? == Some(true);
         let questions = if is_instrumented {
             vec![row_lock(&own), metadata_lock(&own)]

@@ -11,7 +11,7 @@ use crate::mysql::error::Error;
 use crate::mysql::sink::target::Target;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two pings: the server ends a connection of rows after 20 s of silence.
+/// Between two checks that the connections of an idle job still work.
 const PING_EVERY: Duration = Duration::from_secs(5);
 /// Between two heartbeats when nothing is committed; other peers wait 3 s for one.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);

@@ -50,7 +50,7 @@ impl Owner {
             deaths_before,
             endpoint: spec.endpoint.clone(),
             has_loop_guard: spec.has_loop_guard,
-            origin: Origin::default(),
+            origin: Origin::default().signed(&Origin::key_of(&request.instance.0)),
         })
     }
 
@@ -78,7 +78,7 @@ impl Owner {
     /// With a loop guard, sessions that are opened from now on mark their DDL as coming from this server.
     pub(crate) fn set_source(&mut self, server_uuid: &str) {
         if self.has_loop_guard {
-            self.origin = Origin::default().through(server_uuid);
+            self.origin = Origin::default().through(server_uuid).signed(self.origin.key());
         }
     }
 

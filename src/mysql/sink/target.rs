@@ -14,12 +14,9 @@ use crate::core::check::finding::Finding;
 use crate::core::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
 use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::ownership::fence::AcquireRequest;
-use crate::core::scope::job_scope::JobScope;
-use crate::core::stream::catalog::Catalog;
 use crate::core::stream::item::{Chunk, CopyPlan};
-use crate::core::stream::position::Position;
 use crate::core::stream::progress::{CopyRow, Progress};
-use crate::core::table::schema::{TableName, TableSchema};
+use crate::core::table::schema::TableName;
 use crate::flow::error::FlowError;
 use crate::flow::sink::meter::SinkMeter;
 use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
@@ -81,18 +78,10 @@ impl Target {
         MultipartTransaction::new(&mut self.large, &mut self.writer, &mut self.queue)
     }
 
-    /// Makes the tables, then commits where the source begins, the definitions (element n is table n) and what is to be copied.
-    pub async fn start(
-        &mut self,
-        executed: &Position,
-        source_uuid: &str,
-        tables: Vec<TableSchema>,
-        copy: &[CopyPlan],
-        scope: JobScope,
-        catalog: Catalog,
-    ) -> Result<Seq, Error> {
-        let names: Vec<TableName> = tables.iter().map(|table| table.name.clone()).collect();
-        let seq = self.writer.start(executed, source_uuid, tables, copy, scope, catalog).await?;
+    /// Creates the tables, then commits `first`, the job's first progress, with a copy row for each table of `copy`.
+    pub async fn start(&mut self, first: Progress, copy: &[CopyPlan]) -> Result<Seq, Error> {
+        let names: Vec<TableName> = first.tables.iter().map(|table| table.name.clone()).collect();
+        let seq = self.writer.start(first, copy).await?;
         drop_plain_indexes(&names, &mut self.writer).await?;
         Ok(seq)
     }
@@ -185,11 +174,11 @@ impl Sink for Target {
         Ok(findings?)
     }
 
-    async fn unreachable(spec: &MysqlSink) -> FlowError {
-        target_reachability::lost(&spec.endpoint).await.into()
+    async fn unreachable(spec: &MysqlSink, meter: &SinkMeter) -> FlowError {
+        target_reachability::lost(&spec.endpoint, meter).await.into()
     }
 
-    async fn watch_locks(spec: &MysqlSink, job: &JobId, meter: &SinkMeter) -> Infallible {
+    async fn diagnose(spec: &MysqlSink, job: &JobId, meter: &SinkMeter) -> Infallible {
         lock_waits::watch(spec, job, meter).await
     }
 

@@ -10,6 +10,8 @@ use tokio::time::sleep;
 use tracing::debug;
 
 use crate::core::job::spec::DatabaseSpec;
+use crate::flow::sink::meter::{SinkMeter, StallSource};
+use crate::mysql::address_check::AddressCheck;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 
@@ -19,15 +21,15 @@ const PING_EVERY: Duration = Duration::from_secs(1);
 /// together with a takeover it stays below half of the 15 s that a takeover may take.
 const PING_LIMIT: Duration = Duration::from_secs(4);
 
-/// Ends when the target cannot be reached from here; the error says that another peer may.
-pub(crate) async fn lost(target: &DatabaseSpec) -> Error {
+/// Ends when the target cannot be reached from here, or when its address leads to another server.
+pub(crate) async fn lost(target: &DatabaseSpec, meter: &SinkMeter) -> Error {
     loop {
         let error = match Session::connect(target).await {
-            Ok(session) => ping_until_error(session).await,
+            Ok(session) => watch(session, target, meter).await,
             Err(error) => error,
         };
         match error {
-            Error::Unreachable { .. } => return error,
+            Error::Unreachable { .. } | Error::Failover { .. } => return error,
             Error::TimedOut { address, limit, .. } => {
                 let reason = format!("no answer to a ping within {limit:?}");
                 return Error::Unreachable { address, reason };
@@ -35,6 +37,18 @@ pub(crate) async fn lost(target: &DatabaseSpec) -> Error {
             error => debug!(%error, "the connection for pings broke, connecting again"),
         }
         sleep(PING_EVERY).await;
+    }
+}
+
+async fn watch(mut session: Session, target: &DatabaseSpec, meter: &SinkMeter) -> Error {
+    let address = match AddressCheck::begin(&mut session, target).await {
+        Ok(address) => address,
+        Err(error) => return error,
+    };
+    meter.set_cause(StallSource::TargetAddress, None);
+    tokio::select! {
+        error = ping_until_error(session) => error,
+        error = address.moved(|doubt| meter.set_cause(StallSource::TargetAddress, doubt)) => error,
     }
 }
 

@@ -6,17 +6,18 @@
 use crate::core::job::spec::JobSpec;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
+use crate::core::stream::origin::Origin;
 use crate::core::stream::schema_change::{Ddl, DdlStep, Replacement};
 use crate::core::table::foreign_index::implicit_indexes;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
-use crate::mysql::meta_schema::MARK;
 use crate::mysql::session::Session;
 use crate::mysql::source::chunks::chunk_reader::check_server;
 use crate::mysql::source::schema::definitions;
 use crate::mysql::source::schema::inspect;
 use crate::mysql::source::schema::tables;
 use crate::mysql::source::session;
+use crate::mysql::{meta_schema, quote};
 
 /// How many waits of 10 s the server gets to make logged transactions visible. A statement is in the stream before it is visible
 /// (docs/algorithms/copy.md).
@@ -72,10 +73,30 @@ pub(crate) async fn complete(ddl: &mut Ddl, spec: &JobSpec, tables: &[TableSchem
     Ok(())
 }
 
+/// Discards the origin in the text of a statement unless a job that writes into the source has signed it. Any user can write such a comment.
+pub(crate) async fn authenticate_origin(ddl: &mut Ddl, spec: &JobSpec) -> Result<(), Error> {
+    const NO_META_SCHEMA: [u16; 2] = [1049, 1146];
+    let claimed = std::mem::take(&mut ddl.origin);
+    if claimed.is_local() || !spec.has_loop_guard() {
+        return Ok(());
+    }
+    let mut session = session::connect(&spec.source.endpoint).await?;
+    let fence = quote::qualified(spec.sink.meta_schema(), "fence");
+    let instances = match session.rows::<String>(format!("SELECT job_instance_id FROM {fence}")).await {
+        Err(error) if error.server_code().is_some_and(|code| NO_META_SCHEMA.contains(&code)) => Vec::new(),
+        instances => instances?,
+    };
+    session.close().await;
+    if instances.iter().any(|instance| Origin::key_of(instance) == claimed.key()) {
+        ddl.origin = claimed.signed("");
+    }
+    Ok(())
+}
+
 /// Whether a schema holds the tables of another job that writes into the source. The names are checked too, because
 /// `peer check` drops its scratch schema again.
 async fn is_own_schema(session: &mut Session, spec: &JobSpec, ddl: &Ddl, schema: &str) -> Result<bool, Error> {
-    let is_mark = ddl.defined_table().is_some_and(|table| table.table == MARK);
+    let is_mark = ddl.defined_table().is_some_and(meta_schema::is_shadow_mark);
     Ok(is_mark
         || ProtectedSchemas::of_job(spec.sink.meta_schema()).contains(schema)
         || tables::is_of_peer(session, schema).await?)

@@ -7,15 +7,17 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, TryFutureExt};
 use tokio::sync::watch;
 
 use crate::core::copy::copy_state::is_at_or_after;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::{PreparedWait, SourcePhase};
+use crate::core::placement::reach::address;
 use crate::core::scope::job_scope::{JobScope, ScopeEffect};
 use crate::core::stream::catalog::Catalog;
+use crate::core::stream::gap::GapDetector;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::Item;
 use crate::core::stream::position::BinlogPosition;
@@ -26,6 +28,7 @@ use crate::flow::error::FlowError;
 use crate::flow::source::heartbeat::SourceHeartbeat;
 use crate::flow::source::sender::Outgoing;
 use crate::flow::source::series::CopySeries;
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::stages::chunk_tasks::ChunkTasks;
 use crate::mysql::stages::ddl_item;
@@ -92,6 +95,8 @@ pub async fn run(args: MergeArgs) -> Result<Infallible, FlowError> {
         found: None,
         was_postponed: false,
         reported_wait: None,
+        gap: GapDetector::default(),
+        is_idle: None,
     };
     stage.run().await
 }
@@ -111,6 +116,9 @@ struct MergeStage {
     was_postponed: bool,
     /// The prepared transactions as last reported to the sink.
     reported_wait: Option<PreparedWait>,
+    gap: GapDetector,
+    /// Whether all events since the last heartbeat repeated the same end of the log; `None` if there were no events.
+    is_idle: Option<bool>,
 }
 
 impl MergeStage {
@@ -123,7 +131,8 @@ impl MergeStage {
             tokio::select! {
                 events = self.args.events.recv(), if takes_events => {
                     let events = events.ok_or(FlowError::Ended { while_: "the binlog was read" })?;
-                    for event in events.into_item() {
+                    for mut event in events.into_item() {
+                        self.inspect(&mut event).await?;
                         self.args.merger.take(event, &mut items).await?;
                         self.complete(&mut items).await?;
                         self.end_with_scope(&mut items).await?;
@@ -153,8 +162,32 @@ impl MergeStage {
                     self.advance(&mut items)?;
                     self.emit(&mut items).await?;
                     self.report().await?;
+                    self.check_gap()?;
                 }
             }
+        }
+    }
+
+    async fn inspect(&mut self, event: &mut ReaderEvent) -> Result<(), Error> {
+        let is_idle = matches!(event, ReaderEvent::Position { position } if position == self.args.merger.position());
+        self.is_idle = Some(is_idle && self.is_idle != Some(false));
+        match event {
+            ReaderEvent::Ddl(ddl) => Box::pin(ddl_item::authenticate_origin(ddl, &self.args.spec)).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends the stream if it skips transactions. The next one finds out why.
+    fn check_gap(&mut self) -> Result<(), Error> {
+        let is_idle = self.is_idle.take() == Some(true);
+        let (executed, read) = (&self.args.heartbeats.borrow().executed, self.args.merger.merged().gtids());
+        match self.gap.observe(executed, read, is_idle).filter(|_| !self.is_over) {
+            None => Ok(()),
+            Some(missing) => Err(Error::BrokenStream {
+                address: address(&self.args.spec.source.endpoint),
+                gtid: "none".into(),
+                reason: format!("the server counts {missing} as executed, but does not send these transactions").into(),
+            }),
         }
     }
 
@@ -205,7 +238,9 @@ impl MergeStage {
             self.awaits_lookup = tables
                 .iter()
                 .any(|table| scope.effect(&next, &table.name).is_some_and(is_awaited));
-            self.lookup = Some(ScopeLookup::begin(spec.clone(), *next, tables.to_vec(), source_uuid.clone()).boxed());
+            let permitted = credentials::permit(&spec.with_scope(&next), Task::Source);
+            let lookup = ScopeLookup::begin(spec.clone(), *next, tables.to_vec(), source_uuid.clone());
+            self.lookup = Some(std::future::ready(permitted).and_then(|()| lookup).boxed());
         }
     }
 

@@ -24,6 +24,7 @@ use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
+use crate::mysql::error_fix::COPY_AGAIN;
 use crate::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use crate::mysql::source::chunks::key_oracle::KeyOracle;
 use crate::mysql::stages::chunk_errors;
@@ -86,6 +87,8 @@ pub struct Merger {
     waiting: Vec<Waiting>,
     /// `server_uuid` of the target; `None` if the job has no loop guard.
     guarded_target: Option<String>,
+    /// Other servers by which origins name the target's site.
+    former_targets: Vec<String>,
     /// `TxnPart::acknowledged` of the next transaction.
     acknowledged: Option<Arc<GtidSet>>,
 }
@@ -113,6 +116,7 @@ impl Merger {
             txn: None,
             waiting: Vec::new(),
             guarded_target: None,
+            former_targets: Vec::new(),
             acknowledged: None,
         }
     }
@@ -123,6 +127,22 @@ impl Merger {
     pub fn guarding(mut self, server_uuid: Option<String>) -> Self {
         self.guarded_target = server_uuid;
         self
+    }
+
+    /// Lets the loop guard treat these servers as the target, because they belong to its site.
+    #[must_use]
+    pub(crate) fn with_former_targets(self, former_targets: Vec<String>) -> Self {
+        Self { former_targets, ..self }
+    }
+
+    /// Completes an origin for the loop guard: adds the server of the GTID, and the target if the change has been in its site.
+    fn guarded(&self, origin: Origin, gtid: &Gtid) -> Origin {
+        let Some(target) = &self.guarded_target else { return origin };
+        let origin = origin.with_gtid_server(gtid);
+        match self.former_targets.iter().any(|server| origin.contains(server)) {
+            true => origin.through(target),
+            false => origin,
+        }
     }
 
     /// Sets the transactions that the job's `reverse_job` had applied at the point where the stream begins.
@@ -266,9 +286,7 @@ impl Merger {
                 if !self.txn.take().is_some_and(|txn| is_alone(&txn)) {
                     return Err(out_of_order("a schema change that is not alone in its transaction"));
                 }
-                if self.guarded_target.is_some() {
-                    ddl.origin = ddl.origin.with_gtid_server(&ddl.gtid);
-                }
+                ddl.origin = self.guarded(std::mem::take(&mut ddl.origin), &ddl.gtid);
                 self.position.clone_from(&ddl.position);
                 out.push(Item::Ddl(ddl));
                 Ok(())
@@ -283,13 +301,12 @@ impl Merger {
     fn set_origin(&mut self, origin: Origin) -> Result<(), FlowError> {
         let txn = self
             .txn
-            .as_mut()
+            .as_ref()
             .ok_or_else(|| out_of_order("the origin of no transaction"))?;
+        let origin = self.guarded(origin, &txn.gtid);
+        let txn = open_txn(&mut self.txn)?;
+        txn.is_returning = self.guarded_target.as_ref().is_some_and(|target| origin.contains(target));
         txn.origin = origin;
-        if let Some(target) = &self.guarded_target {
-            txn.origin = txn.origin.with_gtid_server(&txn.gtid);
-            txn.is_returning = txn.origin.contains(target);
-        }
         Ok(())
     }
 
@@ -391,8 +408,7 @@ impl Merger {
             gtid: self.txn.as_ref().map_or_else(|| "none".into(), |txn| txn.gtid.to_string()),
             found: error.to_string().into(),
             expected: "binlog_row_image = FULL while a table is copied in which keys change".into(),
-            fix: "set binlog_row_image = FULL on the source for all sessions, then copy the tables again with a new job; it may be set back when they are copied"
-                .into(),
+            fix: format!("set binlog_row_image = FULL on the source for all sessions until the copy has ended, and {COPY_AGAIN}"),
         }
     }
 

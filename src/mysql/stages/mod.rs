@@ -21,4 +21,5 @@ pub(crate) mod relay;
 pub mod scope_lookup;
 pub mod source_flow;
 pub(crate) mod source_start;
+mod source_watch;
 pub(crate) mod xa_spill;

@@ -7,11 +7,12 @@ use crate::core::check::finding::Severity;
 use crate::core::check::overlap::Own;
 use crate::core::check::table_plan::{TablePlan, TablesPlan};
 use crate::core::fault::Faults;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::scope::selection::EmptyRules;
 use crate::core::table::schema::TableName;
 use crate::flow::error::FlowError;
 use crate::flow::sink::prerequisites::refuse;
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::preflight;
 use crate::mysql::session::Session;
@@ -24,6 +25,7 @@ use crate::mysql::source::session;
 /// # Errors
 /// As `source`, and when the database cannot be reached from here.
 pub(crate) async fn examine_source(spec: &JobSpec) -> Result<(), FlowError> {
+    credentials::permit(spec, Task::Source)?;
     let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
     let examined = source(&mut session, spec).await;
     session.close().await;
@@ -33,6 +35,7 @@ pub(crate) async fn examine_source(spec: &JobSpec) -> Result<(), FlowError> {
 /// The tables of a job as its source has them, from a peer that may run it. Changes nothing.
 pub(crate) async fn plan_tables(spec: &JobSpec) -> TablesPlan {
     let inspection = async {
+        credentials::permit(spec, Task::Source)?;
         let mut session = session::connect(&ReplicaSet::of(&spec.source).choose().await?).await?;
         let found = match tables::mapped(&mut session, spec, EmptyRules::Refused).await? {
             Ok(tables) => {

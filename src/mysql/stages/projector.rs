@@ -15,6 +15,7 @@ use crate::core::stream::item::{Chunk, Item, TxnPart};
 use crate::core::table::schema::{SchemaId, TableSchema};
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
+use crate::mysql::error_fix::COPY_AGAIN;
 use crate::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuestion};
 use crate::mysql::stages::source_start::schema_id;
 
@@ -168,16 +169,17 @@ fn not_projected(table: &Mapped, error: ProjectionError, gtid: &Gtid) -> Error {
             gtid: gtid.to_string(),
             found: format!("{}: {error}", table.name).into(),
             expected: "all columns of a table with a filter".into(),
-            fix: "set binlog_row_image = FULL and binlog_row_value_options = '' on the source for all sessions, then copy the tables \
-                  again with a new job; or take `where` out of the job"
-                .into(),
+            fix: format!(
+                "set binlog_row_image = FULL and binlog_row_value_options = '' on the source for all sessions, or remove `where` from the job; then {COPY_AGAIN}"
+            ),
         },
         error @ ProjectionError::Cascades => Error::NotReplicable {
             gtid: gtid.to_string(),
             found: format!("{}: {error}", table.name).into(),
             expected: "a table that is carried as it is, as all that refer to it".into(),
-            fix: "take `where`, `columns`, `to`, `merge` and `filter.skip` off the tables with this foreign key and copy them with a new job"
-                .into(),
+            fix: format!(
+                "remove `where`, `columns`, `to`, `merge` and `filter.skip` from the tables with this foreign key, and {COPY_AGAIN}"
+            ),
         },
     }
 }

@@ -9,10 +9,12 @@ use tokio::task::block_in_place;
 use tokio::time::Instant;
 
 use crate::core::job::spec::DatabaseSpec;
+use crate::core::placement::reach::address;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::flow::error::FlowError;
 use crate::mysql::error::Error;
 use crate::mysql::source::binlog::extent;
+use crate::mysql::source::binlog::history::{self, LoggedHistory};
 use crate::mysql::source::binlog::reader::{ReaderOptions, ReplayedEvents, open_dump};
 use crate::mysql::source::binlog::recording::{DumpPlayer, DumpRecorder, Replayed, unreadable};
 use crate::store::relay_log::{FRAME_BYTES, RelayLog, RelaySegment};
@@ -39,6 +41,20 @@ pub(crate) fn reach(log: &RelayLog, server_uuid: &str, applied: &GtidSet) -> Gti
     reached
 }
 
+/// Checks that the source still has the history that was recorded after `applied`.
+pub(crate) async fn verify(log: &RelayLog, history: &LoggedHistory<'_>, applied: &GtidSet) -> Result<(), Error> {
+    let is_needed =
+        |segment: &RelaySegment| segment.server_uuid == history.extent.server_uuid && !segment.gtids.is_subset_of(applied);
+    match block_in_place(|| log.segments()).into_iter().rfind(is_needed) {
+        Some(last) if !last.gtids.is_subset_of(&history.extent.executed) => Err(history::changed(
+            &address(history.database),
+            "it lacks transactions of the job's relay log",
+        )),
+        Some(last) => history.verify(&last.fingerprint).await,
+        None => Ok(()),
+    }
+}
+
 fn follows(segment: &RelaySegment, server_uuid: &str, received: &GtidSet) -> bool {
     segment.server_uuid == server_uuid && segment.from.is_subset_of(received) && !segment.gtids.is_subset_of(received)
 }
@@ -53,7 +69,13 @@ pub(crate) async fn record(
     database: &DatabaseSpec,
     mut options: ReaderOptions,
 ) -> Result<bool, FlowError> {
-    let server_uuid = extent::read(database).await?.server_uuid;
+    let history = LoggedHistory {
+        database,
+        reader: options.clone(),
+        extent: extent::read(database).await?,
+    };
+    verify(log, &history, &options.from).await?;
+    let server_uuid = history.extent.server_uuid;
     let (old, from) = (block_in_place(|| log.segments()), reach(log, &server_uuid, &options.from));
     let mut segment = RelaySegment {
         number: old.last().map_or(1, |last| last.number + 1),
@@ -73,8 +95,9 @@ pub(crate) async fn record(
     let mut recorder = DumpRecorder::open(database, &options).await?;
     let (mut pending, mut written, mut committed) = (Vec::new(), 0, (Instant::now(), 0));
     loop {
-        if let Some((gtid, end)) = recorder.receive(&mut pending).await? {
+        if let Some(((gtid, commit_us), end)) = recorder.receive(&mut pending).await? {
             segment.gtids.add(&gtid);
+            segment.fingerprint.record(&gtid, commit_us);
             segment.bytes = end;
         }
         let total = written + pending.len() as u64 + pending.len().div_ceil(FRAME_BYTES) as u64 * FRAME_OVERHEAD;

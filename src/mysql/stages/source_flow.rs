@@ -14,11 +14,13 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::core::check::guard_context::GuardContext;
 use crate::core::ids::{ClusterId, JobId};
-use crate::core::job::spec::{DatabaseSpec, JobSpec};
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::{Durable, SentTotals, SourceStatus, TablesRead};
 use crate::core::placement::reach::address;
 use crate::core::scope::job_scope::JobScope;
+use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::position::Position;
 use crate::core::stream::progress::Progress;
@@ -32,8 +34,9 @@ use crate::flow::source::heartbeat::{LatestHeartbeat, SourceHeartbeat};
 use crate::flow::source::sender::{self, MinimalTables, Outgoing, SenderArgs};
 use crate::flow::source::sender_meter::SenderMeter;
 use crate::flow::source::series::{CopySeries, ReaderSeries, SenderWaitSeries};
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
-use crate::mysql::source::binlog::heartbeat;
+use crate::mysql::preflight::log_coverage;
 use crate::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use crate::mysql::source::chunks::chunk_reader::check_server;
 use crate::mysql::source::replica_set::ReplicaSet;
@@ -48,6 +51,7 @@ use crate::mysql::stages::projector::Projector;
 use crate::mysql::stages::pump::Pump;
 use crate::mysql::stages::relay;
 use crate::mysql::stages::source_start::{self, SourceHistory, Start, schema_id};
+use crate::mysql::stages::source_watch;
 use crate::store::relay_log::RelayLog;
 use crate::store::spill::SpillFolder;
 use crate::transport::rate_limit::RateLimit;
@@ -77,8 +81,7 @@ pub struct SourceArgs {
     pub window_bytes: u64,
     /// Part of the reader's identity on the source.
     pub cluster_id: ClusterId,
-    /// Names of the cluster's jobs that have a loop guard.
-    pub guarded_jobs: Vec<String>,
+    pub guard: GuardContext,
     /// To and from the sink; `Subscribe` was already read from it.
     pub stream: Stream,
     /// The job's own rate, then those shared with other jobs.
@@ -142,14 +145,13 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
     let publishing = publish(&watches, out.clone(), SenderWaitSeries::of(&task), &args.status);
     let stages = SourceStages {
         task,
-        job: args.job,
         history: SourceHistory {
+            reader: ReaderOptions::of_job(&args.cluster_id, &args.job, 0, GtidSet::default(), READER_HEARTBEAT),
             may_fail_over: args.spec.source.may_fail_over(),
             relay: args.relay,
         },
         spec: args.spec,
-        cluster_id: args.cluster_id,
-        guarded_jobs: args.guarded_jobs,
+        guard: args.guard,
         budget_bytes: args.budget_bytes / 2,
         spill: args.spill,
         out: out.clone(),
@@ -168,11 +170,15 @@ pub async fn run(args: SourceArgs, stop: CancellationToken) -> Result<(), FlowEr
         () = stop.cancelled() => Ok(()),
         // A sink may leave a stream that a change of schema or scope has halted, and subscribe again.
         sent = joined(&mut sender) => match sent {
-            _ if watches.view.borrow().is_over => Ok(()),
+            _ if watches.view.borrow().is_over || stop.is_cancelled() => Ok(()),
             sent => sent.and(Err(FlowError::Ended { while_: "the source was read" })),
         },
         failed = running => {
             let Err(error) = failed;
+            // The stop may have come after its branch was polled, and has then ended a stage.
+            if stop.is_cancelled() {
+                return Ok(());
+            }
             report_failure(&error, &args.wall, out, &mut sender).await;
             Err(error)
         }
@@ -248,11 +254,9 @@ async fn publish(
 /// The stages in front of the sender.
 struct SourceStages {
     task: String,
-    job: JobId,
     spec: JobSpec,
     history: SourceHistory,
-    cluster_id: ClusterId,
-    guarded_jobs: Vec<String>,
+    guard: GuardContext,
     budget_bytes: usize,
     spill: SpillFolder,
     out: ByteSender<Outgoing>,
@@ -268,6 +272,8 @@ struct SourceStages {
 impl SourceStages {
     /// Reads the source's primary until that is another server.
     async fn run(mut self, progress: Progress, watches: &Watches) -> Result<Infallible, FlowError> {
+        credentials::permit(&self.spec, Task::Source)?;
+        self.permit_tables(&progress.tables, &progress.catalog)?;
         let mut servers = ReplicaSet::of(&self.spec.source);
         let server = servers.choose().await?;
         self.spec.source.endpoint = server.clone();
@@ -284,17 +290,12 @@ impl SourceStages {
         let mut session = session::connect(endpoint).await?;
         if progress.is_fresh() {
             prerequisites::source(&mut session, &self.spec).await?;
+        } else {
+            log_coverage::require(&mut session, &self.spec).await?;
         }
         let unfinished = progress.unfinished.subtract(&progress.skips);
         let mut start = source_start::prepare(&mut session, &self.spec, progress, &self.history, &self.tables_read).await?;
-        source_start::check_circular(
-            &mut session,
-            &self.spec,
-            &start.tables,
-            &start.target_uuid,
-            &self.guarded_jobs,
-        )
-        .await?;
+        source_start::check_circular(&mut session, &self.spec, &start.tables, &start.target_uuid, &self.guard.jobs).await?;
         self.tables_read.send_replace(None);
         session.close().await;
         for item in std::mem::take(&mut start.items) {
@@ -303,23 +304,34 @@ impl SourceStages {
             self.out.send(outgoing, bytes).await?;
         }
         let mut clock = JoinSet::new();
-        clock.spawn(read_heartbeats(endpoint.clone(), self.heartbeats.clone()));
+        clock.spawn(source_watch::run(
+            self.spec.clone(),
+            start.source_uuid.clone(),
+            self.heartbeats.clone(),
+        ));
         let (mut scope, mut resumptions) = (Scope::default(), self.resumption.clone());
         loop {
             let tables = start.tables.iter().enumerate().map(|(at, table)| (schema_id(at), table));
             scope = scope.next(tables, &start.copy, Some(self.spec.scope().wanted()), start.catalog.clone());
             tokio::select! {
                 failed = self.stream(&start, scope.clone(), unfinished.clone(), view.clone()) => return failed,
-                error = joined(&mut clock) => return Err(error),
+                Err(error) = joined(&mut clock) => return Err(error.into()),
                 Ok(()) = resumptions.changed() => {}
             }
             let resumption = resumptions.borrow_and_update().clone();
             let resumption = resumption.filter(|_| view.borrow().is_over);
             let changed =
                 start.resume(resumption.ok_or_else(|| FlowError::out_of_order("a resumption", "one after a schema change"))?);
+            self.permit_tables(&start.tables, &start.catalog)?;
             view.send_modify(|view| view.is_over = false);
             self.check_changed(&start, &scope, changed).await?;
         }
+    }
+
+    /// The sink names the tables that are read, and it may run in another site.
+    fn permit_tables(&self, tables: &[TableSchema], catalog: &Catalog) -> Result<(), Error> {
+        let tables = tables.iter().chain(catalog.ghosts().iter().map(|ghost| &ghost.definition));
+        credentials::permit_schemas(&self.spec.source.endpoint, tables.map(|table| table.name.schema.as_str()))
     }
 
     /// Repeats the checks of a new stream for the tables that a schema change gave another name or definition.
@@ -341,7 +353,7 @@ impl SourceStages {
         });
         if !changed.is_empty() {
             let mut session = session::connect(&self.spec.source.endpoint).await?;
-            source_start::check_circular(&mut session, &self.spec, &changed, &start.target_uuid, &self.guarded_jobs).await?;
+            source_start::check_circular(&mut session, &self.spec, &changed, &start.target_uuid, &self.guard.jobs).await?;
             session.close().await;
         }
         Ok(())
@@ -365,6 +377,7 @@ impl SourceStages {
         ));
         let merger = Merger::new(endpoint, &start.tables, &start.copy, start.position.clone())
             .guarding(self.spec.has_loop_guard().then(|| start.target_uuid.clone()))
+            .with_former_targets(self.guard.target_site.clone())
             .acknowledging(start.acknowledged.clone())
             .starting_near(start.hint.clone());
         let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone()).reading_as(self.spec.source.snapshot);
@@ -408,7 +421,11 @@ impl SourceStages {
         } else {
             COPY_HEARTBEAT
         };
-        let options = ReaderOptions::of_job(&self.cluster_id, &self.job, 0, from, heartbeat);
+        let options = ReaderOptions {
+            from,
+            heartbeat,
+            ..self.history.reader.clone()
+        };
         let endpoint = &self.spec.source.endpoint;
         let replay = self
             .history
@@ -433,14 +450,5 @@ async fn read_changes(mut reader: BinlogReader, mut pump: Pump) -> (FlowError, B
             std::future::pending().await
         }
         Err(error) => (error, pump.into_out()),
-    }
-}
-
-async fn read_heartbeats(endpoint: DatabaseSpec, out: watch::Sender<SourceHeartbeat>) -> FlowError {
-    match heartbeat::run(endpoint, &out).await {
-        Ok(()) => FlowError::Ended {
-            while_: "the source's clock was read",
-        },
-        Err(error) => error.into(),
     }
 }

@@ -11,11 +11,12 @@ use tokio::time::{Instant, sleep};
 use crate::core::check::circular;
 use crate::core::check::finding::Severity;
 use crate::core::check::overlap::Own;
+use crate::core::job::skip::SKIPS_MAX;
 use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::core::job::status::TablesRead;
 use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
-use crate::core::stream::item::{CopyPlan, Item};
+use crate::core::stream::item::{CopyPlan, Item, TxnPart};
 use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, Progress};
 use crate::core::stream::progress_edit::Resumption;
@@ -24,9 +25,10 @@ use crate::mysql::error::Error;
 use crate::mysql::preflight;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::heartbeat::parse_set;
-use crate::mysql::source::binlog::origin_mark;
+use crate::mysql::source::binlog::history::LoggedHistory;
 use crate::mysql::source::binlog::prepared_search::is_xa_used;
-use crate::mysql::source::binlog::start_position;
+use crate::mysql::source::binlog::reader::ReaderOptions;
+use crate::mysql::source::binlog::{extent, history, origin_mark, start_position};
 use crate::mysql::source::chunks::chunk_reader::binlog_end;
 use crate::mysql::source::schema::definitions::{self, Definitions};
 use crate::mysql::source::schema::inspect;
@@ -87,6 +89,18 @@ pub(crate) struct SourceHistory {
     pub may_fail_over: bool,
     /// This peer's relay log; `None` if the job has none.
     pub relay: Option<RelayLog>,
+    /// The identity under which the job reads the binary log.
+    pub reader: ReaderOptions,
+}
+
+impl SourceHistory {
+    async fn logged<'a>(&self, session: &mut Session, spec: &'a JobSpec) -> Result<LoggedHistory<'a>, Error> {
+        Ok(LoggedHistory {
+            database: &spec.source.endpoint,
+            reader: self.reader.clone(),
+            extent: extent::query(session).await?,
+        })
+    }
 }
 
 /// Finds where to begin: at the target's progress, or for a job without progress at the present. `tables_read` learns how many tables are read.
@@ -101,9 +115,9 @@ pub(crate) async fn prepare(
     tables_read: &watch::Sender<Option<TablesRead>>,
 ) -> Result<Start, Error> {
     let target_uuid = std::mem::take(&mut progress.target_uuid);
-    let acknowledged = progress.acknowledged.take();
+    let acknowledged = progress.acknowledged.clone();
     let mut start = if progress.is_fresh() {
-        begin(session, spec, tables_read).await?
+        begin(session, spec, source, tables_read).await?
     } else {
         go_on(session, spec, progress, source).await?
     };
@@ -151,12 +165,23 @@ pub(crate) async fn check_circular(
     }
 }
 
-async fn go_on(session: &mut Session, spec: &JobSpec, progress: Progress, source: &SourceHistory) -> Result<Start, Error> {
+async fn go_on(session: &mut Session, spec: &JobSpec, mut progress: Progress, source: &SourceHistory) -> Result<Start, Error> {
     check_history(session, &progress, source.may_fail_over).await?;
+    let logged = source.logged(session, spec).await?;
+    logged.verify(&progress.fingerprint).await?;
+    let skipped = skip_purged(&mut progress, &logged.extent.purged);
+    if let Some(log) = source
+        .relay
+        .as_ref()
+        .filter(|_| !logged.extent.purged.is_subset_of(progress.executed.gtids()))
+    {
+        relay::verify(log, &logged, progress.executed.gtids()).await?;
+    }
     check_kept(session, progress.executed.gtids(), source.relay.as_ref()).await?;
     tables::check_cascades(session, spec, &progress.tables).await?;
     let mut items = table_items(&progress.tables);
     items.extend(resets(&progress.tables, &progress.copy));
+    items.extend(skipped);
     // The target has no chunk yet, so the current binlog position is as safe a start for the copy as the original one.
     let copy_from = if is_untouched(&progress.copy) && is_xa_used(session).await? {
         Some(binlog_end(session).await?)
@@ -176,6 +201,18 @@ async fn go_on(session: &mut Session, spec: &JobSpec, progress: Progress, source
         target_uuid: String::new(),
         acknowledged: None,
     })
+}
+
+/// Moves `progress` past the skipped transactions that the server can no longer send, and returns them as empty ones.
+fn skip_purged(progress: &mut Progress, purged: &GtidSet) -> Vec<Item> {
+    let unsendable = progress.skips.subtract(&progress.skips.subtract(purged));
+    progress.executed.union(&unsendable);
+    let empty = |gtid| TxnPart {
+        position: progress.position.clone(),
+        acknowledged: progress.acknowledged.clone().map(Arc::new),
+        ..TxnPart::whole(gtid, Vec::new())
+    };
+    unsendable.iter().take(SKIPS_MAX).map(empty).map(Item::Txn).collect()
 }
 
 /// A copy of which no chunk is on the target.
@@ -200,7 +237,12 @@ fn keyless(tables: &[TableSchema], row: &CopyRow) -> Option<SchemaId> {
     Some(schema_id(at))
 }
 
-async fn begin(session: &mut Session, spec: &JobSpec, tables_read: &watch::Sender<Option<TablesRead>>) -> Result<Start, Error> {
+async fn begin(
+    session: &mut Session,
+    spec: &JobSpec,
+    source: &SourceHistory,
+    tables_read: &watch::Sender<Option<TablesRead>>,
+) -> Result<Start, Error> {
     let is_copied = matches!(spec.source.start, StartPoint::Snapshot | StartPoint::SnapshotOnly);
     let (executed, tables) = match &spec.source.start {
         StartPoint::Snapshot | StartPoint::SnapshotOnly | StartPoint::Now => {
@@ -232,6 +274,7 @@ async fn begin(session: &mut Session, spec: &JobSpec, tables_read: &watch::Sende
     items.push(Item::Start {
         catalog: catalog.clone(),
         executed: position.clone(),
+        fingerprint: source.logged(session, spec).await?.fingerprint(position.gtids()).await?,
         source_uuid: source_uuid.clone(),
         copy: copy.iter().enumerate().map(plan).collect(),
     });
@@ -342,6 +385,13 @@ async fn variable(session: &mut Session, name: &str) -> Result<GtidSet, Error> {
 
 /// The server must have executed everything the target has.
 async fn check_history(session: &mut Session, progress: &Progress, may_fail_over: bool) -> Result<(), Error> {
+    if progress.executed.gtids().is_empty() && !may_fail_over && progress.source_uuid != session.server_uuid() {
+        let evidence = format!(
+            "the job began at server {}, and no transaction links it to this one",
+            progress.source_uuid
+        );
+        return Err(history::changed(session.address(), &evidence));
+    }
     let began = Instant::now();
     loop {
         let missing = progress.executed.gtids().subtract(&executed(session).await?);
@@ -366,20 +416,11 @@ async fn check_history(session: &mut Session, progress: &Progress, may_fail_over
             .sources()
             .any(|(source, _)| source.to_string().starts_with(session.server_uuid()));
         if began.elapsed() >= if is_own { OWN_PATIENCE } else { PATIENCE } {
-            return Err(Error::Unsuitable {
-                object: session.address().to_owned(),
-                found: format!(
-                    "server {} without {} transactions the target has: {missing}",
-                    session.server_uuid(),
-                    missing.count()
-                )
-                .into(),
-                expected: "every transaction that was applied to the target".into(),
-                fix: format!(
-                    "going on would lose {} transactions: point the endpoint at a server that has them, or copy again",
-                    missing.count()
-                ),
-            });
+            let evidence = format!(
+                "it lacks {} transactions that the job has applied: {missing}",
+                missing.count()
+            );
+            return Err(history::changed(session.address(), &evidence));
         }
         sleep(CHECK_EVERY).await;
     }
@@ -406,11 +447,23 @@ async fn check_purged(session: &mut Session, applied: &GtidSet) -> Result<(), Er
     if purged.is_empty() {
         return Ok(());
     }
+    let skip = match purged.count() <= SKIPS_MAX as u64 {
+        true => {
+            "if they changed no table of the job, run `peer skip JOB GTID --reason TEXT` for each and then `peer restart JOB`. Otherwise "
+        }
+        false => "",
+    };
     Err(Error::Unsuitable {
         object: session.address().to_owned(),
-        found: format!("the binlog of {} transactions is purged: {purged}", purged.count()).into(),
+        found: format!(
+            "the binlog of {} transactions is purged, or they were never logged: {purged}",
+            purged.count()
+        )
+        .into(),
         expected: "the binlog of every transaction that is not on the target".into(),
-        fix: "copy again with a new job; raise binlog_expire_logs_seconds above the longest pause of the job".into(),
+        fix: format!(
+            "{skip}copy again: run `peer purge JOB`, and submit the job with existing_table = \"truncate\" under [sink]. Raise binlog_expire_logs_seconds above the longest pause of the job"
+        ),
     })
 }
 

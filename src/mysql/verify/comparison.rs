@@ -26,6 +26,7 @@ use crate::core::row::value::Value;
 use crate::core::stable_hash::hash64;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::table::schema::{Column, TableName, TableSchema};
+use crate::core::verify::outline;
 use crate::core::verify::question::{KEYS_MAX, RowDigest, RowsAnswer, RowsQuestion};
 use crate::core::verify::report::{ColumnDifference, NamedDifference, Repair, TableResult, VerifyReport};
 use crate::core::verify::suspects::{DifferenceKind, RowDifference, Suspects};
@@ -34,6 +35,7 @@ use crate::flow::sink::verify_feed::Applied;
 use crate::mysql::error::Error;
 use crate::mysql::source::chunks::key_literal;
 use crate::mysql::verify::digester_pool::{DigesterPool, LentDigester};
+use crate::mysql::verify::row_digest::too_many_differences;
 
 /// Rows of a range that is digested at once: some tens of milliseconds of one server's thread.
 const RANGE_ROWS: u64 = 10_000;
@@ -67,8 +69,11 @@ const PREPARED_AFTER: Duration = Duration::from_secs(3);
 const GROWTH_RECHECKS: u32 = 5;
 /// The server knows no such column, or no such table.
 const DEFINITION_GONE: [u16; 2] = [1054, 1146];
-/// A table without a key has one range.
-const ALL_ROWS: RowsQuestion = RowsQuestion::Rows { low: None, high: None };
+/// Rows of a table without a key that are listed at once, and how many such lists are made: each reads the whole table many times.
+const BUCKET_ROWS_MAX: u64 = 4000;
+const BUCKET_LISTS_MAX: usize = 4;
+/// Definitions that differ are compared this often, because a schema change may be on its way.
+const OUTLINE_TRIES: u32 = 3;
 /// Bytes of keys in one question: they travel as numbers, four characters each.
 const KEY_BYTES_MAX: u64 = 150 << 10;
 /// Parts whose rows are compared at once: with all of them different, some megabytes of digests.
@@ -245,6 +250,9 @@ impl<'a> TableComparison<'a> {
 
     async fn run(&mut self, cursor: Option<Key>) -> Result<(), FlowError> {
         let order = self.args.report.borrow().order.clone();
+        if !self.compare_definitions().await? || order.definitions_only {
+            return Ok(());
+        }
         let one_of = order.one_of.max(1);
         // With a rate limit, one request covers a second's worth of rows in a few small ranges, because users notice a burst.
         let (range_rows, ranges) = match order.rows_per_s {
@@ -289,7 +297,10 @@ impl<'a> TableComparison<'a> {
                 }
                 low = range.high;
             }
-            self.compare_ranges(differing).await?;
+            match self.table.key {
+                None if !differing.is_empty() => self.compare_buckets(rows).await?,
+                _ => self.compare_ranges(differing).await?,
+            }
             self.rows += rows;
             self.note(|result| {
                 result.rows += rows;
@@ -299,6 +310,53 @@ impl<'a> TableComparison<'a> {
             if let Some(next) = next.filter(|_| order.rows_per_s > 0) {
                 asked.push_back(self.ask_ahead(question(Some(next))));
             }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the table exists on the target.
+    async fn compare_definitions(&mut self) -> Result<bool, FlowError> {
+        let mut tries = 0;
+        loop {
+            tries += 1;
+            let source = self.ask(RowsQuestion::Outline).await?;
+            if tries > 1 {
+                self.await_applied(&source.executed).await?;
+            }
+            let target = self
+                .target
+                .digester()
+                .answer(&RowsQuestion::Outline)
+                .await?
+                .outline
+                .unwrap_or_default();
+            let found = outline::compare(&self.table, &source.outline.unwrap_or_default(), &target);
+            if !found.differences.is_empty() {
+                self.refuse_copied_again().await?;
+            }
+            if found.differences.is_empty() || tries == OUTLINE_TRIES {
+                self.args.report.send_modify(|report| report.set_definition(self.at, found));
+                return Ok(!target.parts.is_empty());
+            }
+        }
+    }
+
+    /// Compares a table without a key bucket by bucket. Writes disturb only some buckets at a time, so each is seen equal at some
+    /// moment unless it really differs.
+    async fn compare_buckets(&mut self, rows: u64) -> Result<(), FlowError> {
+        let buckets = Vec::from_iter(
+            self.prove(vec![RowsQuestion::Buckets])
+                .await?
+                .into_iter()
+                .filter_map(|found| found.key),
+        );
+        let at_once = (BUCKET_ROWS_MAX * 4096 / rows.max(1)).max(1) as usize;
+        if buckets.len().div_ceil(at_once) > BUCKET_LISTS_MAX {
+            self.refuse_copied_again().await?;
+            return Err(too_many_differences(&self.table).into());
+        }
+        for some in buckets.chunks(at_once) {
+            self.compare_rows(vec![RowsQuestion::InBuckets(some.to_vec())]).await?;
         }
         Ok(())
     }
@@ -320,9 +378,6 @@ impl<'a> TableComparison<'a> {
     /// Compares ranges that differ, first in small parts and then row by row. All rows are compared together, because most of the
     /// time goes into the repeated checks.
     async fn compare_ranges(&mut self, mut open: Vec<OpenRange>) -> Result<(), FlowError> {
-        if self.table.key.is_none() && !open.is_empty() {
-            return self.compare_rows(vec![ALL_ROWS]).await;
-        }
         let mut small = Vec::new();
         while let Some(part_rows) = open.first().map(|range| range.part_rows) {
             let at_once = match part_rows {
@@ -391,8 +446,8 @@ impl<'a> TableComparison<'a> {
         Ok(parts)
     }
 
-    /// Compares ranges row by row, until each row that differs is proven to, or not.
-    async fn compare_rows(&mut self, ranges: Vec<RowsQuestion>) -> Result<(), FlowError> {
+    /// Asks both sides until each row or bucket that differs is proven to, or not.
+    async fn prove(&mut self, ranges: Vec<RowsQuestion>) -> Result<Vec<RowDifference>, FlowError> {
         let source = self.ask_all(ranges.clone()).await?;
         self.await_applied(&executed(&source)).await?;
         let mut suspects = Suspects::default();
@@ -404,14 +459,26 @@ impl<'a> TableComparison<'a> {
                 break;
             }
             sleep(RECHECK_PAUSE).await;
-            let (source, executed) = self.source_rows(&suspects).await?;
+            let (source, executed) = self.source_rows(self.rechecks(&suspects, &ranges)).await?;
             suspects.observe_source(&source);
             self.await_applied(&executed).await?;
-            let target = self.target_rows(&suspects).await?;
+            let target = self.target_rows(self.rechecks(&suspects, &ranges)).await?;
             suspects.observe_target(&target);
         }
         self.note(|result| result.unsettled += suspects.open());
-        let mut differences = suspects.into_differences();
+        Ok(suspects.into_differences())
+    }
+
+    /// Returns the questions that show the suspects again.
+    fn rechecks(&self, suspects: &Suspects, first: &[RowsQuestion]) -> Vec<RowsQuestion> {
+        match self.table.key {
+            None if !suspects.is_settled() => first.to_vec(),
+            _ => in_batches(suspects.keys()).into_iter().map(RowsQuestion::Keys).collect(),
+        }
+    }
+
+    async fn compare_rows(&mut self, ranges: Vec<RowsQuestion>) -> Result<(), FlowError> {
+        let mut differences = self.prove(ranges).await?;
         // Extra rows go first, because one may hold the unique value of a missing row.
         differences.sort_by_key(|found| found.kind != DifferenceKind::Extra);
         let mut rest = &differences[..];
@@ -607,45 +674,25 @@ impl<'a> TableComparison<'a> {
         Ok((found, executed))
     }
 
-    async fn source_rows(&self, suspects: &Suspects) -> Result<(Vec<RowDigest>, GtidSet), FlowError> {
-        let answers = self.ask_all(questions(suspects)).await?;
+    async fn source_rows(&self, questions: Vec<RowsQuestion>) -> Result<(Vec<RowDigest>, GtidSet), FlowError> {
+        let answers = self.ask_all(questions).await?;
         let executed = executed(&answers);
         Ok((answers.into_iter().flat_map(|answer| answer.rows).collect(), executed))
     }
 
-    async fn target_rows(&mut self, suspects: &Suspects) -> Result<Vec<RowDigest>, FlowError> {
+    async fn target_rows(&mut self, questions: Vec<RowsQuestion>) -> Result<Vec<RowDigest>, FlowError> {
         let mut rows = Vec::new();
-        for question in questions(suspects) {
+        for question in questions {
             rows.extend(self.target.digester().answer(&question).await?.rows);
         }
         Ok(rows)
     }
 
-    /// Waits until the target has everything that the source had executed. A prepared XA transaction counts as executed but is
-    /// applied only at its commit. So a transaction that stays missing while all around it are applied has no visible rows, and
-    /// is not waited for.
     async fn await_applied(&mut self, executed: &GtidSet) -> Result<(), FlowError> {
         let began = Instant::now();
-        let (mut missing, mut since) = (GtidSet::default(), Instant::now());
-        loop {
-            let Some(applied) = (self.args.applied)() else {
-                return Err(FlowError::Ended {
-                    while_: "both sides were compared: the job does not run here any more",
-                });
-            };
-            let left = executed.subtract(&applied.executed);
-            if left != missing {
-                (missing, since) = (left, Instant::now());
-            }
-            if missing.is_empty() || applied.is_caught_up && since.elapsed() >= PREPARED_AFTER {
-                self.waited = began.elapsed();
-                return Ok(());
-            }
-            if began.elapsed() >= APPLIED_PATIENCE {
-                return Err(FlowError::Silent { limit: APPLIED_PATIENCE });
-            }
-            sleep(APPLIED_EVERY).await;
-        }
+        await_applied(&self.args.applied, executed).await?;
+        self.waited = began.elapsed();
+        Ok(())
     }
 
     /// Asks some questions at once; the answers come in their order.
@@ -719,15 +766,6 @@ pub(crate) fn rows_of(contents: &[String]) -> Result<Vec<Row>, FlowError> {
     rows.map_err(|error| FlowError::out_of_order(error.to_string(), "rows in hex"))
 }
 
-/// What is asked to see the suspects again.
-fn questions(suspects: &Suspects) -> Vec<RowsQuestion> {
-    let keys = suspects.keys();
-    if keys.is_empty() && !suspects.is_settled() {
-        return vec![ALL_ROWS];
-    }
-    in_batches(keys).into_iter().map(RowsQuestion::Keys).collect()
-}
-
 /// Keys in lots that fit a question.
 fn in_batches(keys: Vec<Key>) -> Vec<Vec<Key>> {
     let mut batches: Vec<Vec<Key>> = Vec::new();
@@ -761,4 +799,30 @@ pub(crate) fn key_text(table: &TableSchema, key: &Key) -> String {
         format!("{}={}", column.name, text.unwrap_or_else(literal))
     };
     columns.zip(&key.0).map(one).collect::<Vec<_>>().join(", ")
+}
+
+/// Waits until the target has everything that the source had executed. A prepared XA transaction counts as executed but is
+/// applied only at its commit. So a transaction that stays missing while all around it are applied has no visible rows, and
+/// is not waited for.
+pub(crate) async fn await_applied(applied_now: &AppliedNow, executed: &GtidSet) -> Result<(), FlowError> {
+    let began = Instant::now();
+    let (mut missing, mut since) = (GtidSet::default(), Instant::now());
+    loop {
+        let Some(applied) = applied_now() else {
+            return Err(FlowError::Ended {
+                while_: "both sides were compared: the job does not run here any more",
+            });
+        };
+        let left = executed.subtract(&applied.executed);
+        if left != missing {
+            (missing, since) = (left, Instant::now());
+        }
+        if missing.is_empty() || applied.is_final || applied.is_caught_up && since.elapsed() >= PREPARED_AFTER {
+            return Ok(());
+        }
+        if began.elapsed() >= APPLIED_PATIENCE {
+            return Err(FlowError::Silent { limit: APPLIED_PATIENCE });
+        }
+        sleep(APPLIED_EVERY).await;
+    }
 }

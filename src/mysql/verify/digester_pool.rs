@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::core::job::spec::DatabaseSpec;
 use crate::core::table::schema::TableSchema;
 use crate::core::verify::question::{RowsAnswer, RowsQuestion};
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::source::chunks::chunk_reader::ChunkReader;
 use crate::mysql::verify::row_digest::RowDigester;
@@ -84,10 +85,13 @@ impl DigesterPool {
             // The server closed it while it waited.
             idle = None;
         }
-        let reader = match idle {
+        let mut reader = match idle {
             Some(known) => known.reader,
             None => ChunkReader::open(spec).await?,
         };
+        if !reader.session().allowed_schemas().allows(&table.name.schema) {
+            return Err(credentials::forbidden_schema(spec, &table.name.schema));
+        }
         Ok(LentDigester {
             spec: spec.clone(),
             digester: RowDigester::new(reader, table.clone()),

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::row::change::{Key, Row};
 use crate::core::scope::projection::Projection;
+use crate::core::table::difference::Definition;
 use crate::core::table::schema::{Column, ColumnKind, TableSchema};
 use crate::core::verify::question::{ROWS_MAX, RangeDigest, RowDigest, RowsAnswer, RowsDigest, RowsQuestion};
 use crate::mysql::error::Error;
@@ -19,6 +20,7 @@ use crate::mysql::source::binlog::heartbeat;
 use crate::mysql::source::chunks::canonical::{encode_key, select_expression, select_list};
 use crate::mysql::source::chunks::chunk_reader::{ChunkReader, Selected, filter_sql, indexed};
 use crate::mysql::source::chunks::key_range;
+use crate::mysql::verify::outline;
 
 /// How long users of a table may keep it from being read before the question fails.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -26,6 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const YIELD_PAUSE: Duration = Duration::from_millis(200);
 /// Groups of equal rows that are listed of a table without a key: with more of them the answer would not fit a message.
 const GROUPS_MAX: usize = 8000;
+const BUCKET_DIGITS: usize = 3;
 /// Bytes of all rows in one answer: more do not fit a message. A larger row is not repaired.
 const CONTENT_BYTES_MAX: u64 = 400 << 10;
 /// The server ends a digest whose asker has given up long ago.
@@ -79,6 +82,21 @@ impl RowDigester {
             RowsQuestion::Keys(keys) => answer.rows = self.rows(&self.any_of(keys)?).await?,
             RowsQuestion::Contents(keys) => answer.contents = self.contents(&self.any_of(keys)?, ROWS_MAX).await?,
             RowsQuestion::Alike(digest) => (answer.contents, answer.rows) = self.alike(digest).await?,
+            RowsQuestion::Buckets => answer.rows = self.buckets().await?,
+            RowsQuestion::InBuckets(buckets) => {
+                let names = buckets
+                    .iter()
+                    .flat_map(|bucket| &bucket.0)
+                    .map(|name| quote::text(&String::from_utf8_lossy(name)));
+                let condition = format!(
+                    "LEFT({}, {BUCKET_DIGITS}) IN ({})",
+                    self.digest,
+                    Vec::from_iter(names).join(", ")
+                );
+                answer.rows = self.rows(&condition).await?;
+            }
+            RowsQuestion::Outline => answer.outline = Some(outline::read(self.reader.session(), &self.table.name).await?),
+            RowsQuestion::TableNames => {}
         }
         answer.executed = heartbeat::read(self.reader.session()).await?.executed;
         Ok(answer)
@@ -125,7 +143,7 @@ impl RowDigester {
         // Equal rows would cancel each other out in an XOR: where there may be some, parts of the digests are added.
         let sum = match self.table.key {
             Some(_) => format!("HEX(BIT_XOR(UNHEX({})))", self.digest),
-            None => format!("CAST(SUM(CAST(CONV(LEFT({}, 15), 16, 10) AS UNSIGNED)) AS CHAR)", self.digest),
+            None => sum_of(&self.digest),
         };
         let sql = format!(
             "SELECT {TIME_MAX} COUNT(*), {sum} FROM {} WHERE {} AND {}",
@@ -141,23 +159,37 @@ impl RowDigester {
         })
     }
 
+    async fn buckets(&mut self) -> Result<Vec<RowDigest>, Error> {
+        let sql = format!(
+            "SELECT {TIME_MAX} LEFT({}, {BUCKET_DIGITS}), {}, COUNT(*) FROM {} WHERE {} GROUP BY 1",
+            self.digest,
+            sum_of(&self.digest),
+            self.from(),
+            filter_sql(&self.table)?
+        );
+        let bucket = |row| {
+            let (name, digest, count) = mysql_async::from_row(row);
+            RowDigest {
+                key: Some(Key(vec![name])),
+                digest,
+                count,
+            }
+        };
+        Ok(self.read(sql).await?.into_iter().map(bucket).collect())
+    }
+
     async fn rows(&mut self, condition: &str) -> Result<Vec<RowDigest>, Error> {
         let filter = filter_sql(&self.table)?;
         let Some(key) = self.table.key.clone() else {
             let sql = format!(
-                "SELECT {TIME_MAX} {} AS digest, COUNT(*) FROM {} WHERE {filter} GROUP BY digest LIMIT {}",
+                "SELECT {TIME_MAX} {} AS digest, COUNT(*) FROM {} WHERE {condition} AND {filter} GROUP BY 1 LIMIT {}",
                 self.digest,
                 self.from(),
                 GROUPS_MAX + 1
             );
             let rows = self.read(sql).await?;
             if rows.len() > GROUPS_MAX {
-                return Err(Error::Unsuitable {
-                    object: format!("table {}", self.table.name),
-                    found: format!("no key, and more than {GROUPS_MAX} rows that differ from each other").into(),
-                    expected: "a key, by which rows that differ are found".into(),
-                    fix: "the table is known to differ; give it a primary key to learn where".into(),
-                });
+                return Err(too_many_differences(&self.table));
             }
             let alike = |row| {
                 let (digest, count) = mysql_async::from_row(row);
@@ -309,6 +341,10 @@ impl RowDigester {
     }
 }
 
+fn sum_of(digest: &str) -> String {
+    format!("CAST(SUM(CAST(CONV(RIGHT({digest}, 15), 16, 10) AS UNSIGNED)) AS CHAR)")
+}
+
 fn key_range_of(table: &TableSchema, low: Option<&Key>, high: Option<&Key>) -> Result<String, Error> {
     match &table.key {
         Some(key) => key_range::condition(table, key, low, high),
@@ -316,12 +352,26 @@ fn key_range_of(table: &TableSchema, low: Option<&Key>, high: Option<&Key>) -> R
     }
 }
 
-/// All columns that travel as one text that differs if any of them does: the lengths of texts, the values, and which of them are NULL.
+pub(super) fn too_many_differences(table: &TableSchema) -> Error {
+    Error::Unsuitable {
+        object: format!("table {}", table.name),
+        found: "no key, and too many differences to list".into(),
+        expected: "a key, by which rows that differ are found".into(),
+        fix: "the table is known to differ; `peer resync` copies it again".into(),
+    }
+}
+
+/// All stored columns that travel as one text that differs if any of them does: the lengths of texts, the values, and which of them are NULL.
 fn row_text(table: &TableSchema) -> String {
     let target = table.on_target();
     let chosen = table.map.as_ref().map_or(&[][..], |map| &map.columns);
     let name = |at: usize| chosen.get(at).map_or(at, |mapped| mapped.at);
-    let travels = target.columns.iter().enumerate().filter(|(_, column)| !column.is_generated);
+    let definition = Definition::of(&target.create_sql).ok();
+    let is_stored = |column: &Column| {
+        let line = definition.as_ref().and_then(|definition| definition.column(&column.name));
+        !column.is_generated || line.is_some_and(|line| line.contains(") STORED") && !line.contains(") VIRTUAL"))
+    };
+    let travels = target.columns.iter().enumerate().filter(|(_, column)| is_stored(column));
     let columns: Vec<&Column> = travels.map(|(at, _)| &table.columns[name(at)]).collect();
     // A text may hold the separator. It could move from one text into the next unseen if nobody knew how long they are; the last one takes what is left.
     let texts: Vec<&&Column> = columns.iter().filter(|column| is_text(column)).collect();

@@ -96,10 +96,21 @@ impl RepairSql {
             delete.sql = format!("{one}{}", delete.expected);
             return Ok(vec![delete]);
         };
-        let rows = std::iter::repeat_n(row, usize::try_from(more).unwrap_or(usize::MAX));
+        if more.saturating_mul(row.0.len() as u64 + 1) > COPIES_BYTES_MAX {
+            return Err(Error::Unsuitable {
+                object: format!("table {}", self.0.name()),
+                found: format!("{more} missing copies of one row").into(),
+                expected: "few enough for one transaction".into(),
+                fix: "copy the table again with `peer resync`".into(),
+            });
+        }
+        let rows = std::iter::repeat_n(row, more as usize);
         self.0.insert(rows, apply.limits())
     }
 }
+
+/// The most bytes of equal rows that one repair inserts. Their number comes from the other site.
+const COPIES_BYTES_MAX: u64 = 16 << 20;
 
 /// A connection that repairs rows of one table.
 #[derive(Debug)]

@@ -237,11 +237,11 @@ export default {
   'act.source-wins': 'Let the source win',
   'ask.source-wins': 'Let the source win in {name}?',
   'ask.source-wins.effect':
-    'The source’s row replaces the target’s, and the job resumes. This also decides all later conflicts, until you change `sink.on_conflict`.',
+    'The source’s row replaces the target’s, and the job resumes. This decides only the conflicts of this transaction.',
   'act.target-wins': 'Let the target win',
   'ask.target-wins': 'Let the target win in {name}?',
   'ask.target-wins.effect':
-    'The source’s change to this row is skipped, and the job resumes. This also decides all later conflicts, until you change `sink.on_conflict`.',
+    'The source’s change to this row is skipped, and the job resumes. This decides only the conflicts of this transaction.',
   'act.skip': 'Skip the transaction',
   'ask.skip': 'Skip this transaction of {name}?',
   'ask.skip.effect': 'None of its rows reaches the target, and the job resumes. Later changes to the same rows may conflict too.',

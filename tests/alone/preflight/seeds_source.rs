@@ -297,8 +297,7 @@ fn tables(bed: &Bed) -> Vec<Seed> {
             )
             .undone(On::Source, &["DROP TABLE {s}.child"])
             .spec(table(bed, "child"))
-            .warns("{s}.child refers to {s}.a")
-            .mended(On::Source),
+            .warns("{s}.child refers to {s}.a"),
         seed("what an online schema change left behind", "PEER1830")
             .does(On::Source, &["CREATE TABLE {s}._a_old (id INT PRIMARY KEY)"])
             .undone(On::Source, &["DROP TABLE {s}._a_old"])

@@ -1,12 +1,18 @@
 //! `peer switch` from MySQL 8.0 to a newer server in another site and back, under an application that writes all the time.
 
+use std::collections::BTreeSet;
 use std::process::{Child, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
+use mysql_async::{Conn, OptsBuilder};
 use serde_json::Value;
 
 use crate::support::accounts;
+use crate::support::guard;
+use crate::support::job_bed::{JobBed, Locked};
 use crate::support::servers::Server;
 use crate::support::sites::Sites;
 use crate::support::wait::until;
@@ -14,9 +20,13 @@ use crate::whole_servers::RestoreWritable;
 
 const READ_ONLY: u16 = 1290;
 
-/// Starts job `0-1` with accounts of its own, which get what `peer grants` prints for it. Its target is closed to applications.
 fn ready(sites: &Sites, for_objects: bool) {
-    let (file, base) = (sites.file_with((0, ""), (1, ""), ""), &sites.bed.schema.base);
+    ready_with(sites, sites.file_with((0, ""), (1, ""), ""), for_objects);
+}
+
+/// Starts job `0-1` with accounts of its own, which get what `peer grants` prints for it. Its target is closed to applications.
+fn ready_with(sites: &Sites, file: String, for_objects: bool) {
+    let base = &sites.bed.schema.base;
     std::fs::write(
         &file,
         std::fs::read_to_string(&file)
@@ -28,28 +38,28 @@ fn ready(sites: &Sites, for_objects: bool) {
     let grant = |args: &[&str]| {
         let printed = sites.ask(args);
         for (site, side) in ["source", "target"].into_iter().enumerate() {
-            let statements = printed[side]["statements"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .filter(|statement| statement["need"] != "check_only");
-            for sql in statements
-                .map(|statement| statement["sql"].as_str().unwrap())
-                .filter(|sql| for_objects || !sql.contains("GRANT ALL"))
-            {
-                sites.write(site, &[&sql.replace('…', &accounts::PASSWORD.replace('\'', "''"))]);
+            let statements = printed[side]["statements"].as_array().unwrap().iter().filter(|statement| {
+                statement["need"] != "check_only"
+                    && (for_objects || !statement["reason"].to_string().contains("only for --objects"))
+            });
+            for sql in statements.map(|statement| statement["sql"].as_str().unwrap()) {
+                assert!(!sql.contains("GRANT ALL"), "{sql}");
+                // Each version knows one of the two privileges for definers.
+                let is_before_9 = sites.bed.runtime.block_on(sites.servers[site].is_before_9());
+                if !sql.contains(if is_before_9 { "SET_ANY_DEFINER" } else { "SET_USER_ID" }) {
+                    sites.write(
+                        site,
+                        &[&sql.replace("<password>", &format!("'{}'", accounts::PASSWORD.replace('\'', "''")))],
+                    );
+                }
             }
         }
     };
     grant(&["grants", &file]);
-    sites.start(&file);
-    assert!(
-        sites
-            .refusal(&["switch", "0-1", "--check"])
-            .contains("peer grants 0-1 --switch")
-    );
-    grant(&["grants", "0-1", "--switch"]);
     sites.write(1, &["SET GLOBAL read_only = ON"]);
+    sites.start(&file);
+    sites.assert_refused(&["switch", "0-1", "--check"], "peer grants 0-1 --switch");
+    grant(&["grants", "0-1", "--switch"]);
 }
 
 fn add_application(sites: &Sites, site: usize, name: &str) {
@@ -79,40 +89,30 @@ async fn application(from: Server, to: Server, insert: String) -> (u64, Duration
     (rows[0] + rows[1], gap)
 }
 
-/// Keeps a switch from deciding: the job counts as up to date, and yet it cannot get this transaction.
-fn stall(sites: &Sites) {
-    sites.write(
-        0,
-        &[
-            "XA START 'held'",
-            "INSERT INTO {}.t VALUES (1, 'a')",
-            "XA END 'held'",
-            "XA PREPARE 'held'",
-        ],
-    );
-}
-
-fn release(sites: &Sites) {
-    sites.write(0, &["SET GLOBAL super_read_only = OFF", "XA COMMIT 'held'"]);
-}
-
-/// Starts a switch, and returns its command when the writes are held.
-fn holding(sites: &Sites, flags: &[&str]) -> Child {
+/// Starts a switch whose job then cannot apply the last write until the lock is dropped. Returns when its hook has ended.
+fn stalled(sites: &Sites, flags: &[&str]) -> (Child, Locked) {
+    let signal = guard::folder().join("hook");
+    let hook = format!("touch {0}; while [ -e {0} ]; do sleep 0.05; done", signal.display());
     let mut command = sites
         .bed
         .cluster
         .any()
-        .command(&["switch", "0-1", "--no-verify", "--timeout", "2m"]);
-    let child = command
-        .args(flags)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .unwrap();
+        .command(&["switch", "0-1", "--no-verify", "--exec-before", &hook]);
+    let child = command.args(flags).spawn().unwrap();
+    until("the hook runs", Duration::from_secs(60), || signal.exists().then_some(()));
+    let lock = sites.bed.locked("BEGIN; INSERT INTO {}.marks VALUES (1, 'in the way')");
+    sites.write(0, &["DELETE FROM {}.marks", "INSERT INTO {}.marks VALUES (1, 'last')"]);
+    std::fs::remove_file(signal).unwrap();
+    (child, lock)
+}
+
+/// The same, and returns when the writes are held.
+fn holding(sites: &Sites, flags: &[&str]) -> (Child, Locked) {
+    let stalled = stalled(sites, &[flags, &["--timeout", "2m"]].concat());
     until("writes are held", Duration::from_secs(60), || {
         (closed(sites) == "11").then_some(())
     });
-    child
+    stalled
 }
 
 fn closed(sites: &Sites) -> String {
@@ -145,7 +145,7 @@ fn p1_applications_move_to_a_newer_server_and_back_and_no_write_is_lost() {
             .contains("Would submit the way back")
     );
     sites.write(1, &["INSERT INTO {}.marks VALUES (1, 'stray')"]);
-    assert!(sites.refusal(&["switch", "0-1"]).contains("1 rows differ"));
+    sites.assert_refused(&["switch", "0-1"], "1 rows differ");
     sites.write(1, &["DELETE FROM {}.marks"]);
     let mut written = 0;
     for (job, from, expected) in [("0-1", 0, "10"), ("0-1-back", 1, "01")] {
@@ -157,7 +157,7 @@ fn p1_applications_move_to_a_newer_server_and_back_and_no_write_is_lost() {
         let switched = sites.ask(&["switch", job]);
         let (rows, gap) = sites.bed.runtime.block_on(writing).unwrap();
         println!("{switched:#}\nthe application could not write for {} ms", gap.as_millis());
-        assert!(sites.refusal(&["resume", job]).contains("PEER2071"));
+        sites.assert_refused(&["resume", job], "PEER2071");
         written += rows;
         sites.await_equal(&sites.servers[1]);
         assert_eq!(
@@ -174,8 +174,10 @@ fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only()
     add_application(&sites, 0, "owner");
     sites.write(1, &["DROP USER IF EXISTS owner"]);
     sites.write(0, &[
-        // These differ between the versions.
-        "GRANT ALL ON *.* TO owner",
+        "GRANT RELOAD, FILE ON *.* TO owner",
+        "DROP USER IF EXISTS administrator",
+        "CREATE USER administrator",
+        "GRANT ALL ON *.* TO administrator",
         "CREATE DEFINER = owner FUNCTION {}.quoted(v TEXT) RETURNS TEXT DETERMINISTIC RETURN CONCAT('it''s ', v)",
         "CREATE DEFINER = owner VIEW {}.inner_view AS SELECT {}.quoted(v) AS v FROM {}.bag",
         "CREATE DEFINER = owner VIEW {}.a_view AS SELECT v FROM {}.inner_view",
@@ -203,15 +205,21 @@ fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only()
         assert!(refusal.contains("mysql_native_password of account legacy"), "{refusal}");
         sites.write(0, &["DROP USER legacy"]);
     }
+    if !is_before_9(1) {
+        sites.assert_refused(&["switch", "0-1", "--objects"], "log_bin_trust_function_creators = ON");
+    }
+    (0..2).for_each(|site| sites.write(site, &["SET GLOBAL log_bin_trust_function_creators = ON"]));
     // SHOW CREATE turns these two bytes into a backslash, and so the second string into a statement.
     sites.bed.runtime.block_on(async {
         let mut conn = sites.servers[0].conn().await;
         conn.query_drop(sites.bed.filled("USE {}; SET NAMES sjis")).await.unwrap();
-        conn.query_drop(&b"CREATE PROCEDURE p() SELECT 'a\x81\x5F', '; INSERT INTO marks (id) VALUES (1); -- '"[..])
-            .await
-            .unwrap();
+        conn.query_drop(
+            &b"CREATE PROCEDURE p() SQL SECURITY INVOKER SELECT 'a\x81\x5F', '; INSERT INTO marks (id) VALUES (1); -- '"[..],
+        )
+        .await
+        .unwrap();
     });
-    assert!(sites.refusal(&["switch", "0-1", "--objects"]).contains("error 1064"));
+    sites.assert_refused(&["switch", "0-1", "--objects"], "error 1064");
     assert_eq!(sites.text(1, "SELECT COUNT(*) FROM {}.marks"), "0");
     sites.write(0, &["DROP PROCEDURE {}.p"]);
     for (job, to, seen) in [("0-1", 1, "it's 1"), ("0-1-back", 0, "it's 0,it's 1")] {
@@ -235,6 +243,9 @@ fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only()
         };
         assert_eq!([event(to), event(1 - to)], ["owner@%ENABLED", "owner@%DISABLED"]);
     }
+    (0..2).for_each(|site| sites.write(site, &["SET GLOBAL log_bin_trust_function_creators = DEFAULT"]));
+    let carried = "SELECT GROUP_CONCAT(user, File_priv) FROM mysql.user WHERE user IN ('owner', 'administrator')";
+    assert_eq!(sites.text(1, carried), "ownerN");
 }
 
 #[test]
@@ -242,21 +253,23 @@ fn p3_a_switch_gives_the_source_back_when_its_time_is_up_and_outlives_its_peer()
     let _restore = RestoreWritable;
     let mut sites = Sites::new("switch_kill", None);
     ready(&sites, false);
-    stall(&sites);
-    assert!(
-        sites
-            .refusal(&["switch", "0-1", "--no-verify", "--timeout", "1s"])
-            .contains("\"aborted\"")
-    );
+    let (mut command, lock) = stalled(&sites, &["--timeout", "1s"]);
+    assert!(!command.wait().unwrap().success());
+    sites.assert_refused(&["switch", "0-1", "--show"], "\"aborted\"");
+    drop(lock);
+    sites.write(0, &["DELETE FROM {}.marks"]);
     assert_eq!(closed(&sites), "01");
 
+    sites.await_equal(&sites.servers[1]);
+    sites.write(0, &["INSERT INTO {}.t VALUES (1, 'a')"]);
     sites.bed.cluster.add("two", "dc1", &[]);
     sites.bed.cluster.await_members(2);
-    let mut command = holding(&sites, &[]);
-    assert!(sites.refusal(&["purge", "0-1", "--yes"]).contains("PEER2071"));
+    let (mut command, lock) = holding(&sites, &[]);
+    sites.assert_refused(&["switch", "0-1"], "being switched already");
+    sites.assert_refused(&["purge", "0-1", "--yes"], "PEER2071");
     sites.bed.cluster.peer_mut("one").kill();
     drop((command.kill(), command.wait()));
-    release(&sites);
+    drop(lock);
     await_switch(&sites, "the other peer ends the switch", |switch| switch["phase"] == "done");
     assert_eq!(
         (closed(&sites), sites.text(1, "SELECT v FROM {}.t")),
@@ -268,25 +281,36 @@ fn p3_a_switch_gives_the_source_back_when_its_time_is_up_and_outlives_its_peer()
 fn p3_a_switch_whose_peer_is_killed_after_the_decision_goes_forward() {
     let _restore = RestoreWritable;
     let mut sites = Sites::new("switch_late", None);
-    sites.write(0, &["CREATE TRIGGER {}.logged AFTER INSERT ON {}.t FOR EACH ROW DO 1"]);
+    (0..2).for_each(|site| add_application(&sites, site, "owner"));
+    sites.write(
+        0,
+        &["CREATE DEFINER = owner TRIGGER {}.logged AFTER INSERT ON {}.t FOR EACH ROW DO 1"],
+    );
     ready(&sites, true);
+    sites.write(1, &["SET GLOBAL log_bin_trust_function_creators = ON"]);
     // A reader keeps the trigger from being made. One that comes early ends the switch in time.
-    let reader = sites.bed.read_on_target("t");
-    assert!(sites.refusal(&["switch", "0-1", "--objects"]).contains("No write was held"));
-    drop(reader);
-    stall(&sites);
-    let mut command = holding(&sites, &["--objects"]);
+    let reader = sites.bed.runtime.block_on(async {
+        let mut conn = accounts::conn(sites.servers[1], "owner").await;
+        conn.query_drop(sites.bed.filled("BEGIN; SELECT id FROM {}.t"))
+            .await
+            .map(|()| conn)
+            .unwrap()
+    });
+    sites.assert_refused(&["switch", "0-1", "--objects"], "end the transaction");
+    sites.bed.runtime.block_on(reader.disconnect()).unwrap();
+    let (mut command, lock) = holding(&sites, &["--objects"]);
     sites.bed.cluster.kill_all();
     let reader = sites.bed.read_on_target("t");
-    release(&sites);
+    drop(lock);
     sites.bed.cluster.restart_all();
     await_switch(&sites, "it is decided", |switch| switch["phase"] == "committed");
-    assert!(sites.refusal(&["switch", "0-1", "--abort"]).contains("is decided"));
+    sites.assert_refused(&["switch", "0-1", "--abort"], "is decided");
     assert_eq!(closed(&sites), "11");
     sites.bed.cluster.restart_all();
     drop(reader);
     assert!(command.wait().unwrap().success());
     assert_eq!(closed(&sites), "10");
+    sites.write(1, &["SET GLOBAL log_bin_trust_function_creators = DEFAULT"]);
 }
 
 #[test]
@@ -308,4 +332,251 @@ fn p1_a_peer_that_has_missed_the_switch_does_not_run_the_old_job() {
         sites.bed.cluster.any().log().contains("by `peer switch`").then_some(())
     });
     assert_eq!(sites.text(1, "SELECT COUNT(*) FROM {}.bag"), "1");
+}
+
+#[test]
+fn w1_w2_w3_whatever_would_lose_a_write_is_refused_and_a_later_one_raises_an_alert() {
+    let _restore = RestoreWritable;
+    let sites = Sites::new("fences", None);
+    sites.write(0, &["ALTER TABLE {}.marks ADD n INT UNIQUE"]);
+    ready(&sites, false);
+    let prepared = "XA START 'x'; INSERT INTO {}.t VALUES (1, 'a'); XA END 'x'; XA PREPARE 'x'";
+    for (site, obstacle, words, removal) in [
+        (
+            0,
+            "CREATE PROCEDURE {}.p() DELETE FROM t",
+            "through procedure",
+            "DROP PROCEDURE {}.p",
+        ),
+        (0, prepared, "prepared XA transaction", "XA COMMIT 'x'"),
+        (
+            0,
+            "SET sql_log_bin = 0; CREATE TABLE {}.unlogged (id INT)",
+            "unlogged",
+            "SET sql_log_bin = 0; DROP TABLE {}.unlogged",
+        ),
+        (
+            1,
+            "SET GLOBAL read_only = OFF",
+            "its target is writable",
+            "SET GLOBAL read_only = ON",
+        ),
+    ] {
+        sites.write(site, &[obstacle]);
+        let flags: &[&str] = if words == "unlogged" { &[] } else { &["--check"] };
+        until(words, Duration::from_secs(20), || {
+            sites
+                .bed
+                .cluster
+                .any()
+                .json(&[&["switch", "0-1"], flags].concat())
+                .err()
+                .filter(|talk| talk.contains(words))
+        });
+        sites.write(site, &[removal]);
+    }
+    sites.write(1, &["ALTER TABLE {}.marks DROP KEY n"]);
+    sites.assert_refused(&["switch", "0-1", "--no-verify"], "lacks UNIQUE KEY");
+    sites.write(1, &["ALTER TABLE {}.marks ADD UNIQUE (n)"]);
+    sites.assert_refused(&["switch", "0-1", "--exec-before", "false"], "--exec-before failed");
+
+    let mut open = sites.bed.runtime.block_on(sites.servers[0].conn());
+    sites
+        .bed
+        .runtime
+        .block_on(open.query_drop(sites.bed.filled("BEGIN; INSERT INTO {}.t VALUES (2, 'open')")))
+        .unwrap();
+    sites.assert_refused(&["switch", "0-1", "--wait-for-quiet", "--timeout", "4s"], "open transaction");
+    sites.bed.runtime.block_on(open.disconnect()).unwrap();
+
+    let repointed = guard::folder().join("proxy");
+    sites.ask(&[
+        "switch",
+        "0-1",
+        "--exec-after",
+        &format!("printf %s $PEER_SWITCH_PRIMARY > {}", repointed.display()),
+    ]);
+    assert_eq!(
+        std::fs::read_to_string(repointed).unwrap(),
+        format!("127.0.0.1:{}", sites.servers[1].port)
+    );
+    let persisted = "SELECT VARIABLE_VALUE FROM performance_schema.persisted_variables WHERE VARIABLE_NAME = 'read_only'";
+    assert_eq!([sites.text(0, persisted), sites.text(1, persisted)], ["ON", "OFF"]);
+    sites.write(1, &["INSERT INTO {}.t VALUES (3, 'on its way back')"]);
+    sites.await_equal(&sites.servers[1]);
+    assert!(sites.ask(&["status", "0-1"])["source_breach"].is_null());
+    sites.write(0, &["INSERT INTO {}.t VALUES (4, 'of an administrator')"]);
+    until("the alert", Duration::from_secs(60), || {
+        sites.ask(&["alerts"]).to_string().contains("old_source").then_some(())
+    });
+}
+
+#[test]
+fn w4_a_member_of_a_replication_group_is_read_but_not_switched() {
+    let group = "--loose-group-replication-group-name=aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa";
+    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let address = format!("--loose-group-replication-local-address={free}");
+    let flags = [
+        "--plugin-load-add=group_replication.so",
+        "--loose-group-replication-start-on-boot=OFF",
+        group,
+        &address,
+    ];
+    let mut bed = JobBed::with_source_flags("member", &["t"], &flags);
+    bed.on_source(&["SET GLOBAL group_replication_bootstrap_group = ON", "START GROUP_REPLICATION"]);
+    until("it is the primary", Duration::from_secs(60), || {
+        (bed.source_text("SELECT CONCAT(@@read_only)") == "0").then_some(())
+    });
+    bed.cluster.add("one", "dc1", &[]);
+    let file = bed.edited_file(&[(&accounts::login(bed.source, accounts::SOURCE), "user = \"root\"\n")]);
+    bed.ask(&["submit", &file]);
+    bed.await_state("streaming");
+    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    bed.await_equal(Duration::from_secs(60));
+    bed.act("restart");
+    bed.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    bed.await_equal(Duration::from_secs(60));
+    let refusal = bed.refusal(&["switch", "member", "--check"]);
+    assert!(refusal.contains("an election of Group Replication"), "{refusal}");
+}
+
+#[test]
+fn w5_switching_there_and_back_keeps_the_hosts_of_the_source() {
+    let _restore = RestoreWritable;
+    let sites = Sites::new("hosts", None);
+    let (file, port) = (sites.file_with((0, ""), (1, ""), ""), sites.servers[0].port);
+    let (one, both) = (
+        format!("host = \"127.0.0.1\"\nport = {port}\n"),
+        format!("hosts = [\"127.0.0.1:{port}\", \"127.0.0.1:1\"]\n"),
+    );
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(&one, &both)).unwrap();
+    ready_with(&sites, file, false);
+    assert!(
+        sites
+            .ask(&["switch", "0-1"])
+            .to_string()
+            .contains("Switching back restores `hosts`")
+    );
+    sites.ask(&["switch", "0-1-back"]);
+    assert!(
+        sites
+            .ask(&["switch", "0-1", "--check"])
+            .to_string()
+            .contains("Switching back restores `hosts`")
+    );
+}
+
+/// Calls a procedure whose definer passes `read_only`, and tries the other server after any error. Returns the acknowledged orders.
+async fn ordering(servers: [Server; 2], schema: String, stop: Arc<AtomicBool>) -> Vec<u64> {
+    let (mut acknowledged, mut at, mut conn) = (Vec::new(), 0, None);
+    for order in (1..).take_while(|_| !stop.load(Ordering::Relaxed)) {
+        let options = OptsBuilder::default()
+            .ip_or_hostname("127.0.0.1")
+            .tcp_port(servers[at].port)
+            .user(Some("caller"))
+            .prefer_socket(false);
+        let call = async {
+            let mut open = match conn.take() {
+                Some(open) => open,
+                None => Conn::new(options).await?,
+            };
+            open.query_drop(format!("CALL {schema}.p({order})")).await.map(|()| open)
+        };
+        conn = call.await.ok();
+        match conn {
+            Some(_) => acknowledged.push(order),
+            None => at = 1 - at,
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    acknowledged
+}
+
+/// `SWITCH_ROUNDS` is the number of times there and back.
+#[test]
+fn w1_p1_no_acknowledged_call_of_a_procedure_is_lost_while_peers_are_killed() {
+    let _restore = RestoreWritable;
+    let mut sites = Sites::new("procedures", None);
+    sites.write(0, &["ALTER TABLE {}.t MODIFY id INT AUTO_INCREMENT"]);
+    ready(&sites, false);
+    for site in 0..2 {
+        sites.write(
+            site,
+            &[
+                "SET sql_log_bin = 0",
+                "CREATE PROCEDURE {}.p(n INT) INSERT INTO t (v) VALUES (n)",
+                "CREATE USER IF NOT EXISTS caller",
+                "GRANT EXECUTE ON {}.* TO caller",
+            ],
+        );
+    }
+    sites.write(1, &["SET GLOBAL offline_mode = ON"]);
+    sites.bed.cluster.add("two", "dc1", &[]);
+    sites.bed.cluster.await_members(2);
+    let stop = Arc::new(AtomicBool::new(false));
+    let orders = sites.bed.runtime.spawn(ordering(
+        [sites.servers[0], sites.servers[1]],
+        sites.bed.schema.base.clone(),
+        stop.clone(),
+    ));
+    let rounds = std::env::var("SWITCH_ROUNDS").map_or(1, |rounds| rounds.parse().unwrap());
+    for job in ["0-1", "0-1-back"].repeat(rounds) {
+        let mut is_disturbed = true;
+        until(job, Duration::from_secs(120), || {
+            sites.bed.await_other(job, "streaming");
+            let mut command = sites
+                .bed
+                .cluster
+                .any()
+                .command(&["switch", job])
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap();
+            if std::mem::take(&mut is_disturbed) {
+                let (phase, victim) = (
+                    ["preparing", "holding", "committed", "opened"][rand::random_range(0..4)],
+                    rand::random_range(0..2),
+                );
+                while command.try_wait().unwrap().is_none()
+                    && !sites
+                        .bed
+                        .cluster
+                        .any()
+                        .status(job)
+                        .is_ok_and(|status| status["switch"] == phase)
+                {
+                    std::thread::sleep(Duration::from_millis(5));
+                }
+                println!("{job}: peer {victim} is killed in the phase {phase}");
+                let seed = sites.bed.cluster.peers[1 - victim].run_field("peer");
+                sites.bed.cluster.peers[victim].restart(Some(&seed));
+            }
+            command.wait().unwrap();
+            let phase = until("the switch ends", Duration::from_secs(120), || {
+                let phase = sites.bed.cluster.any().status(job).ok()?["switch"].clone();
+                (phase.is_null() || ["done", "aborted", "refused"].iter().any(|end| phase == *end)).then_some(phase)
+            });
+            (phase == "done").then_some(())
+        });
+    }
+    stop.store(true, Ordering::Relaxed);
+    let acknowledged = sites.bed.runtime.block_on(orders).unwrap();
+    sites.await_equal(&sites.servers[1]);
+    let stored: BTreeSet<u64> = sites.bed.runtime.block_on(async {
+        sites.servers[0]
+            .conn()
+            .await
+            .query(sites.bed.filled("SELECT CAST(v AS UNSIGNED) FROM {}.t"))
+            .await
+            .unwrap()
+            .into_iter()
+            .collect()
+    });
+    println!("{} orders were acknowledged", acknowledged.len());
+    assert!(!acknowledged.is_empty());
+    assert_eq!(
+        Vec::from_iter(acknowledged.iter().filter(|order| !stored.contains(order))),
+        Vec::<&u64>::new()
+    );
 }

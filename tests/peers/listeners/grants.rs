@@ -17,7 +17,7 @@ async fn the_accounts_of_a_job_are_printed_by_its_name_and_for_a_file_and_no_pas
     let (code, of_file, _) = peer_with_file(&listeners, &["grants"], JOB, &[]).await;
     assert_eq!(code, 0);
     assert!(
-        of_file.contains("CREATE USER IF NOT EXISTS 'repl'@'%' IDENTIFIED BY '…';"),
+        of_file.contains("CREATE USER IF NOT EXISTS 'repl'@'%' ACCOUNT LOCK;"),
         "{of_file}"
     );
     assert!(of_file.contains("GRANT SELECT ON `crm`.`people` TO 'repl'@'%';"), "{of_file}");

@@ -326,6 +326,7 @@ impl Scripted {
             Command::Pause(pause) => CommandAnswer::Pause(change(&pause.job, "pause", Some(Desired::Pause))?),
             Command::Resume(resume) => CommandAnswer::Resume(change(&resume.job, "resume", Some(Desired::Run))?),
             Command::Restart(restart) => CommandAnswer::Restart(change(&restart.job, "restart", Some(Desired::Run))?),
+            Command::Resolve(resolve) => CommandAnswer::Resolve(change(&resolve.job, "resolve", None)?),
             Command::Skip(skip) => CommandAnswer::Skip(change(&skip.job, "skip", None)?),
             Command::Stop(stop) => CommandAnswer::Stop(ChangeView {
                 target: stop.fence.then(|| target(false)),

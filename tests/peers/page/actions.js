@@ -1,4 +1,4 @@
-// Runs in the page. Sends the requests of every action to the job `page`, and returns the keys of the actions with any refusals.
+// Runs in the page. Sends the requests of every action to the job `page`, and returns the keys of the actions with the codes of any refusals.
 async (text) => {
   const load = (file) => import(new URL(file, document.querySelector('script').src));
   const [{ get, post }, { jobActions, conflictActions, drainAction, submitAction }] = await Promise.all(
@@ -14,7 +14,7 @@ async (text) => {
   ]) {
     const { key, steps } = choose((await get('overview')).jobs.find((job) => job.name === 'page'));
     results.push(key);
-    for (const { path, body } of steps) await post(path, body?.('why')).catch((error) => results.push(JSON.stringify(error)));
+    for (const { path, body } of steps) await post(path, body?.('why')).catch((error) => results.push(error.faults[0].code));
   }
   return results.join(' ');
 }

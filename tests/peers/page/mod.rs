@@ -172,11 +172,12 @@ fn a_dialog_does_not_lift_a_hold_that_it_has_not_seen(bed: &JobBed, browser: &mu
     assert!(matches!(restart, Err(ureq::Error::StatusCode(409))), "{restart:?}");
 }
 
+/// The job has no conflict, so `resolve` understands its requests and refuses them.
 fn the_peer_accepts_every_action(bed: &JobBed, browser: &mut Browser) {
     let text = json!(std::fs::read_to_string(bed.file()).unwrap());
     assert_eq!(
         browser.evaluate(&format!("({})({text})", include_str!("actions.js"))),
-        "pause resume restart consent retry source-wins target-wins skip update drain undrain"
+        "pause resume restart consent retry source-wins PEER1732 target-wins PEER1732 skip update drain undrain"
     );
 }
 

@@ -80,6 +80,7 @@ impl LocalWrites {
         let schemas = tables.in_order().into_iter().map(|(id, table)| (id, table.schema.clone()));
         let mut reader = BinlogReader::open(&sink.endpoint, options, Scope::of(schemas.collect(), &[], None))
             .await?
+            .with_marks_of(&sink.meta_schema)
             .observing();
         let journal = Journal {
             versions: RowVersions::new(job.spill.clone()),
@@ -294,6 +295,15 @@ fn table_of(tables: &GroupTables, id: SchemaId) -> Result<&GroupTable, Error> {
 /// What is not the server's fault, such as a full disk, lets the stream begin again.
 fn as_target_error(error: FlowError) -> Error {
     let reason = error.to_string();
+    if matches!(error, FlowError::Store(_)) {
+        return Error::Waiting {
+            object: "the spill file with the changes that the other site does not have yet".into(),
+            found: reason.into(),
+            expected: "room for them".into(),
+            fix: "free disk space in data_dir or raise limits.spill, and get the reverse job running; this job then continues"
+                .into(),
+        };
+    }
     if let FlowError::Database(failure) = error
         && let Ok(error) = failure.cause.downcast()
     {

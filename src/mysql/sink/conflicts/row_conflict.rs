@@ -58,6 +58,8 @@ pub(crate) struct RowConflict {
     pub condition: String,
     pub incoming: SourceChange,
     pub found: Vec<RowDisplay>,
+    /// The rows in its way have other keys, and one of its unique values.
+    pub is_unique_clash: bool,
     pub resolution: Resolution,
 }
 
@@ -67,6 +69,7 @@ impl RowConflict {
         let row = MismatchedRow {
             table: self.table.to_string(),
             kind: self.kind,
+            is_unique_clash: self.is_unique_clash,
             operation: self.incoming.operation.clone(),
             key: Redactable::sensitive(&self.key),
             condition: Redactable::sensitive(&self.condition),
@@ -88,6 +91,8 @@ pub(crate) struct RowWriter<'a> {
     pub sql: &'a TableSql,
     pub tables: &'a GroupTables,
     pub policy: ConflictPolicy,
+    /// The job has paused at this transaction before, so an operator may have applied the change by hand.
+    pub has_paused: bool,
 }
 
 struct Obstacles {
@@ -95,6 +100,8 @@ struct Obstacles {
     own: Option<(RowDisplay, bool)>,
     /// Other rows with a unique value of the new row.
     clashes: Vec<RowDisplay>,
+    /// One of those has the key of the new row.
+    is_key_taken: bool,
     /// The condition that finds those; `None` if no unique value is known.
     clash_condition: Option<String>,
 }
@@ -111,7 +118,7 @@ impl RowWriter<'_> {
             return Ok(None);
         };
         let attempt = self.attempt(&effect, self.policy.check).await?;
-        if attempt == Attempt::Applied {
+        if attempt == Attempt::Applied || self.has_paused && self.has_result(change).await? {
             return Ok(None);
         }
         let (before, after) = change.images();
@@ -128,6 +135,20 @@ impl RowWriter<'_> {
             self.put_change(change, &obstacles).await?;
         }
         Ok(Some(conflict))
+    }
+
+    /// Whether the target already has exactly the row that an insert or update leads to. That is unknown without a key, and for a cascade.
+    async fn has_result(&mut self, change: &Change) -> Result<bool, Error> {
+        let is_known = self.has_key() && !matches!(change, Change::Partial { .. } | Change::Cascade(_));
+        let (true, (before, Some(after))) = (is_known, change.images()) else {
+            return Ok(false);
+        };
+        let keys = before.into_iter().chain([after]).map(|row| self.sql.key_condition(row));
+        let keys: Vec<String> = keys.collect::<Result<_, _>>()?;
+        let found = self
+            .select(&format!("({})", keys.join(" OR ")), &self.sql.exactly(after)?)
+            .await?;
+        Ok(matches!(found[..], [(_, true)]))
     }
 
     /// Writes the effect of one change. If the server refuses a row event, SQL is tried, whose errors say more. A cascade is not
@@ -258,6 +279,7 @@ impl RowWriter<'_> {
         let mut obstacles = Obstacles {
             own: self.select(&condition, "TRUE").await?.pop(),
             clashes: Vec::new(),
+            is_key_taken: false,
             clash_condition: None,
         };
         let (mut kind, mut resolution) = (ConflictKind::Concurrent, resolved.resolution);
@@ -384,12 +406,17 @@ impl RowWriter<'_> {
         {
             *condition = format!("({condition}) AND NOT {}", self.sql.key_condition(before)?);
         }
+        let same_key = match after.filter(|_| self.has_key()) {
+            Some(after) => self.sql.key_condition(after)?,
+            None => "FALSE".to_owned(),
+        };
         let clashes = match &clash_condition {
-            Some(condition) => self.select(condition, "TRUE").await?,
+            Some(condition) => self.select(condition, &same_key).await?,
             None => Vec::new(),
         };
         Ok(Obstacles {
             own,
+            is_key_taken: clashes.iter().any(|(_, has_same_key)| *has_same_key),
             clashes: clashes.into_iter().map(|(image, _)| image).collect(),
             clash_condition,
         })
@@ -423,6 +450,7 @@ impl RowWriter<'_> {
                 before: before.map(|row| display(table, row)),
                 after: after.map(|row| display(table, row)),
             },
+            is_unique_clash: kind == ConflictKind::Duplicate && (before.is_some() || !obstacles.is_key_taken),
             found: own.chain(&obstacles.clashes).cloned().collect(),
             resolution: Resolution {
                 outcome: if is_stuck {

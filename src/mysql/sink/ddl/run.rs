@@ -64,7 +64,8 @@ impl DdlRun {
         let mut session = writer.owner().connect_for_schema_change().await?;
         let has_loop_guard = writer.owner().has_loop_guard();
         if has_loop_guard {
-            session.set_origin(ddl.origin.through(&writer.committed().get().source_uuid));
+            let origin = ddl.origin.through(&writer.committed().get().source_uuid);
+            session.set_origin(origin.signed(writer.owner().origin().key()));
         }
         let (protected, progress) = (writer.tables().protected().clone(), writer.committed().get());
         let (seq, attempt) = match journal::pending(&mut session, &meta, &job).await? {
@@ -258,6 +259,7 @@ impl DdlRun {
             job,
             outcome,
             has_loop_guard,
+            protected,
             ..
         } = self.at;
         let edit = outcome.finish(writer.committed().get());
@@ -268,11 +270,15 @@ impl DdlRun {
         {
             return Err(shared::copy_over_own_site(&ddl, table));
         }
+        for (_, table) in edit.tables.changed() {
+            protected.allow(table.target_name()).map_err(Error::unsuitable)?;
+        }
         let tables = edit.tables.clone();
         let mut next = writer.committed().next();
         next.edit = Some(Box::new(edit));
         if !ddl.has_rows() {
             next.executed.add(&ddl.gtid);
+            next.fingerprint.record(&ddl.gtid, ddl.commit_us);
             next.position.clone_from(&ddl.position);
         }
         let done = journal::done_statements(&meta, &job, self.seq, &ddl.gtid);

@@ -40,13 +40,12 @@ const TRUNCATE_WAIT_S: u32 = 1;
 const TRUNCATE_EVERY: Duration = Duration::from_secs(10);
 /// Rows that are deleted in one transaction when a table is emptied row by row (guess: a second or two).
 const EMPTIED_ROWS: u64 = 20_000;
-/// Between two signs of life while many short questions are asked. Other peers wait 3 s for a heartbeat, and the server ends a session of rows after
-/// 20 s of silence.
+/// Between two signs of life while many short questions are asked. Other peers wait 3 s for a heartbeat.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
 /// What other statements wait for such a lock, as `apply_session` sets it.
 const LOCK_WAIT_S: u32 = 10;
 
-/// Keeps the owner's sessions and its heartbeat up during work that consists of many short steps.
+/// Keeps the owner's heartbeat up during work that consists of many short steps.
 #[derive(Debug)]
 struct KeptAlive {
     at: Instant,
@@ -60,8 +59,6 @@ impl KeptAlive {
     /// Called between two steps, while no row is written.
     async fn ping_if_due(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
         if self.at.elapsed() >= ALIVE_EVERY {
-            writer.session().session().ping().await?;
-            writer.owner().control().ping().await?;
             writer.owner().send_heartbeat().await?;
             self.at = Instant::now();
         }

@@ -165,8 +165,7 @@ impl<'a> Shadows<'a> {
             &reshape::moved(table, &shadow, |parent| aliases.get(parent).unwrap_or(parent).clone()),
             &shadow,
         )?;
-        let limit = self.session.call_limit();
-        self.session.execute_one(sql.as_bytes(), limit).await?;
+        ddl_session::statement(self.session, sql.as_bytes()).await?;
         Ok(shadow)
     }
 

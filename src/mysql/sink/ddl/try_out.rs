@@ -163,7 +163,7 @@ impl<'a> Scratch<'a> {
     /// it will then.
     async fn stand_in(&mut self, parent: &TableName) -> Result<(), Error> {
         let name = self.stand_in_name(parent);
-        if self.made.contains(&name) {
+        if self.made.contains(&name) || !self.session.allowed_schemas().allows(&parent.schema) {
             return Ok(());
         }
         let found = self

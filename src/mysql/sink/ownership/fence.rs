@@ -12,7 +12,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
-use crate::mysql::sink::ownership::registered_session::{ClearWait, clear_older};
+use crate::mysql::sink::ownership::registered_session::{ClearWait, clear_older, explain_blocked_commit};
 
 /// False in a build with `--cfg peer_no_fence`, in which an older owner is neither ended nor refused. `scripts/faults no-fence` makes one to prove
 /// that its checks see what the fence prevents.
@@ -162,6 +162,7 @@ async fn bump_with(session: &mut Session, meta: &Meta, job: &JobId, sql: &str) -
         session.execute("ROLLBACK").await?;
         match outcome {
             Err(error) if error.is_lock_conflict() && tries < BUMP_TRIES => {
+                explain_blocked_commit(session, meta, job).await?;
                 clear_older(session, meta, job, Epoch(u64::MAX), ClearWait::KillOnly).await?;
             }
             outcome => return outcome,

@@ -6,7 +6,7 @@
 use crate::core::ids::JobId;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::mysql::error::Error;
-use crate::mysql::meta_schema::{FENCE_COMMENT, MARKS};
+use crate::mysql::meta_schema::{self, FENCE_COMMENT};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 
@@ -52,6 +52,7 @@ const TABLES: [MetaTable; 12] = [
             ("origin", "VARCHAR(1024) CHARACTER SET ascii NOT NULL"),
             ("source_commit_us", NUMBER),
             ("updated_at", TIME),
+            ("fingerprint", "VARCHAR(512) CHARACTER SET ascii NOT NULL DEFAULT ''"),
         ],
         key: "job, incarnation",
     },
@@ -226,9 +227,10 @@ impl Meta {
 
     /// The schemas of the target into which the job must not write, other jobs' schemas of this kind included.
     pub async fn protected(&self, session: &mut Session) -> Result<ProtectedSchemas, Error> {
-        let sql = format!("SELECT DISTINCT TABLE_SCHEMA FROM information_schema.TABLES WHERE {MARKS}");
-        let found = session.rows::<String>(sql).await?;
-        Ok(ProtectedSchemas::of_job(&self.schema).with(found))
+        let found = meta_schema::own_schemas(session).await?;
+        Ok(ProtectedSchemas::of_job(&self.schema)
+            .with(found)
+            .limited_to(session.allowed_schemas().clone()))
     }
 
     /// Creates the schema unless it exists, in which case no CREATE privilege is needed.
@@ -287,4 +289,14 @@ pub fn of_job(job: &JobId) -> String {
 /// `'…', …`: the first two values of every row.
 pub fn job_values(job: &JobId) -> String {
     format!("{}, {}", quote::text(&job.name.0), job.incarnation)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn readers_recognize_every_table_of_the_meta_schema() {
+        assert!(TABLES.iter().all(|table| meta_schema::is_own_table(table.name)));
+    }
 }

@@ -29,6 +29,8 @@ pub(crate) struct ProgressCommit {
     pub seq: Seq,
     /// All GTIDs that are in the target with it, canonical text.
     pub executed: String,
+    /// `Fingerprint` as text.
+    pub fingerprint: String,
     /// Server the set came from.
     pub source_uuid: String,
     /// Where the rows were before they came to the target.
@@ -52,11 +54,11 @@ pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit:
     };
     format!(
         "INSERT INTO {} (job, incarnation, sentinel_key, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, \
-         source_commit_us, updated_at) VALUES ({}, 1, {seq}, {epoch}, {}, {}, {}, {}, '{}', {}, NOW(6)) \
+         source_commit_us, updated_at, fingerprint) VALUES ({}, 1, {seq}, {epoch}, {}, {}, {}, {}, '{}', {}, NOW(6), {}) \
          ON DUPLICATE KEY UPDATE commit_seq = {seq_after}, epoch = VALUES(epoch), \
          gtid_set = VALUES(gtid_set), source_uuid = VALUES(source_uuid), binlog_file = VALUES(binlog_file), \
          binlog_pos = VALUES(binlog_pos), origin = VALUES(origin), source_commit_us = VALUES(source_commit_us), \
-         updated_at = VALUES(updated_at)",
+         updated_at = VALUES(updated_at), fingerprint = VALUES(fingerprint)",
         meta.table("progress"),
         job_values(job),
         quote::text(&commit.executed),
@@ -65,6 +67,7 @@ pub(crate) fn progress_statement(meta: &Meta, job: &JobId, epoch: Epoch, commit:
         commit.position.offset,
         commit.origin,
         commit.commit_us,
+        quote::text(&commit.fingerprint),
     )
 }
 

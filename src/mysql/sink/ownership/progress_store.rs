@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::core::ids::{Epoch, JobId, Seq};
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
-use crate::core::stream::gtid_set::GtidSet;
+use crate::core::stream::gtid_set::{GtidError, GtidSet};
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
 use crate::core::stream::progress_edit::ProgressEdit;
@@ -26,7 +26,7 @@ const DEFINITIONS_BYTES_MAX: usize = 512 << 20;
 
 /// Progress after the fence was acquired, with a locking read; makes the row with number 0 when there is none.
 pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Progress, Error> {
-    type Columns = (u64, String, String, String, u64);
+    type Columns = (u64, String, String, String, u64, String);
     // Two owners may make the first one at once: the newer epoch stays, and the other's commits are refused.
     let sql = format!(
         "INSERT INTO {} (job, incarnation, commit_seq, epoch, gtid_set, source_uuid, binlog_file, binlog_pos, origin, source_commit_us) \
@@ -36,12 +36,12 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
     );
     session.execute(sql).await?;
     let sql = format!(
-        "SELECT commit_seq, gtid_set, source_uuid, binlog_file, binlog_pos FROM {} WHERE {} FOR UPDATE",
+        "SELECT commit_seq, gtid_set, source_uuid, binlog_file, binlog_pos, fingerprint FROM {} WHERE {} FOR UPDATE",
         meta.table("progress"),
         of_job(job)
     );
     let row: Option<Columns> = session.first(sql).await?;
-    let (seq, executed, source_uuid, file, offset) =
+    let (seq, executed, source_uuid, file, offset, fingerprint) =
         row.ok_or_else(|| session.unexpected("no progress", "the row made a moment ago"))?;
     let executed = GtidSet::parse(&executed).map_err(|error| session.unexpected(error.to_string(), "a GTID set in progress"))?;
     let acknowledged = session
@@ -55,6 +55,9 @@ pub(crate) async fn read(session: &mut Session, meta: &Meta, job: &JobId, epoch:
         acknowledged: acknowledged.map(|text| parse_set(session, &text)).transpose()?,
         seq: Seq(seq),
         executed: executed.into(),
+        fingerprint: fingerprint
+            .parse()
+            .map_err(|error: GtidError| session.unexpected(error.to_string(), "a fingerprint in progress"))?,
         source_uuid,
         position: BinlogPosition { file, offset },
         copy: read_copy(session, meta, job).await?,

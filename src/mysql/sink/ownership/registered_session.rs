@@ -100,6 +100,7 @@ pub(super) async fn clear_older(
             break;
         }
         if Instant::now() >= deadline {
+            explain_blocked_commit(session, meta, job).await?;
             return Err(Error::TimedOut {
                 address: session.address().into(),
                 operation: "end the sessions of the earlier owner",
@@ -114,6 +115,35 @@ pub(super) async fn clear_older(
         of_job(job)
     );
     session.execute(sql).await.map(drop)
+}
+
+/// Describes a commit of one of these sessions, a list of connection ids, that the server has not finished for some seconds.
+pub(crate) async fn blocked_commit(session: &mut Session, own: &str) -> Result<Option<String>, Error> {
+    let sql = format!(
+        "SELECT STATE FROM information_schema.PROCESSLIST WHERE ID IN ({own}) AND TIME >= 3 \
+         AND (STATE LIKE '%handler commit%' OR STATE LIKE '%semi-sync%' OR STATE LIKE '%disk%')"
+    );
+    Ok(session
+        .first::<String>(sql)
+        .await?
+        .map(|state| match state.contains("semi-sync") {
+            true => "a commit on the target waits for the acknowledgement of a semisynchronous replica".to_owned(),
+            false => "the target does not finish a commit, usually because its disk is full (see its error log)".to_owned(),
+        }))
+}
+
+/// Fails with the cause if an earlier owner's session cannot end because its commit is blocked.
+pub(super) async fn explain_blocked_commit(session: &mut Session, meta: &Meta, job: &JobId) -> Result<(), Error> {
+    let older = older_sessions(session, meta, job, Epoch(u64::MAX)).await?;
+    let older = Vec::from_iter(older.iter().chain([&0]).map(ToString::to_string)).join(", ");
+    blocked_commit(session, &older).await?.map_or(Ok(()), |cause| {
+        Err(Error::Waiting {
+            object: "target".into(),
+            found: format!("the job's last commit: {cause}"),
+            expected: "a target that can commit".into(),
+            fix: "free disk space on the target, or bring its semisynchronous replicas back; the job then continues".into(),
+        })
+    })
 }
 
 async fn older_sessions(session: &mut Session, meta: &Meta, job: &JobId, epoch: Epoch) -> Result<Vec<u64>, Error> {

@@ -16,6 +16,7 @@ use crate::core::error_code::ErrorCode;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink};
 use crate::core::scope::selection::target_schemas;
 use crate::core::table::schema::TableName;
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::group_primaries;
@@ -48,6 +49,11 @@ pub async fn check_target(sink: &MysqlSink, question: &CheckQuestion, now_us: Wa
         .flat_map(|source| &source.tables)
         .map(|table| &table.target)
         .collect();
+    let named = tables
+        .iter()
+        .copied()
+        .chain(source.and_then(|source| source.deep_cascade.as_ref()));
+    credentials::permit_schemas(endpoint, named.map(|table| table.schema.as_str()))?;
     let grants = target_essentials(&mut session, spec, sink, &tables, &mut report.findings).await?;
     target_details(&mut session, &grants, &tables, &mut report.findings).await?;
     report
@@ -107,7 +113,7 @@ async fn target_essentials(
     findings.push(pair::check_endpoints(spec));
     findings.push(access::check_version("target", session.version()));
     let grants = Grants::read(session).await?;
-    findings.push(target_server::check_writable(session, spec, &grants).await?);
+    findings.push(target_server::check_writable(session, &grants).await?);
     if sink.reverse_job.is_some() {
         findings.push(access::check_replication(&grants, spec.sink.endpoint(), false));
     }

@@ -2,7 +2,6 @@
 
 use crate::core::check::finding::{Finding, Severity};
 use crate::core::error_code::ErrorCode;
-use crate::core::job::spec::{JobSpec, StartPoint};
 use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::{grant, unseen};
@@ -11,33 +10,33 @@ use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 
-pub(super) async fn check_writable(session: &mut Session, spec: &JobSpec, grants: &Grants) -> Result<Finding, Error> {
+pub(super) async fn check_writable(session: &mut Session, grants: &Grants) -> Result<Finding, Error> {
     let flags = session
         .first::<(bool, bool)>("SELECT @@GLOBAL.read_only, @@GLOBAL.super_read_only")
         .await?;
     let object = "target";
-    let found = match flags {
+    let (found, fix) = match flags {
         Some((false, false)) => return Ok(Finding::ok(ErrorCode::TargetReadOnly, object, "writable")),
-        Some((_, true)) => "super_read_only = ON",
-        // Around a cut-over, jobs write where applications may not. For a new copy, such a server is more likely a replica that was named by mistake.
-        _ if grants.has_or_super("CONNECTION_ADMIN")
-            && (matches!(spec.source.start, StartPoint::Gtid(_)) || !super::tables_begun(session, spec).await.is_empty()) =>
-        {
+        Some((_, true)) => ("super_read_only = ON", "SET PERSIST super_read_only = OFF".to_owned()),
+        _ if grants.has_or_super("CONNECTION_ADMIN") => {
             return Ok(Finding::ok(
                 ErrorCode::TargetReadOnly,
                 object,
                 "read-only, but not for this account",
             ));
         }
-        _ => "read_only = ON",
+        _ => ("read_only = ON", grant("CONNECTION_ADMIN", "*.*", grants)),
     };
-    let fix = "SET GLOBAL super_read_only = OFF; SET GLOBAL read_only = OFF; -- or point the endpoint at the writable server";
+    let fix = format!(
+        "{}; -- or point the endpoint at the writable server",
+        fix.trim_end_matches(';')
+    );
     Ok(Finding::bad(
         Severity::Fail,
         ErrorCode::TargetReadOnly,
         object,
         found,
-        "read_only = OFF",
+        "a server that this account may write to",
         fix,
     ))
 }

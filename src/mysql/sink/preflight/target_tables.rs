@@ -118,6 +118,21 @@ async fn check_table(
         match existing {
             ExistingTable::Empty | ExistingTable::Drop => {}
             ExistingTable::Truncate => return thrown_away(session, name, object, "they are deleted before the copy").await,
+            ExistingTable::Merge if !table.has_key => {
+                let (found, expected) = (
+                    "rows in it, and no key",
+                    "a key or an empty table, for existing_table = \"merge\"",
+                );
+                let fix = format!("{away}; -- or give the source's table a primary key");
+                return Ok(Finding::bad(
+                    Severity::Fail,
+                    ErrorCode::TargetTable,
+                    object,
+                    found,
+                    expected,
+                    fix,
+                ));
+            }
             ExistingTable::Merge => {
                 return thrown_away(
                     session,

@@ -29,13 +29,13 @@ const EMPTY_ROWS: u64 = 50_000;
 /// The settings of a session that writes rows. Autocommit is off, so nothing is committed without progress. The `sql_mode` is
 /// strict, but accepts zero dates and `2020-02-31`, which a source may hold, and stores 0 in an `AUTO_INCREMENT` column as 0.
 /// `CLIENT_FOUND_ROWS` is off, because an update that changes nothing must count 0. The range settings keep a DELETE of 1,000
-/// keys on its index. A transaction whose owner is gone ends after 20 s.
+/// keys on its index. A transaction whose owner is frozen or gone ends after 5 s.
 const APPLY_SETTINGS: &str = "SET NAMES utf8mb4; \
     SET SESSION transaction_isolation = 'READ-COMMITTED', innodb_lock_wait_timeout = 2, lock_wait_timeout = 10, autocommit = 0, \
     foreign_key_checks = 0, unique_checks = 1, \
     sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES,NO_ENGINE_SUBSTITUTION', time_zone = '+00:00', \
-    explicit_defaults_for_timestamp = ON, wait_timeout = 20, net_write_timeout = 30, range_optimizer_max_mem_size = 0, eq_range_index_dive_limit = 0, \
-    group_concat_max_len = 1073741824";
+    explicit_defaults_for_timestamp = ON, wait_timeout = 5, net_read_timeout = 5, net_write_timeout = 5, \
+    range_optimizer_max_mem_size = 0, eq_range_index_dive_limit = 0, group_concat_max_len = 1073741824";
 
 /// The mode of those settings.
 pub(crate) const STRICT: &str =
@@ -117,6 +117,7 @@ impl ApplySession {
     pub async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
         let mut session = Session::connect_for_rows(spec).await?;
         session.execute(APPLY_SETTINGS).await?;
+        session.keep_alive();
         let limit: Option<u64> = session.first("SELECT @@max_allowed_packet").await?;
         let packet_bytes_max = limit.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(PACKET_BYTES);
         Ok(Self {

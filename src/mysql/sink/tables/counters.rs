@@ -20,27 +20,30 @@ const USUAL_WAIT: &str = "SET SESSION lock_wait_timeout = 10";
 
 /// Sets a counter that is behind; never back. A table that others keep locked stays as it is, and the log says what to do.
 pub(crate) async fn raise(session: &mut Session, table: &TableName, next: u64) -> Result<(), Error> {
-    let name = quote::table(table);
-    let found = session.first::<(String, String)>(format!("SHOW CREATE TABLE {name}")).await?;
-    if found.is_some_and(|(_, sql)| next_number(&sql).unwrap_or(1) >= next) {
-        return Ok(());
-    }
-    let sql = format!("ALTER TABLE {name} AUTO_INCREMENT = {next}");
+    let sql = format!("ALTER TABLE {} AUTO_INCREMENT = {next}", quote::table(table));
     session.execute(SHORT_WAIT).await?;
     let mut tries = 0;
-    let outcome = loop {
+    loop {
         tries += 1;
-        match session.execute(&sql).await {
+        match raise_once(session, table, next).await {
             Err(error) if error.is_lock_conflict() && tries < TRIES => {}
-            outcome => break outcome,
+            Err(error) if error.is_lock_conflict() => {
+                warn!(%table, %error, todo = %sql, "the counter stays behind the source's: numbers used there could be given out again here");
+                break;
+            }
+            outcome => break outcome?,
         }
-    };
-    match outcome {
-        Ok(_) => info!(%table, next, "counter set to that of the source"),
-        Err(error) if error.is_lock_conflict() => {
-            warn!(%table, %error, todo = %sql, "the counter stays behind the source's: numbers used there could be given out again here");
-        }
-        Err(error) => return Err(error),
     }
     session.execute(USUAL_WAIT).await.map(drop)
+}
+
+/// The same with one try, which fails if the table is locked for longer than the session waits.
+pub(crate) async fn raise_once(session: &mut Session, table: &TableName, next: u64) -> Result<(), Error> {
+    let name = quote::table(table);
+    let found = session.first::<(String, String)>(format!("SHOW CREATE TABLE {name}")).await?;
+    if found.is_none_or(|(_, sql)| next_number(&sql).unwrap_or(1) < next) {
+        session.execute(format!("ALTER TABLE {name} AUTO_INCREMENT = {next}")).await?;
+        info!(%table, next, "counter set to that of the source");
+    }
+    Ok(())
 }

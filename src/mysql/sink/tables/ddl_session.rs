@@ -8,7 +8,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::core::ddl::confinement;
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
 use crate::core::ids::JobId;
+use crate::core::redactable::Redactable;
+use crate::core::scope::protected_schemas::shadow_schema;
+use crate::core::scope::selection::SYSTEM_SCHEMAS;
+use crate::core::sql::versioned_comment;
 use crate::core::stable_hash::hex256;
 use crate::core::stream::schema_change::DdlSession;
 use crate::mysql::error::Error;
@@ -42,8 +49,8 @@ pub(crate) const STATEMENT_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
 const LOCK_TRIES: u32 = 6;
 /// Pause between two tries to take the job's user lock.
 const CLEAR_PAUSE: Duration = Duration::from_millis(100);
-/// `sql_mode` bits that servers from 8.0 on know; older ones wrote more.
-const MODE_BITS: u64 = 0x1_effc_00ef;
+/// `sql_mode` bits that servers from 8.0 on know; older ones wrote more. ANSI is left out: it would turn on bits that the text was not read with.
+const MODE_BITS: u64 = 0x1_eff8_00ef;
 
 /// Sets the session up for peer's own statements.
 pub(crate) async fn prepare(session: &mut Session) -> Result<(), Error> {
@@ -70,8 +77,38 @@ pub(crate) async fn take_all_definitions(session: &mut Session) -> Result<(), Er
     Ok(())
 }
 
-/// Runs one statement of the source or of ours, however long it takes; what waits for a lock is tried again.
+/// Runs one definition under peer's own settings, however long it takes; what waits for a lock is tried again.
 pub(crate) async fn statement(session: &mut Session, text: &[u8]) -> Result<(), Error> {
+    statement_of(session, text, &DdlSession::default()).await
+}
+
+/// Returns the text to run, or refuses one that does more than define tables in the schemas that the session's secret allows.
+fn confine(session: &Session, text: &[u8], source: &DdlSession) -> Result<Vec<u8>, Error> {
+    let version = versioned_comment::number(session.version()).unwrap_or_default();
+    let found = match confinement::confined(text, source.reading(), &source.default_schema, version) {
+        Err(reason) => reason.to_owned(),
+        Ok(statement) => match statement.schemas.iter().find(|schema| !may_define_in(session, schema)) {
+            Some(schema) => format!("it names the schema `{schema}`, which the job may not change"),
+            None => return Ok(statement.text),
+        },
+    };
+    let excerpt = Redactable::sensitive(String::from_utf8_lossy(&text[..text.len().min(200)]));
+    Err(Error::refused(Fault::new(
+        ErrorCode::StatementForbidden,
+        "target",
+        excerpt.map(|excerpt| format!("the statement `{excerpt}` was not run, because {found}")),
+        "",
+        "if you know the statement, add its schema with `peer secret allow` and run `peer restart JOB`. Otherwise the source or a peer is compromised",
+    )))
+}
+
+fn may_define_in(session: &Session, schema: &str) -> bool {
+    let own = schema.strip_suffix(&shadow_schema("")).unwrap_or(schema);
+    session.allowed_schemas().allows_meta(own) && !SYSTEM_SCHEMAS.iter().any(|system| system.eq_ignore_ascii_case(schema))
+}
+
+async fn statement_of(session: &mut Session, text: &[u8], source: &DdlSession) -> Result<(), Error> {
+    let text = &confine(session, text, source)?;
     let mut tries = 0;
     loop {
         tries += 1;
@@ -109,7 +146,7 @@ pub(crate) async fn lock(session: &mut Session, control: &mut Session, job: &Job
 /// Runs a statement under the settings of a source's session, and restores peer's own settings.
 pub(crate) async fn run_as(session: &mut Session, text: &[u8], source: &DdlSession) -> Result<(), Error> {
     become_source(session, source).await?;
-    let outcome = statement(session, text).await;
+    let outcome = statement_of(session, text, source).await;
     if !outcome.as_ref().is_err_and(Error::is_connection_gone) {
         prepare(session).await?;
     }
@@ -118,7 +155,7 @@ pub(crate) async fn run_as(session: &mut Session, text: &[u8], source: &DdlSessi
 
 /// Sets the session up as the source's was; the next text is read in its character set.
 async fn become_source(session: &mut Session, source: &DdlSession) -> Result<(), Error> {
-    if !source.default_schema.is_empty() {
+    if !source.default_schema.is_empty() && may_define_in(session, &source.default_schema) {
         let found: Option<u32> = session
             .first(format!(
                 "SELECT 1 FROM information_schema.schemata WHERE schema_name = {}",

@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::core::apply::conflict::RowCheck;
@@ -42,10 +41,8 @@ const GROUP_FAILURES_MAX: u32 = 2;
 const GROUPS_ONE_BY_ONE: u32 = 1_000;
 /// Chunks that go one by one after one was refused (guess).
 const CHUNKS_ONE_BY_ONE: u32 = 50;
-/// An idle connection is closed after this; the server would end it after 20 s.
+/// An idle connection is closed after this.
 const IDLE_MAX: Duration = Duration::from_secs(5);
-/// Between two pings on a connection whose transaction waits for those before it.
-const PING_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub enum Work {
@@ -382,7 +379,7 @@ impl QueuedTransaction {
             Work::Group(group) => self.statements(session, group).await?,
             Work::Chunk(..) => Vec::new(),
         };
-        if !self.has_before_reached(self.wait_for, session).await? {
+        if !self.has_before_reached(self.wait_for).await {
             return Ok(TransactionOutcome::RolledBack);
         }
         let mark = self.frame.front_mark.as_deref();
@@ -392,10 +389,10 @@ impl QueuedTransaction {
         };
         let load_outcome = session.settle(executed).await?;
         drop(statements);
-        if self.has_before_reached(Stage::Executed, session).await? {
+        if self.has_before_reached(Stage::Executed).await {
             self.stage.send_replace(Stage::Executed);
         }
-        if !self.has_before_reached(Stage::Committed, session).await? {
+        if !self.has_before_reached(Stage::Committed).await {
             session.rollback().await.map_err(GroupFailure::Other)?;
             return Ok(TransactionOutcome::RolledBack);
         }
@@ -419,18 +416,9 @@ impl QueuedTransaction {
         Ok(statements)
     }
 
-    /// Waits for the transaction before this one, and keeps the connection alive meanwhile. False if that one failed.
-    async fn has_before_reached(&mut self, stage: Stage, session: &mut ApplySession) -> Result<bool, GroupFailure> {
-        let Some(before) = &mut self.before else {
-            return Ok(true);
-        };
-        loop {
-            let reached = async { before.wait_for(|now| *now >= stage).await.is_ok() };
-            tokio::select! {
-                biased;
-                reached = reached => return Ok(reached),
-                () = sleep(PING_EVERY) => session.session().ping().await.map_err(GroupFailure::Other)?,
-            }
-        }
+    /// Waits for the transaction before this one. False if that one failed.
+    async fn has_before_reached(&mut self, stage: Stage) -> bool {
+        let Some(before) = &mut self.before else { return true };
+        before.wait_for(|now| *now >= stage).await.is_ok()
     }
 }

@@ -31,6 +31,7 @@ impl EmptyTransactions {
     pub(crate) fn add(&mut self, group: Group) {
         let all = self.group.get_or_insert_default();
         all.added.union(&group.added);
+        all.fingerprint.append(&group.fingerprint);
         all.position = group.position;
         all.acknowledged = group.acknowledged;
         all.commit_us = group.commit_us;
@@ -54,8 +55,10 @@ impl EmptyTransactions {
 
     /// Adds them to a group that is about to be committed behind them.
     pub(crate) fn join(&mut self, group: &mut Group) {
-        if let Some(empty) = self.take() {
+        if let Some(mut empty) = self.take() {
             group.added.union(&empty.added);
+            empty.fingerprint.append(&group.fingerprint);
+            group.fingerprint = empty.fingerprint;
         }
     }
 }

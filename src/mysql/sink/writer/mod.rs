@@ -13,16 +13,14 @@ use tokio::time::Instant;
 use crate::core::apply::group::Group;
 use crate::core::copy::late_index::late;
 use crate::core::ids::{Epoch, Seq};
+use crate::core::job::conflict_order::ConflictOrder;
 use crate::core::job::skip::Skips;
 use crate::core::job::spec::{ExistingTable, MysqlSink};
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::row::change::{Change, Row};
-use crate::core::scope::job_scope::JobScope;
-use crate::core::stream::catalog::Catalog;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::{Chunk, CopyPlan};
 use crate::core::stream::origin::Origin;
-use crate::core::stream::position::{BinlogPosition, Position};
 use crate::core::stream::progress::{CopyRow, OldRows, Progress};
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::flow::sink::ApplyJob;
@@ -108,6 +106,9 @@ pub struct TransactionWriter {
     is_paired: bool,
     /// `None` unless it is paired and the stream has told what the source has of the target.
     local_writes: Option<LocalWrites>,
+    conflict_order: Option<ConflictOrder>,
+    /// The transaction that is being applied row by row; empty for rows of the copy.
+    replayed_gtid: String,
     /// When `keep_alive` last sent a heartbeat.
     heartbeat_at: Instant,
 }
@@ -134,6 +135,8 @@ impl TransactionWriter {
         let mut writer = Self {
             owner,
             session,
+            conflict_order: None,
+            replayed_gtid: String::new(),
             tables: TargetTables::new(protected, spec.drop_triggers),
             progress,
             tables_made: Arc::default(),
@@ -171,6 +174,10 @@ impl TransactionWriter {
 
     pub fn set_skips(&mut self, skips: Skips) {
         self.progress.set_skips(skips);
+    }
+
+    pub(crate) fn set_conflict_order(&mut self, order: Option<ConflictOrder>) {
+        self.conflict_order = order;
     }
 
     pub fn owner(&mut self) -> &mut Owner {
@@ -266,15 +273,8 @@ impl TransactionWriter {
     }
 
     /// The first commit: makes the tables, then keeps where the source begins, the definitions and what is to be copied.
-    pub(crate) async fn start(
-        &mut self,
-        executed: &Position,
-        source_uuid: &str,
-        tables: Vec<TableSchema>,
-        copy: &[CopyPlan],
-        scope: JobScope,
-        catalog: Catalog,
-    ) -> Result<Seq, Error> {
+    pub(crate) async fn start(&mut self, first: Progress, copy: &[CopyPlan]) -> Result<Seq, Error> {
+        let (source_uuid, tables) = (&first.source_uuid, &first.tables);
         create::check_pair(source_uuid, self.owner.server_uuid())?;
         self.owner.set_source(source_uuid);
         self.session.session().set_origin(self.owner.origin().clone());
@@ -284,7 +284,7 @@ impl TransactionWriter {
         }
         triggers::require_right(&mut self.owner, &names).await?;
         ddl_session::take_all_definitions(self.session.session()).await?;
-        let made = self.make_tables(&tables, copy).await;
+        let made = self.make_tables(tables, copy).await;
         self.session.session().execute(STRICT).await?;
         let made = made?;
         self.check_triggers().await?;
@@ -300,18 +300,8 @@ impl TransactionWriter {
         let copy = copy.iter().map(copy_row).collect::<Result<Vec<_>, Error>>()?;
         let next = NextProgress::replace(Progress {
             seq: self.progress.get().seq.next(),
-            executed: executed.clone(),
-            source_uuid: source_uuid.into(),
-            position: BinlogPosition::default(),
             copy,
-            tables,
-            catalog,
-            scope: Some(Box::new(scope)),
-            next_scope: None,
-            skips: GtidSet::default(),
-            target_uuid: String::new(),
-            unfinished: GtidSet::default(),
-            acknowledged: None,
+            ..first
         });
         self.commit(&[], next, 0).await
     }

@@ -12,6 +12,7 @@ use crate::core::apply::group::Group;
 use crate::core::apply::stride::Stride;
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
+use crate::core::job::conflict_order::ConflictOrder;
 use crate::core::row::change::Change;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::position::BinlogPosition;
@@ -181,10 +182,13 @@ impl TransactionWriter {
 
     /// Writes changes inside the open transaction: conflicting ones by themselves, the others in batches.
     pub(super) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
+        self.replayed_gtid.clear();
         let group = match rows {
             ReplayedRows::OfCopy(changes) => return self.write_batches(&changes.iter().collect::<Vec<_>>(), conflicts).await,
             ReplayedRows::OfStream(group) => group,
         };
+        self.replayed_gtid
+            .extend(group.parts.last().map(|part| part.gtid.to_string()));
         self.lock_rows(group).await?;
         let mut run = Vec::new();
         for (part, change) in group.changes_in_order() {
@@ -256,6 +260,7 @@ impl TransactionWriter {
     /// Writes a change, or what wins against it. The two keys of a row that moves are resolved each by itself.
     async fn resolve_row(&mut self, part: &TxnPart, change: &Change, conflicts: &mut RowConflicts) -> Result<(), Error> {
         let (table, mut keys) = (change.table(), Vec::new());
+
         if let Some(local) = &self.local_writes {
             for touched in key_changes(self.tables.folding(), change)? {
                 keys.push((
@@ -305,14 +310,27 @@ impl TransactionWriter {
         Ok(false)
     }
 
+    /// Returns what an operator has decided about the transaction that is being applied.
+    fn order(&self) -> Option<&ConflictOrder> {
+        self.conflict_order
+            .as_ref()
+            .filter(|order| order.gtid.to_string() == self.replayed_gtid)
+    }
+
     fn row_writer(&mut self, table: SchemaId) -> Result<RowWriter<'_>, Error> {
         let policy = self.tables.policy();
         // In a pair the policy is for concurrent changes only. The other site would not know of any other decision, and stay different.
-        let on_conflict = if self.is_paired {
-            OnConflict::Pause
-        } else {
-            policy.on_conflict
+        let on_conflict = match self.order() {
+            Some(order) => order.policy,
+            None if self.is_paired => OnConflict::Pause,
+            None => policy.on_conflict,
         };
+        let has_paused = self
+            .progress
+            .conflicts()
+            .paused
+            .iter()
+            .any(|(gtid, _)| *gtid == self.replayed_gtid);
         Ok(RowWriter {
             apply: &mut self.session,
             control: self.owner.control(),
@@ -320,6 +338,7 @@ impl TransactionWriter {
             sql: &self.tables.get(table)?.sql,
             tables: self.tables.folding(),
             policy: ConflictPolicy { on_conflict, ..policy },
+            has_paused,
         })
     }
 
@@ -373,6 +392,7 @@ impl TransactionWriter {
         if conflicts.count == 0 {
             return Ok(recorded);
         }
+        let author = self.order().map(|order| order.author.clone()).unwrap_or_default();
         let (meta, job) = (self.owner.meta(), self.owner.job());
         let session = self.session.session();
         if let Some(at) = recorded.paused.iter().position(|(gtid, _)| gtid == transaction.gtid) {
@@ -389,7 +409,10 @@ impl TransactionWriter {
         recorded.last += conflicts.count - conflicts.kept.len() as u64;
         for conflict in conflicts.kept {
             recorded.last += 1;
-            let record = record(conflict, recorded.last, transaction);
+            let record = Conflict {
+                author: author.clone(),
+                ..record(conflict, recorded.last, transaction)
+            };
             let sql = conflict_store::record_statement(meta, job, seq, &record);
             session.execute(sql).await?;
         }

@@ -14,12 +14,14 @@ use crate::core::ddl::scope::Touch;
 use crate::core::ids::JobName;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::row::change::{Change, memory_bytes};
+use crate::core::scope::protected_schemas::META_SCHEMA_DEFAULT;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::origin::Origin;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::schema_change::DdlStep;
 use crate::mysql::error::Error;
+use crate::mysql::error_fix::COPY_AGAIN;
 use crate::mysql::source::binlog::details::DetailReader;
 use crate::mysql::source::binlog::event::{self, Damaged, FLAG_IGNORABLE, Query, Verb, kind};
 use crate::mysql::source::binlog::ghost_rows::GHOST;
@@ -64,8 +66,10 @@ pub(crate) struct Assembler {
     unconverted: Option<Statement<'static>>,
     /// A change in statement format that must be checked on the source before the next event is taken.
     unchecked: Option<(Statement<'static>, OtherTables)>,
-    /// The meta schema and the name of the job whose progress is reported; `None` if there is none.
-    reverse_job: Option<(String, JobName)>,
+    /// The only schema whose progress rows count as marks.
+    meta_schema: String,
+    /// The job whose progress is reported.
+    reverse_job: Option<JobName>,
     /// See `only_observe`.
     is_observing: bool,
     /// `None` unless the sink publishes where rows stand in the binlog.
@@ -88,6 +92,7 @@ impl Assembler {
             skips: GtidSet::default(),
             unconverted: None,
             unchecked: None,
+            meta_schema: META_SCHEMA_DEFAULT.to_owned(),
             reverse_job: None,
             is_observing: false,
             details: None,
@@ -99,9 +104,9 @@ impl Assembler {
         self.details = Some(DetailReader::new(with_queries));
     }
 
-    /// Reports from now on how far this job, which writes into the server, has come.
-    pub(crate) fn follow_job(&mut self, meta_schema: String, job: JobName) {
-        self.reverse_job = Some((meta_schema, job));
+    /// Reads the marks in this meta schema, and reports how far `reverse_job`, which writes into the server, has come.
+    pub(crate) fn read_marks(&mut self, meta_schema: String, reverse_job: Option<JobName>) {
+        (self.meta_schema, self.reverse_job) = (meta_schema, reverse_job);
     }
 
     /// Makes it an assembler whose changes are applied nowhere. It leaves out what it would otherwise end with or refuse: statements, and rows
@@ -269,7 +274,7 @@ impl Assembler {
             Err(MapError::Mismatch { object, found, expected }) => Err(self.refused(
                 format!("{object}: {found}"),
                 expected,
-                "the table was changed while the job was not looking: copy it again with a new job",
+                &format!("the table was changed without a logged statement, so {COPY_AGAIN}"),
             )),
         }
     }
@@ -298,7 +303,7 @@ impl Assembler {
             Ok(changes) => changes,
             Err(RowsError::Incomplete(_)) if self.is_observing => return Ok(None),
             Err(RowsError::Incomplete(reason)) => {
-                let fix = "set binlog_row_image = FULL on the source for all sessions, then copy the tables again with a new job";
+                let fix = &format!("set binlog_row_image = FULL on the source for all sessions, then {COPY_AGAIN}");
                 return Err(self.refused(format!("{name}: {reason}"), "binlog_row_image = FULL", fix));
             }
             Err(error) => return Err(self.broken(format!("{name}: {error}"))),
@@ -308,10 +313,11 @@ impl Assembler {
 
     /// Peer wrote the open transaction, and this row has its origin. A front mark is passed on at once, a progress row with the commit.
     fn note_progress(&mut self, table_id: u64, event_kind: u8, body: &[u8]) -> Option<ReaderEvent> {
+        if !self.maps.is_in_schema(table_id, &self.meta_schema, self.scope.is_folding()) {
+            return None;
+        }
         let changes = rows_event::changes(event_kind, body, &origin_mark::PROGRESS_TABLE).ok()?;
-        if let Some((schema, job)) = &self.reverse_job
-            && self.maps.is_in_schema(table_id, schema)
-        {
+        if let Some(job) = &self.reverse_job {
             self.ready
                 .extend(origin_mark::progress_of(job, &changes).map(ReaderEvent::Acknowledged));
         }
@@ -503,7 +509,7 @@ impl Assembler {
                     Redactable::sensitive(xid.to_string())
                 ),
                 "no prepared transaction at the start",
-                "its rows cannot be known: copy the tables again with a new job",
+                &format!("its rows cannot be known, so {COPY_AGAIN}"),
             ));
         };
         let own = self.open.as_ref().filter(|_| !is_skipped);
@@ -566,12 +572,12 @@ impl Assembler {
             kind::ANONYMOUS_GTID => Err(self.refused(
                 "a transaction without GTID",
                 "gtid_mode = ON",
-                "set gtid_mode = ON on the source, then copy the tables again",
+                &format!("set gtid_mode = ON on the source, then {COPY_AGAIN}"),
             )),
             kind::INCIDENT => Err(self.refused(
                 "an incident: the source says that its binlog lacks events",
                 "a complete binlog",
-                "copy the tables again with a new job",
+                COPY_AGAIN,
             )),
             _ if flags & FLAG_IGNORABLE != 0 => Ok(None),
             unknown => Err(self.refused(
@@ -623,14 +629,8 @@ impl Assembler {
     fn not_replicable(&self, touch: Touch, rows_fix: &str, statement: &Statement<'_>) -> Error {
         let (what, fix) = match touch {
             Touch::Rows => ("a change in statement format", rows_fix),
-            Touch::Definition => (
-                "a definition change of a replicated table",
-                "this version cannot replicate it: change the target in the same way and copy the tables again with a new job",
-            ),
-            Touch::Unclear | Touch::No => (
-                "a statement that is not understood",
-                "make sure it does not concern the tables, then copy them again with a new job",
-            ),
+            Touch::Definition => ("a definition change of a replicated table", COPY_AGAIN),
+            Touch::Unclear | Touch::No => ("a statement that is not understood", COPY_AGAIN),
         };
         let (text, schema) = statement.shown();
         let found = redactable!("{what}, `{}` in schema `{schema}`", text);

@@ -1,4 +1,4 @@
-//! The way from the bytes of a binlog to changes, for the fuzz targets: compiled under `--cfg fuzzing` only (`scripts/fuzz`).
+//! The way from the bytes of a binlog to changes, for the fuzz targets.
 
 use mysql_common::binlog::consts::BinlogVersion;
 use mysql_common::binlog::events::{Event, FormatDescriptionEvent};
@@ -11,7 +11,7 @@ use crate::mysql::source::binlog::scope::Scope;
 
 /// Every row image that a table's changes hold in a stream of events, up to the first that is refused. Each event of `stream` is a
 /// type (1 byte), a length (2 bytes, little-endian) and a body.
-pub fn changes_in(table: &TableSchema, stream: &[u8]) -> Vec<Row> {
+pub(crate) fn changes_in(table: &TableSchema, stream: &[u8]) -> Vec<Row> {
     let mut assembler = Assembler::new("fuzz:1".into(), Scope::new(vec![(SchemaId(0), table.clone())]));
     let mut rows = Vec::new();
     let mut rest = stream;

@@ -1,36 +1,10 @@
-//! Asks the source each second what it has executed and what time it is (docs/algorithms/lag.md).
-//!
-//! Feeds the merge stage and the sender through a watch: only the newest answer counts. By it the sink measures its lag on the source's clock.
+//! Asks a server what it has executed and what time it is (docs/algorithms/lag.md).
 
-use std::time::Duration;
-
-use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
-
-use crate::core::job::spec::DatabaseSpec;
 use crate::core::stream::gtid_set::GtidSet;
 use crate::flow::source::heartbeat::SourceHeartbeat;
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-use crate::mysql::source::session;
 
-const EVERY: Duration = Duration::from_secs(1);
-
-/// Asks until nobody listens any more. A server that does not answer is an error, which the stream would notice later only.
-pub async fn run(spec: DatabaseSpec, heartbeats: &watch::Sender<SourceHeartbeat>) -> Result<(), Error> {
-    let mut session = session::connect(&spec).await?;
-    let mut ticks = tokio::time::interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !heartbeats.is_closed() {
-        ticks.tick().await;
-        heartbeats.send_replace(read(&mut session).await?);
-    }
-    session.close().await;
-    Ok(())
-}
-
-/// Asks once.
-///
 /// # Errors
 /// The connection failed, or the answer has another form.
 pub async fn read(session: &mut Session) -> Result<SourceHeartbeat, Error> {
@@ -40,6 +14,7 @@ pub async fn read(session: &mut Session) -> Result<SourceHeartbeat, Error> {
     Ok(SourceHeartbeat {
         executed: parse_set(session, &executed)?,
         source_now_us,
+        doubt: None,
     })
 }
 

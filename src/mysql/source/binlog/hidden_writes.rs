@@ -59,7 +59,7 @@ impl Doubt {
             Self::Changed(table) => format!("{table} or its triggers may have changed since; "),
         };
         format!(
-            "{reason}if the statement changed no table of the job, `peer skip` it; otherwise skip it and `peer resync` those tables. \
+            "{reason}if the statement changed no table of the job, `peer skip` it; otherwise skip it and `peer resync` those tables. Then run `peer restart`. \
              Set binlog_format = ROW for all sessions of the source"
         )
     }
@@ -191,7 +191,7 @@ impl HiddenWrites {
         let mut is_unknown = files.is_empty();
         for file in &files {
             let scanning = async |conn: &mut Conn| self.scan(conn, file.clone()).await;
-            match session.within(SCAN_LIMIT, "a scan of the binary log", scanning).await {
+            match session.scan(SCAN_LIMIT, "a scan of the binary log", scanning).await {
                 Err(error) if error.server_code() == Some(EVENTS_NOT_SHOWN) => is_unknown = true,
                 scanned => scanned?,
             }

@@ -7,11 +7,12 @@ pub(crate) mod dump_connection;
 pub(crate) mod dump_feed;
 pub(crate) mod event;
 pub(crate) mod extent;
-#[cfg(fuzzing)]
-pub mod fuzz_entry;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz_entry;
 mod ghost_rows;
 pub mod heartbeat;
 pub(crate) mod hidden_writes;
+pub(crate) mod history;
 pub mod offline;
 pub(crate) mod origin_mark;
 pub(crate) mod partial_image;

@@ -1,8 +1,7 @@
 //! The mark of a transaction that peer applied: its change of `peer_meta.progress`, which says where the transaction was before
 //! (`core::stream::origin`).
 //!
-//! Known by the table's name and columns, not by its schema: each job may keep its progress in another one, which the account that reads the
-//! binary log need not see.
+//! Only the table in the job's own meta schema counts. Any user can create a table with the same name and columns in another schema.
 
 use std::sync::{Arc, LazyLock};
 
@@ -40,6 +39,7 @@ pub(crate) static PROGRESS_TABLE: LazyLock<Arc<ScopeTable>> = LazyLock::new(|| {
         ("origin", text(1024)),
         ("source_commit_us", int(8)),
         ("updated_at", ColumnKind::Timestamp { fsp: 6 }),
+        ("fingerprint", text(512)),
     ];
     let columns = columns.into_iter().map(|(name, kind)| Column::new(name, kind)).collect();
     let schema = TableSchema::new(TableName::new("peer_meta", "progress"), columns, 2);

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::core::ids::{ClusterId, JobId};
-use crate::core::job::spec::{DatabaseSpec, MysqlSink, SinkSpec};
+use crate::core::job::spec::{DatabaseSpec, SinkSpec};
 pub use crate::core::scope::wanted::Wanted;
 use crate::core::sql::versioned_comment;
 use crate::core::stable_hash::{hash64, hex256};
@@ -151,14 +151,16 @@ impl BinlogReader {
     #[must_use]
     pub fn for_sink(mut self, sink: &SinkSpec) -> Self {
         match sink {
-            SinkSpec::Mysql(MysqlSink {
-                reverse_job: Some(job),
-                meta_schema,
-                ..
-            }) => self.assembler.follow_job(meta_schema.clone(), job.clone()),
-            SinkSpec::Mysql(_) => {}
+            SinkSpec::Mysql(sink) => self.assembler.read_marks(sink.meta_schema.clone(), sink.reverse_job.clone()),
             SinkSpec::Kafka(sink) => self.assembler.tell_details(sink.records.wants_query()),
         }
+        self
+    }
+
+    /// The same reader, which takes the origins of transactions from this meta schema.
+    #[must_use]
+    pub fn with_marks_of(mut self, meta_schema: &str) -> Self {
+        self.assembler.read_marks(meta_schema.to_owned(), None);
         self
     }
 

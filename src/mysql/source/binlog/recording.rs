@@ -10,6 +10,7 @@ use crate::core::job::spec::DatabaseSpec;
 use crate::core::stream::gtid_set::{Gtid, GtidSet};
 use crate::core::stream::reader_event::ReaderEvent;
 use crate::mysql::error::Error;
+use crate::mysql::error_fix::COPY_AGAIN;
 use crate::mysql::source::binlog::assembler::Assembler;
 use crate::mysql::source::binlog::dump_connection::DumpConnection;
 use crate::mysql::source::binlog::dump_feed::{Delivered, DumpFeed};
@@ -24,8 +25,8 @@ pub(crate) struct DumpRecorder {
     connection: DumpConnection,
     assembler: Assembler,
     received: u64,
-    /// The transaction that has begun; `None` between two.
-    open: Option<Gtid>,
+    /// The transaction that has begun, with its commit time; `None` between two.
+    open: Option<(Gtid, u64)>,
 }
 
 impl DumpRecorder {
@@ -44,8 +45,8 @@ impl DumpRecorder {
         })
     }
 
-    /// Receives one event, and appends what arrives to `bytes`. If it ends a transaction, returns that and the length of the dump up to there.
-    pub(crate) async fn receive(&mut self, bytes: &mut Vec<u8>) -> Result<Option<(Gtid, u64)>, Error> {
+    /// Receives one event, and appends what arrives to `bytes`. If it ends a transaction, returns that with its commit time, and the length of the dump up to there.
+    pub(crate) async fn receive(&mut self, bytes: &mut Vec<u8>) -> Result<Option<((Gtid, u64), u64)>, Error> {
         let known = bytes.len();
         let delivered = timeout(SILENCE_MAX, self.connection.next_with(|new| bytes.extend_from_slice(new))).await;
         self.received += (bytes.len() - known) as u64;
@@ -57,7 +58,7 @@ impl DumpRecorder {
         let mut ended = None;
         for event in first.into_iter().chain(std::iter::from_fn(|| self.assembler.next_ready())) {
             match event {
-                ReaderEvent::Begin { gtid, .. } => self.open = Some(gtid),
+                ReaderEvent::Begin { gtid, commit_us, .. } => self.open = Some((gtid, commit_us)),
                 ReaderEvent::Commit { .. } | ReaderEvent::Prepared { .. } | ReaderEvent::Resolved { .. } => {
                     ended = self.open.take()
                 }
@@ -125,6 +126,6 @@ impl<'a> DumpPlayer<'a> {
 pub(crate) fn unreadable(reason: impl ToString) -> Error {
     Error::Failover {
         found: format!("the relay log cannot be read: {}", reason.to_string()).into(),
-        fix: "if no other peer has one, copy again with a new job".into(),
+        fix: format!("if no other peer has one, {COPY_AGAIN}"),
     }
 }

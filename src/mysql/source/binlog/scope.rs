@@ -219,6 +219,10 @@ impl Scope {
         Some(ScopeTable::new(GHOST, ghost.clone(), GtidSet::default()))
     }
 
+    pub(super) fn is_folding(&self) -> bool {
+        self.is_folding
+    }
+
     pub(super) fn ghost_rows(&self) -> &GhostRows {
         &self.ghost_rows
     }

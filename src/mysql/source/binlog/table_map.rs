@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use crate::core::stream::gtid_set::Gtid;
-use crate::core::table::schema::{ColumnKind, Storage, TableSchema};
+use crate::core::table::schema::{ColumnKind, Storage, TableName, TableSchema};
 use crate::mysql::source::binlog::event::{ByteCursor, Damaged};
 use crate::mysql::source::binlog::origin_mark;
 use crate::mysql::source::binlog::scope::{Scope, ScopeTable};
@@ -46,9 +46,11 @@ impl TableMaps {
         self.known.get(&id).map(|known| known.table.as_ref())
     }
 
-    pub(crate) fn is_in_schema(&self, id: u64, schema: &str) -> bool {
+    pub(crate) fn is_in_schema(&self, id: u64, schema: &str, ignores_case: bool) -> bool {
         let map = self.known.get(&id).and_then(|known| TableMapEvent::read_parts(&known.body));
-        map.is_some_and(|map| map.schema.eq_ignore_ascii_case(schema.as_bytes()))
+        map.is_some_and(|map| {
+            map.schema == schema.as_bytes() || ignores_case && map.schema.eq_ignore_ascii_case(schema.as_bytes())
+        })
     }
 
     /// Treats the table of an id as out of scope until the next map names it.
@@ -119,6 +121,15 @@ fn ghost_table(scope: &Scope, map: &TableMapEvent<'_>) -> Option<Arc<ScopeTable>
 fn progress_table(map: &TableMapEvent<'_>) -> Option<Arc<ScopeTable>> {
     let table = (map.table == origin_mark::TABLE_NAME).then(|| Arc::clone(&origin_mark::PROGRESS_TABLE))?;
     check(&table.schema, map).is_ok().then_some(table)
+}
+
+/// The table that the body of a TABLE_MAP event names.
+pub(crate) fn table_of(body: &[u8]) -> Option<TableName> {
+    let map = TableMapEvent::read_parts(body)?;
+    Some(TableName::new(
+        String::from_utf8_lossy(map.schema),
+        String::from_utf8_lossy(map.table),
+    ))
 }
 
 /// The id that rows events and table maps begin with.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::core::copy::table_copy::ReadRows;
 use crate::core::filter::row_filter::RowFilter;
@@ -467,12 +467,14 @@ impl ChunkReader {
              UNLOCK TABLES",
             quote::table(&table.name)
         );
-        let locking = timeout(LOCK_WAIT, lock.conn().query_iter(sql)).await;
-        match locking.map(|locked| locked.map(drop).map_err(|error| self.session.explain("LOCK TABLES", error))) {
-            Ok(Ok(())) => Ok(Some(lock)),
-            Ok(Err(error)) if error.is_lock_conflict() => Ok(None),
-            Ok(Err(error)) => Err(error),
-            Err(_) => waiting_users::end(&mut self.session, connection).await.map(|()| None),
+        match lock
+            .within(LOCK_WAIT, "LOCK TABLES", async |conn| conn.query_iter(sql).await.map(drop))
+            .await
+        {
+            Ok(()) => Ok(Some(lock)),
+            Err(Error::TimedOut { .. }) => waiting_users::end(&mut self.session, connection).await.map(|()| None),
+            Err(error) if error.is_lock_conflict() => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
@@ -556,7 +558,7 @@ pub async fn binlog_end(session: &mut Session) -> Result<BinlogPosition, Error> 
 }
 
 /// Servers before 8.2 know only the old name, servers from 8.4 on only the new one.
-fn binlog_end_statement(version: &str) -> &'static str {
+pub(crate) fn binlog_end_statement(version: &str) -> &'static str {
     if version_numbers(version) < (8, 2) {
         "SHOW MASTER STATUS"
     } else {

@@ -113,7 +113,7 @@ impl SchemaChanges {
         type Columns = (String, u64, String, u32, u64, Vec<u8>);
         let sql = format!("SHOW BINLOG EVENTS IN {} FROM {}", quote::text(&self.at.file), self.at.offset);
         let (at, mut bytes) = (&mut self.at, 0);
-        let reading = session.within(READ_LIMIT, "the binlog's latest events", async |conn| {
+        let reading = session.scan(READ_LIMIT, "the binlog's latest events", async |conn| {
             let mut events = conn.query_iter(sql).await?;
             while let Some(event) = events.next().await? {
                 let (_, position, kind, _, end, info): Columns =

@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 
 use crate::core::fault::Faults;
-use crate::core::job::spec::JobSpec;
+use crate::core::job::spec::{JobSpec, Task};
 use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::scope::selection::{self, Chosen, EmptyRules, SYSTEM_SCHEMAS, choose, choose_one};
 use crate::core::scope::table_map::map_of;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::flow::patterns::compile_patterns;
+use crate::mysql::credentials;
 use crate::mysql::error::Error;
-use crate::mysql::meta_schema::MARKS;
+use crate::mysql::meta_schema::own_schemas;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::source::schema::cascades;
@@ -29,8 +30,18 @@ pub(crate) async fn chosen(
     empty: EmptyRules,
 ) -> Result<Result<Vec<Chosen>, Faults>, Error> {
     compile_patterns(&spec.selection).await.map_err(Error::unsuitable)?;
+    credentials::permit(spec, Task::Source)?;
     let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
-    let found = if is_exact { Vec::new() } else { candidates(session).await? };
+    let found = if is_exact {
+        Vec::new()
+    } else {
+        candidates(session, spec).await?
+    };
+    let found = Vec::from_iter(
+        found
+            .into_iter()
+            .filter(|table| session.allowed_schemas().allows(&table.schema)),
+    );
     let protected = ProtectedSchemas::of_job(spec.sink.meta_schema());
     Ok(choose(&spec.tables, &spec.selection, &found, empty).and_then(|chosen| {
         let refused = chosen.iter().filter_map(|table| protected.allow(&table.to).err());
@@ -41,7 +52,11 @@ pub(crate) async fn chosen(
 /// Tables that the job's rules would take if they did not look like those of an online schema change.
 pub(crate) async fn left_to_tools(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
     let is_exact = spec.selection.is_empty() && !spec.tables.is_empty();
-    let found = if is_exact { Vec::new() } else { candidates(session).await? };
+    let found = if is_exact {
+        Vec::new()
+    } else {
+        candidates(session, spec).await?
+    };
     Ok(selection::left_to_tools(&spec.tables, &spec.selection, &found))
 }
 
@@ -53,6 +68,7 @@ pub(crate) async fn chosen_one(session: &mut Session, spec: &JobSpec, name: &Tab
     let Some(chosen) = choose_one(&spec.tables, &spec.selection, name) else {
         return Ok(None);
     };
+    credentials::permit_schemas(&spec.source.endpoint, [name.schema.as_str()])?;
     if !base_table_exists(session, name).await? {
         require_visible(session, name).await?;
         return Ok(None);
@@ -180,20 +196,21 @@ pub(crate) async fn table_exists(session: &mut Session, name: &TableName) -> Res
 
 /// The schema holds peer's own tables (docs/algorithms/fenced-commit.md).
 pub(crate) async fn is_of_peer(session: &mut Session, schema: &str) -> Result<bool, Error> {
-    let sql = format!(
-        "SELECT 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND {MARKS} LIMIT 1",
-        quote::text(schema)
-    );
-    Ok(session.first::<u32>(sql).await?.is_some())
+    Ok(own_schemas(session).await?.iter().any(|own| own == schema))
 }
 
 /// Every table that may be replicated: not the server's, and none of a schema that holds peer's own tables (docs/algorithms/fenced-commit.md).
-async fn candidates(session: &mut Session) -> Result<Vec<TableName>, Error> {
-    let system: Vec<String> = SYSTEM_SCHEMAS.iter().map(|schema| quote::text(schema)).collect();
+async fn candidates(session: &mut Session, spec: &JobSpec) -> Result<Vec<TableName>, Error> {
+    let own = own_schemas(session).await?;
+    let skipped = own
+        .iter()
+        .map(String::as_str)
+        .chain(SYSTEM_SCHEMAS)
+        .chain([spec.sink.meta_schema()]);
+    let system: Vec<String> = skipped.map(quote::text).collect();
     let sql = format!(
         "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'BASE TABLE' \
-         AND TABLE_SCHEMA NOT IN ({}) AND TABLE_SCHEMA NOT IN (SELECT TABLE_SCHEMA FROM information_schema.TABLES \
-         WHERE {MARKS}) ORDER BY TABLE_SCHEMA, TABLE_NAME",
+         AND TABLE_SCHEMA NOT IN ({}) ORDER BY TABLE_SCHEMA, TABLE_NAME",
         system.join(", ")
     );
     let rows = session.rows::<(String, String)>(sql).await?;

@@ -1,0 +1,78 @@
+//! Watches the old source of a switched job until the job is purged or the applications return, and publishes the first breach.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::{debug, error};
+
+use crate::actors::binlog_watch::source_peer;
+use crate::actors::handle::PeerHandle;
+use crate::core::cutover::state::{Cutover, CutoverPhase, SourceBreach};
+use crate::core::cutover::way_back::way_back_name;
+use crate::core::job::record::JobRecord;
+use crate::core::job::register::Register;
+use crate::mysql::cutover::closed_source;
+use crate::mysql::source::binlog::reader::ReaderOptions;
+
+const HEARTBEAT: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+pub(super) fn is_watched_here(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
+    is_closed(peer, record, cutover) && source_peer(record, &peer.view()).as_ref() == Some(peer.node())
+}
+
+fn is_closed(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
+    let is_returning = || {
+        let table = peer.jobs().view();
+        let back = table
+            .get(&way_back_name(&record.name))
+            .and_then(|back| Cutover::current(back));
+        back.is_some_and(|back| back.instance == cutover.way_back_instance() && back.phase >= CutoverPhase::Committed)
+    };
+    cutover.phase >= CutoverPhase::Committed && cutover.incarnation == record.incarnation && !is_returning()
+}
+
+pub(super) async fn watch(peer: PeerHandle, record: Arc<JobRecord>, cutover: Cutover) {
+    let Some(spec) = record
+        .job_spec()
+        .filter(|_| SourceBreach::of(&record).is_none_or(|breach| !breach.is_write))
+    else {
+        return;
+    };
+    let publish = async |breach: SourceBreach| {
+        if is_closed(&peer, &record, &cutover) {
+            error!(job = %record.name, reason = %breach.text, "the old source of a switched job is not closed");
+            while peer
+                .jobs()
+                .publish(&record.name, breach.write(record.incarnation))
+                .await
+                .is_err()
+            {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    };
+    let reopening = async {
+        if !cutover.options.wait_for_quiet {
+            publish(closed_source::reopened(&spec, &cutover).await).await;
+        }
+    };
+    let writing = async {
+        let mut reader = ReaderOptions::of_job(
+            peer.me().cluster_id(),
+            &record.job_id(),
+            1,
+            cutover.closed_at.clone(),
+            HEARTBEAT,
+        );
+        loop {
+            match closed_source::foreign_write(&spec, &cutover, &mut reader).await {
+                Ok(breach) => return publish(breach).await,
+                Err(error) => debug!(job = %record.name, %error, "the old source cannot be watched"),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    tokio::join!(reopening, writing);
+}

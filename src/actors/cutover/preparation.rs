@@ -1,0 +1,170 @@
+//! The work of a cut-over that reads or changes both servers before the decision: comparing them, and carrying objects and counters.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::actors::handle::PeerHandle;
+use crate::actors::requests::remote_server::RemoteServer;
+use crate::core::cutover::server_order::{ObjectKind, ServerObject, ServerOrder};
+use crate::core::cutover::state::{Cutover, obstacle};
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
+use crate::core::job::spec::{JobSpec, Task};
+use crate::core::redactable::redactable;
+use crate::core::verify::report::{VerifyOrder, VerifyReport};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a job may take to get a sink: longer than a takeover.
+pub(super) const SINK_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The two servers of a cut-over, as they were when it was checked.
+pub(super) struct ServerPair<'a> {
+    pub source: RemoteServer<'a>,
+    pub target: RemoteServer<'a>,
+    spec: &'a JobSpec,
+    schemas: Vec<String>,
+}
+
+impl<'a> ServerPair<'a> {
+    pub(super) fn new(peer: &'a PeerHandle, spec: &'a JobSpec, cutover: &Cutover) -> Self {
+        Self {
+            source: RemoteServer::new(peer, spec, Task::Source).at(&cutover.source),
+            target: RemoteServer::new(peer, spec, Task::Sink).at(&cutover.target),
+            spec,
+            schemas: cutover.schemas.clone(),
+        }
+    }
+
+    /// Creates the objects, but only tries the triggers. Objects depend on each other, so those that fail are retried as long as
+    /// others succeed. Returns those that are left, and the first failure.
+    pub(super) async fn carry_all(&mut self, mut left: Vec<ServerObject>) -> (Vec<ServerObject>, Result<(), Fault>) {
+        while !left.is_empty() {
+            let mut failed = Vec::new();
+            for object in &left {
+                let is_trial = object.kind == ObjectKind::Trigger;
+                failed.extend(self.carry(object, is_trial).await.err().map(|fault| (object.clone(), fault)));
+            }
+            if failed.len() == left.len() {
+                return (left, Err(failed.swap_remove(0).1));
+            }
+            left = failed.into_iter().map(|(object, _)| object).collect();
+        }
+        (left, Ok(()))
+    }
+
+    pub(super) async fn carry(&mut self, object: &ServerObject, is_trial: bool) -> Result<(), Fault> {
+        let carried = async {
+            let order = match object.kind {
+                ObjectKind::User => {
+                    let shown = self
+                        .source
+                        .ask(&ServerOrder::ShowAccount(object.clone(), self.schemas.clone()))
+                        .await?;
+                    shown.account.map(ServerOrder::CreateAccount)
+                }
+                _ => {
+                    let shown = self.source.ask(&ServerOrder::Show(object.clone())).await?;
+                    shown.definition.map(if is_trial {
+                        ServerOrder::TryTrigger
+                    } else {
+                        ServerOrder::Create
+                    })
+                }
+            };
+            self.target.ask(&order.unwrap_or(ServerOrder::Inspect)).await.map(drop)
+        };
+        carried.await.map_err(|fault| {
+            let fix = match fault.code {
+                ErrorCode::LockConflict => {
+                    "end the transaction that uses its table on the target: see information_schema.INNODB_TRX there".into()
+                }
+                ErrorCode::MissingPrivilege => format!(
+                    "run the statements for --objects that `peer grants {} --switch` prints as comments",
+                    self.spec.name
+                )
+                .into(),
+                ErrorCode::SecretUseForbidden => fault.fix.clone(),
+                _ if fault.found.to_string().contains("answered error 1419") => {
+                    "run SET GLOBAL log_bin_trust_function_creators = ON on the target until the switch has ended, or create it there by hand".into()
+                }
+                _ => "correct it on the source, or create it on the target by hand, an account with its grants".into(),
+            };
+            obstacle(
+                &self.spec.name,
+                redactable!("{object}: {}", fault.found),
+                "an object that the target accepts",
+                fix,
+            )
+        })
+    }
+
+    /// Raises the target's AUTO_INCREMENT counters, so that it does not issue the ids of deleted or rolled-back rows again.
+    pub(super) async fn carry_counters(&mut self) -> Result<(), Fault> {
+        let order = ServerOrder::ReadCounters(self.schemas.clone());
+        let wanted = self.spec.scope().wanted();
+        let source = self.source.ask(&order).await?.counters.into_iter();
+        let source = Vec::from_iter(source.filter_map(|(table, next)| Some((wanted.choice(&table)?.to, next))));
+        let mut schemas = Vec::from_iter(source.iter().map(|(table, _)| table.schema.clone()));
+        schemas.dedup();
+        if schemas.is_empty() {
+            return Ok(());
+        }
+        let target = BTreeMap::from_iter(self.target.ask(&ServerOrder::ReadCounters(schemas)).await?.counters);
+        let lower = Vec::from_iter(
+            source
+                .into_iter()
+                .filter(|(table, next)| target.get(table).is_some_and(|found| found < next)),
+        );
+        if !lower.is_empty() {
+            self.target.ask(&ServerOrder::RaiseCounters(lower)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Runs `peer verify`, through changes of the sink's peer too. Returns its report if nothing differs.
+pub(super) async fn compare(
+    peer: &PeerHandle,
+    spec: &JobSpec,
+    number: u32,
+    definitions_only: bool,
+) -> Result<VerifyReport, Fault> {
+    let whole = VerifyOrder {
+        one_of: 1,
+        cutover: Some(number),
+        definitions_only,
+        ..VerifyOrder::default()
+    };
+    let (job, mut order, mut seen_at) = (&spec.name, Some(whole.clone()), Instant::now());
+    let report = loop {
+        let record = peer.jobs().view().get(job).cloned().unwrap_or_default();
+        match peer.verifications().ask(peer, &record, order.take()).await {
+            Ok(Some(report)) if report.order != whole => order = Some(whole.clone()),
+            Ok(Some(report)) if report.is_done || report.reason.is_some() && !report.has_lost_sink => break report,
+            Ok(Some(report)) if report.reason.is_none() => seen_at = Instant::now(),
+            Err(fault) if seen_at.elapsed() > SINK_TIME_MAX => return Err(fault),
+            _ => order = Some(whole.clone()),
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    let definition = report
+        .tables
+        .iter()
+        .find_map(|table| Some(format!("{}: {}", table.source, table.definition_differences.first()?).into()));
+    let failure = report
+        .reason
+        .clone()
+        .or(definition)
+        .or_else(|| report.tables.iter().find_map(|table| table.failure.clone()));
+    match failure.or((report.differences() > 0).then(|| format!("{} rows differ", report.differences()).into())) {
+        None => Ok(report),
+        Some(found) => {
+            let fix = format!(
+                "`peer verify {job} --show` has the details. Correct definitions on the target, and rows with `--repair apply`"
+            );
+            Err(obstacle(job, found, "equal tables on both sides", fix))
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Admits and audits the requests with which another peer uses this machine's secrets (docs/security.md#a-site-is-a-border).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::actors::handle::PeerHandle;
+use crate::core::access::audit::AuditEntry;
+use crate::core::access::caller::Caller;
+use crate::core::check::report::Part;
+use crate::core::cutover::server_order::ServerOrder;
+use crate::core::error_code::ErrorCode;
+use crate::core::fault::Fault;
+use crate::core::ids::{JobName, NodeId};
+use crate::core::job::record::JobRecord;
+use crate::core::job::spec::JobSpec;
+use crate::core::member::name_of;
+use crate::wire::message::Request;
+
+/// How long a request waits for a job that the sender knows and this peer does not know yet.
+const TABLE_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Returns a job of this peer's own job table. A request names a job; it never describes the servers that it is about.
+pub(crate) async fn known_job(peer: &PeerHandle, job: &JobName) -> Result<(Arc<JobRecord>, JobSpec), Fault> {
+    let mut table = peer.jobs().watch();
+    drop(
+        timeout(
+            TABLE_PATIENCE,
+            table.wait_for(|table| table.get(job).is_some_and(|record| record.is_alive())),
+        )
+        .await,
+    );
+    let known = peer
+        .jobs()
+        .view()
+        .get(job)
+        .and_then(|record| Some((Arc::clone(record), record.job_spec()?)));
+    known.ok_or_else(|| {
+        Fault::new(
+            ErrorCode::NoPeerForDatabase,
+            format!("job {job}"),
+            format!("peer {} does not know the job", peer.name()),
+            "a job in its job table",
+            "No action needed if the job is new. Otherwise see `peer members`.",
+        )
+    })
+}
+
+/// Returns what a request does, and to which job; `None` if it uses no secret, or only tries a login.
+pub(crate) fn described(request: &Request) -> Option<(&'static str, JobName)> {
+    Some(match request {
+        Request::ExamineSource { spec } | Request::PlanTables { spec } => ("read-definitions", spec.name.clone()),
+        Request::Check { question } if question.part != Part::Reach => ("check", question.spec.name.clone()),
+        Request::InspectTarget { job } => ("read-conflicts", job.clone()),
+        Request::DigestRows { job, .. } => ("read-rows", job.clone()),
+        Request::Verify { job, order } if order.is_some() => ("verify", job.clone()),
+        Request::OrderServer { job, order, .. } if **order != ServerOrder::Inspect => (order.name(), job.clone()),
+        _ => return None,
+    })
+}
+
+/// Writes a request to the audit, with the key that signed the sender's certificate.
+pub(crate) async fn audit(peer: &PeerHandle, sender: &NodeId, action: &str, job: JobName, refusal: Option<&Fault>) {
+    let key = peer
+        .me()
+        .endpoint()
+        .revocations()
+        .key_names(&[sender.clone()].into())
+        .pop_first();
+    let key = key.map_or_else(|| "the cluster key".to_owned(), |name| format!("the key of {name}"));
+    let caller = Caller::user(
+        &format!("peer {}", name_of(&peer.view().roster, sender)),
+        None,
+        &format!("{sender} with {key}"),
+    );
+    let entry = AuditEntry {
+        at: peer.wall_text(),
+        peer: peer.name().to_owned(),
+        ..AuditEntry::of(&caller, action, "", "").for_job(Some(job).filter(JobName::is_valid))
+    };
+    let entry = match refusal {
+        Some(fault) => entry.refused(&format!("{} {}", fault.code, fault.found)),
+        None => entry,
+    };
+    peer.access().audit.write_of_peer(entry).await;
+}

@@ -1,0 +1,110 @@
+//! What the owner of a machine allows one of its secrets to be used for. The peer that holds the secret enforces this, whatever the
+//! job table or another peer says (promise P13).
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::check::grants::literal_prefix;
+use crate::core::job::spec::{JobSpec, Task};
+use crate::core::scope::allowed_schemas::AllowedSchemas;
+use crate::core::scope::selection::{NamePattern, rules_of};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SecretUse {
+    /// As the source of a job.
+    Read,
+    /// As the target of a job.
+    Write,
+    /// By `peer switch`, which changes `read_only` and creates objects.
+    Switch,
+}
+
+impl SecretUse {
+    pub fn of(task: Task) -> Self {
+        match task {
+            Task::Source => Self::Read,
+            Task::Sink => Self::Write,
+        }
+    }
+}
+
+impl fmt::Display for SecretUse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::Switch => "switch",
+        })
+    }
+}
+
+impl FromStr for SecretUse {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let found = [Self::Read, Self::Write, Self::Switch]
+            .into_iter()
+            .find(|one| one.to_string() == text);
+        found.ok_or_else(|| "the uses are read, write and switch".to_owned())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct SecretPolicy {
+    uses: BTreeSet<SecretUse>,
+    schemas: AllowedSchemas,
+}
+
+/// A secret that names no use is for reading.
+impl Default for SecretPolicy {
+    fn default() -> Self {
+        Self::new([], AllowedSchemas::default())
+    }
+}
+
+impl SecretPolicy {
+    pub fn new(uses: impl IntoIterator<Item = SecretUse>, schemas: AllowedSchemas) -> Self {
+        let mut uses = BTreeSet::from_iter(uses);
+        if uses.is_empty() {
+            uses.insert(SecretUse::Read);
+        }
+        Self { uses, schemas }
+    }
+
+    pub fn uses(&self) -> &BTreeSet<SecretUse> {
+        &self.uses
+    }
+
+    pub fn schemas(&self) -> &AllowedSchemas {
+        &self.schemas
+    }
+
+    /// Returns the first schema on one side of a job that is not allowed. A pattern is allowed only if all names that it can match are.
+    pub fn forbidden_schema(&self, spec: &JobSpec, task: Task) -> Option<String> {
+        let exact = |schema: &str| (!self.schemas.allows(schema)).then(|| schema.to_owned());
+        let prefixed = |prefix: &str| (!self.schemas.allows_prefix(prefix)).then(|| format!("{prefix}*"));
+        if task == Task::Sink && spec.sink.as_mysql().is_none() {
+            return None;
+        }
+        let of_rules = rules_of(&spec.tables, &spec.selection).iter().find_map(|rule| {
+            match (rule.to.schema.as_deref().filter(|_| task == Task::Sink), &rule.which.schema) {
+                (Some(to), _) => to.split_once('$').map_or_else(|| exact(to), |(prefix, _)| prefixed(prefix)),
+                (None, NamePattern::Exact(schema)) => exact(schema),
+                (None, NamePattern::Regex(regex)) => prefixed(literal_prefix(regex.text())),
+            }
+        });
+        let meta = spec.sink.meta_schema();
+        of_rules.or_else(|| (!self.schemas.allows_meta(meta)).then(|| meta.to_owned()))
+    }
+}
+
+impl fmt::Display for SecretPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let uses = Vec::from_iter(self.uses.iter().map(ToString::to_string));
+        write!(f, "{} on {}", uses.join(", "), self.schemas)
+    }
+}

@@ -1,0 +1,127 @@
+//! Whether the binary log of a source holds every change that a job needs (docs/algorithms/evidence.md#completeness).
+
+use crate::core::check::finding::{Finding, Severity};
+use crate::core::error_code::ErrorCode;
+use crate::core::printable::some_of;
+
+/// The settings of a server that keep changes out of its binary log.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LogSettings {
+    pub binlog_filter: SchemaFilter,
+    /// Native replication applies changes to the server, and `log_replica_updates` is off.
+    pub has_unlogged_replication: bool,
+    /// The filters of its replication channels, with table rules reduced to their schemas.
+    pub replica_filter: SchemaFilter,
+}
+
+/// A pair of options such as `--binlog-do-db` and `--binlog-ignore-db`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SchemaFilter {
+    pub included: Vec<String>,
+    pub ignored: Vec<String>,
+    /// `lower_case_table_names` is not 0.
+    pub ignores_case: bool,
+    /// A `%` in a name matches any text.
+    pub has_wildcards: bool,
+}
+
+impl SchemaFilter {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.included.is_empty() && self.ignored.is_empty()
+    }
+
+    /// The server consults the second list only if the first is empty.
+    fn drops(&self, schema: &str) -> bool {
+        let matches = |name: &str| name.split_once('%').is_some_and(|(prefix, _)| schema.starts_with(prefix));
+        let is_named = |name: &String| {
+            name == schema
+                || self.has_wildcards && matches(name)
+                || self.ignores_case && name.to_lowercase() == schema.to_lowercase()
+        };
+        match self.included.is_empty() {
+            true => self.ignored.iter().any(is_named),
+            false => !self.included.iter().any(is_named),
+        }
+    }
+}
+
+impl LogSettings {
+    /// Judges the settings for a job that reads `schemas`. `marks` is the meta schema of a job with a loop guard.
+    pub(crate) fn findings(&self, schemas: &[String], marks: Option<&str>) -> [Finding; 2] {
+        [self.filters(schemas, marks), self.replication(marks)]
+    }
+
+    fn filters(&self, schemas: &[String], marks: Option<&str>) -> Finding {
+        let (code, object) = (ErrorCode::BinlogFilter, "binlog filters of the source");
+        if self.binlog_filter.is_empty() {
+            return Finding::ok(code, object, "none");
+        }
+        let fix = "remove binlog-do-db and binlog-ignore-db from the server's options, and restart it";
+        let needed = schemas.iter().map(String::as_str).chain(marks);
+        let dropped = Vec::from_iter(needed.filter(|schema| self.binlog_filter.drops(schema)).map(str::to_owned));
+        if dropped.is_empty() {
+            let found =
+                "a filter under which a schema change or TRUNCATE is not logged if its session uses a filtered default schema";
+            return Finding::bad(Severity::Warn, code, object, found, "no filter", fix);
+        }
+        let found = format!(
+            "a filter that keeps the changes of {} out of the binary log",
+            some_of(&dropped)
+        );
+        let fix = format!("{fix}. If the job has run, {RECOVERY}");
+        Finding::bad(Severity::Fail, code, object, found, "every change in the binary log", fix)
+    }
+
+    fn replication(&self, marks: Option<&str>) -> Finding {
+        let (code, object) = (ErrorCode::UnloggedReplication, "native replication into the source");
+        let (found, fix) = match marks {
+            _ if self.has_unlogged_replication => (
+                "log_replica_updates = OFF".to_owned(),
+                format!("restart the server with log_replica_updates = ON. If the job has run, {RECOVERY}"),
+            ),
+            Some(schema) if self.replica_filter.drops(schema) => (
+                format!("a replication filter that drops {schema}, where the loop guard keeps its marks"),
+                format!("let the replica apply {schema}, or read the primary"),
+            ),
+            _ => return Finding::ok(code, object, "none, or logged"),
+        };
+        Finding::bad(Severity::Fail, code, object, found, "every change in the binary log", fix)
+    }
+}
+
+const RECOVERY: &str =
+    "changes are missing: run `peer purge JOB`, and submit the job with existing_table = \"truncate\" under [sink]";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_fails_if_it_drops_a_schema_of_the_job_or_its_marks_and_warns_otherwise() {
+        let names = |list: &[&str]| Vec::from_iter(list.iter().map(ToString::to_string));
+        for (included, ignored, marks, expected) in [
+            (&[][..], &[][..], Some("meta"), Severity::Ok),
+            (&["other"], &[], None, Severity::Fail),
+            (&["SHOP"], &[], None, Severity::Fail),
+            (&[], &["shop"], None, Severity::Fail),
+            (&["shop"], &["shop"], None, Severity::Warn),
+            (&["shop"], &[], Some("meta"), Severity::Fail),
+            (&[], &["mysql"], Some("meta"), Severity::Warn),
+        ] {
+            let binlog_filter = SchemaFilter {
+                included: names(included),
+                ignored: names(ignored),
+                ..SchemaFilter::default()
+            };
+            let settings = LogSettings {
+                binlog_filter,
+                ..LogSettings::default()
+            };
+            assert_eq!(
+                settings.findings(&names(&["shop"]), marks)[0].severity,
+                expected,
+                "{settings:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Finds the stored programs through which an ordinary account can write in spite of `read_only`: those whose definer has
+//! CONNECTION_ADMIN or SUPER. The judgement is by words, so it may name a program that only reads, but misses none that writes.
+
+use std::collections::BTreeSet;
+
+use crate::core::cutover::server_order::{ObjectKind, ServerObject};
+
+const WRITING_WORDS: [&str; 11] = [
+    "insert", "update", "delete", "replace", "truncate", "call", "execute", "create", "alter", "drop", "rename",
+];
+
+/// A routine, a view or an enabled event, of any schema.
+#[derive(Clone, Debug)]
+pub(crate) struct StoredProgram {
+    pub object: ServerObject,
+    /// It runs with the rights of a definer whom `read_only` does not stop.
+    pub is_privileged: bool,
+    /// Empty if the account may not read it.
+    pub body: String,
+}
+
+impl StoredProgram {
+    fn has_word(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        let body = self.body.to_lowercase();
+        body.split(|c: char| !c.is_alphanumeric() && c != '_').any(is_wanted)
+    }
+
+    fn mentions(&self, names: &BTreeSet<String>) -> bool {
+        let body = self.body.to_lowercase();
+        names.iter().any(|name| body.contains(name))
+    }
+}
+
+/// Returns the privileged programs that may write to these schemas.
+pub(crate) fn unfenced(programs: &[StoredProgram], schemas: &[String]) -> Vec<ServerObject> {
+    let folded = BTreeSet::from_iter(schemas.iter().map(|schema| schema.to_lowercase()));
+    let writes_itself = |program: &StoredProgram| {
+        // A routine of another schema may write through a view or a trigger that the account does not see.
+        let reaches = program.object.kind != ObjectKind::Event
+            || schemas.contains(&program.object.scope)
+            || program.mentions(&folded)
+            || program.has_word(|word| word == "execute");
+        let writes = program.has_word(|word| WRITING_WORDS.contains(&word));
+        program.object.kind != ObjectKind::View && (program.body.is_empty() || reaches && writes)
+    };
+    // A program also writes if it names one that does.
+    let mut writers = BTreeSet::new();
+    loop {
+        let writes = |program: &&StoredProgram| writes_itself(program) || program.mentions(&writers);
+        let found = Vec::from_iter(programs.iter().filter(writes));
+        let names = BTreeSet::from_iter(found.iter().map(|program| program.object.name.to_lowercase()));
+        if names == writers {
+            return found
+                .iter()
+                .filter(|program| program.is_privileged)
+                .map(|program| program.object.clone())
+                .collect();
+        }
+        writers = names;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_privileged_program_is_unfenced_if_it_can_reach_a_write_to_the_schema() {
+        let program = |kind, scope: &str, name: &str, is_privileged, body: &str| StoredProgram {
+            object: ServerObject {
+                kind,
+                scope: scope.into(),
+                name: name.into(),
+                table: None,
+            },
+            is_privileged,
+            body: body.into(),
+        };
+        let programs = [
+            program(ObjectKind::Procedure, "shop", "place", true, "INSERT INTO orders VALUES (1)"),
+            program(
+                ObjectKind::Function,
+                "shop",
+                "total",
+                true,
+                "RETURN (SELECT COUNT(*) FROM orders)",
+            ),
+            program(
+                ObjectKind::Function,
+                "shop",
+                "next_id",
+                false,
+                "BEGIN UPDATE ids SET n = n + 1; RETURN 1; END",
+            ),
+            program(ObjectKind::View, "other", "fresh", true, "select `shop`.`next_id`()"),
+            program(ObjectKind::Event, "ops", "expire", true, "DELETE FROM shop.carts"),
+            program(ObjectKind::Event, "ops", "rotate", true, "DELETE FROM log"),
+        ];
+        let names = Vec::from_iter(unfenced(&programs, &["shop".into()]).into_iter().map(|object| object.name));
+        assert_eq!(names, ["place", "fresh", "expire"]);
+    }
+}

@@ -1,0 +1,86 @@
+//! The steps of a cut-over and their order (docs/algorithms/cutover.md). `actors::cutover::driver` carries them out.
+//!
+//! Every step can be repeated, and two peers may work on one cut-over at once. Before the decision a failure leads to an abort.
+//! After it the only way is forward, so a step is retried until it succeeds.
+
+use crate::core::cutover::state::{CutoverOptions, CutoverPhase};
+use crate::core::stream::gtid_set::GtidSet;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum CutoverStep {
+    /// Everything that takes long and can be done while applications write.
+    Prepare,
+    /// Waits for the operator's `--exec-before`.
+    AwaitHook,
+    Hold,
+    /// Waits until the target has these transactions, or until the tables are quiet.
+    Drain(GtidSet),
+    Commit(GtidSet),
+    /// Aborts unless the source has decided. This also reveals the result of a commit whose answer was lost.
+    Conclude,
+    /// Waits for whatever privileged accounts wrote while the decision was recorded.
+    DrainLate,
+    Retire,
+    StartWayBack,
+    Open,
+    AwaitWayBack,
+    /// Publishes a phase. A peer that takes over must know that writes may be held before they are.
+    Enter(CutoverPhase),
+    End,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum StepOutcome {
+    Done,
+    /// The step may or may not have taken effect.
+    Failed,
+    /// The source's answer: its decision, if it has one, and what it has executed.
+    Source(Option<bool>, GtidSet),
+}
+
+impl CutoverStep {
+    /// Returns the first step of a phase.
+    pub(crate) fn of(phase: CutoverPhase) -> Self {
+        match phase {
+            CutoverPhase::Preparing => Self::Prepare,
+            CutoverPhase::Ready => Self::AwaitHook,
+            CutoverPhase::Holding => Self::Hold,
+            CutoverPhase::Committed => Self::DrainLate,
+            CutoverPhase::Opened => Self::AwaitWayBack,
+            CutoverPhase::Refused | CutoverPhase::Aborted | CutoverPhase::Done | CutoverPhase::Abandoned => Self::End,
+        }
+    }
+
+    #[must_use]
+    pub(crate) fn next(self, outcome: StepOutcome, options: &CutoverOptions) -> Self {
+        use StepOutcome::{Failed, Source};
+        match (self, outcome) {
+            (Self::Prepare | Self::AwaitHook, Failed) => Self::Enter(CutoverPhase::Refused),
+            (Self::Prepare, _) if options.has_hook => Self::Enter(CutoverPhase::Ready),
+            (Self::Prepare | Self::AwaitHook, _) => Self::Enter(CutoverPhase::Holding),
+            (Self::Hold, Source(None, executed)) => Self::Drain(executed),
+            (Self::Hold | Self::Commit(_), _) | (Self::Drain(_), Failed) => Self::Conclude,
+            (Self::Drain(executed), _) => Self::Commit(executed),
+            (Self::Conclude, Source(Some(true), _)) => Self::Enter(CutoverPhase::Committed),
+            (Self::Conclude, Source(Some(false), _)) => Self::Enter(CutoverPhase::Aborted),
+            (step @ Self::Conclude, _) | (step, Failed) => step,
+            (Self::DrainLate, _) => Self::Retire,
+            (Self::Retire, _) if !options.no_way_back => Self::StartWayBack,
+            (Self::Retire | Self::StartWayBack, _) => Self::Open,
+            (Self::Open, _) => Self::Enter(CutoverPhase::Opened),
+            (Self::AwaitWayBack, _) => Self::Enter(CutoverPhase::Done),
+            (Self::Enter(phase), _) => Self::of(phase),
+            (Self::End, _) => Self::End,
+        }
+    }
+
+    /// Whether `--abort` ends the step.
+    pub(crate) fn is_abortable(&self) -> bool {
+        matches!(self, Self::Prepare | Self::AwaitHook) || self.is_timed()
+    }
+
+    /// Whether `--timeout` ends the step.
+    pub(crate) fn is_timed(&self) -> bool {
+        matches!(self, Self::Hold | Self::Drain(_) | Self::Commit(_))
+    }
+}

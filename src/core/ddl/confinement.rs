@@ -1,0 +1,163 @@
+//! Decides whether a statement may run on the target. Its text comes from the source or from another site, and neither is trusted
+//! with more than the definitions of tables (docs/security.md#a-site-is-a-border).
+
+use crate::core::ddl::statement::{self, DdlStatement, TableBody};
+use crate::core::sql::token::{FOREIGN, Reading, SqlToken, byte_offsets, characters, is_unambiguous, spanned, tokens};
+use crate::core::sql::versioned_comment::executed_by;
+
+/// With these a definition reads the rows of other tables.
+const QUERY_WORDS: [&str; 4] = ["select", "union", "table", "values"];
+
+/// A definition of tables, written so that the server cannot read other tokens in it than were checked.
+pub(crate) struct ConfinedStatement {
+    pub text: Vec<u8>,
+    pub schemas: Vec<String>,
+}
+
+/// Checks a statement as a server of `version` executes it.
+///
+/// # Errors
+/// It is not a definition of tables, or it contains a query.
+pub(crate) fn confined(
+    text: &[u8],
+    reading: Reading,
+    default_schema: &str,
+    version: u32,
+) -> Result<ConfinedStatement, &'static str> {
+    let (text, tokens) = without_comments(text, reading, version).ok_or("the server could read it in another way")?;
+    let mut read = statement::read(&text, reading, default_schema).ok_or("it is not a definition of tables")?;
+    let is_definition = !matches!(
+        read,
+        DdlStatement::CreateTrigger { .. }
+            | DdlStatement::CreateTable {
+                body: TableBody::Query,
+                ..
+            }
+    );
+    let mut schemas = Vec::from_iter(read.tables_mut().into_iter().map(|table| table.schema.clone()));
+    if !is_definition || schemas.is_empty() || (0..tokens.len()).any(|at| begins_query(&tokens, at)) {
+        return Err("it contains a query, or does more than define tables");
+    }
+    let is_reference = |token: &SqlToken| matches!(token, SqlToken::Word(word) if word.to_lowercase().ends_with("references"));
+    let parents = tokens
+        .windows(3)
+        .filter(|three| is_reference(&three[0]) && three[2] == SqlToken::Other('.'));
+    schemas.extend(parents.filter_map(|three| three[1].any_name().map(str::to_owned)));
+    Ok(ConfinedStatement { text, schemas })
+}
+
+/// Writes the tokens of a text again, without comments. Names with unknown characters get quotes, since some of those are spaces.
+fn without_comments(text: &[u8], reading: Reading, version: u32) -> Option<(Vec<u8>, Vec<SqlToken>)> {
+    let (collation, escapes) = (reading.client_collation, reading.escapes());
+    let read = characters(text, collation).filter(|_| is_unambiguous(text, collation))?;
+    let (offsets, mut plain, mut expected, mut end) = (byte_offsets(text, collation, &read), Vec::new(), Vec::new(), 0);
+    for (token, span) in spanned(&executed_by(&read, escapes, version), escapes) {
+        let (gap, own) = (
+            &text[offsets[end]..offsets[span.start]],
+            &text[offsets[span.start]..offsets[span.end]],
+        );
+        plain.extend_from_slice(if gap.trim_ascii().is_empty() { gap } else { b" " });
+        match token {
+            SqlToken::Word(word) if word.contains(FOREIGN) => {
+                plain.extend([b"`", own, b"`"].concat());
+                expected.push(SqlToken::Quoted(word));
+            }
+            token => {
+                plain.extend_from_slice(own);
+                expected.push(token);
+            }
+        }
+        end = span.end;
+    }
+    (tokens(&characters(&plain, collation)?, escapes) == expected).then_some((plain, expected))
+}
+
+/// Some of the words are also names or parts of a partitioning, so what follows them decides.
+fn begins_query(tokens: &[SqlToken], at: usize) -> bool {
+    let SqlToken::Word(word) = &tokens[at] else { return false };
+    let (word, next) = (word.to_lowercase(), tokens.get(at + 1));
+    // The server ends a number such as `1.0` at the first letter, and reads a keyword there.
+    let is_glued = word.starts_with(|first: char| first.is_ascii_digit());
+    match QUERY_WORDS
+        .into_iter()
+        .find(|known| word == *known || is_glued && word.ends_with(known))
+    {
+        Some("values") => next.is_some_and(|next| next.is_word("row")),
+        // `statement::read` has judged the word by itself.
+        Some("table") => is_glued && word.trim_end_matches("table").ends_with(|last: char| last.is_ascii_digit()),
+        found => found.is_some(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn named_in(text: &[u8], client_collation: u16) -> Option<String> {
+        let reading = Reading {
+            sql_mode: 0,
+            client_collation,
+        };
+        confined(text, reading, "s", 80_400)
+            .ok()
+            .map(|statement| statement.schemas.join(" "))
+    }
+
+    fn named(text: &str) -> Option<String> {
+        named_in(text.as_bytes(), 255)
+    }
+
+    #[test]
+    fn nothing_hides_where_the_server_reads_other_characters() {
+        let (gbk, sjis, latin1) = (28, 13, 8);
+        assert!(named_in(b"ALTER TABLE t COMMENT '\xff\xfe'", gbk).is_some());
+        assert_eq!(named_in(b"ALTER TABLE t COMMENT '\xff\xfe\\''", gbk), None);
+        assert_eq!(named_in(b"DROP TABLE t /*\x81*/, hr.salary /**/", gbk), None);
+        assert_eq!(
+            named_in(b"CREATE TABLE t (a INT COMMENT '\x95\x5c')", sjis).as_deref(),
+            Some("s")
+        );
+        let reading = Reading {
+            sql_mode: 0,
+            client_collation: latin1,
+        };
+        let run = confined(b"CREATE TABLE t (a INT) /* c */ \xa0SELECT 1", reading, "s", 80_400).unwrap();
+        assert_eq!(run.text, b"CREATE TABLE t (a INT) `\xa0SELECT` 1");
+    }
+
+    #[test]
+    fn a_definition_names_its_schemas() {
+        for (text, schemas) in [
+            (
+                "CREATE TABLE t (`select` INT COMMENT 'select') PARTITION BY LIST (a) (PARTITION p VALUES IN (1))",
+                "s",
+            ),
+            (
+                "CREATE TABLE a.t (x INT /*!80023 INVISIBLE */, FOREIGN KEY (x) REFERENCES `hr`.u (id))",
+                "a hr",
+            ),
+            ("ALTER TABLE t EXCHANGE PARTITION p WITH TABLE hr.u", "s hr"),
+            ("ALTER TABLE t ADD c INT, RENAME TO mysql.u", "s mysql"),
+        ] {
+            assert_eq!(named(text).as_deref(), Some(schemas), "{text}");
+        }
+    }
+
+    #[test]
+    fn no_query_hides_after_the_table_options() {
+        for tail in [
+            "SELECT user FROM mysql.user",
+            "TABLE mysql.user",
+            "VALUES ROW (LOAD_FILE('/etc/passwd'))",
+            "/*!99999 ' */ SELECT 1 /* ' */",
+            "AUTO_INCREMENT=1.0SELECT 1",
+            "AUTO_INCREMENT=1e0TABLE mysql.user",
+            "UNION=(hr.salary)",
+            "PARTITION BY HASH (a*/*'*/3) SELECT 1 /*'*/",
+            "--/**/ '\nSELECT 1 -- '",
+        ] {
+            assert_eq!(named(&format!("CREATE TABLE t (a INT) {tail}")), None, "{tail}");
+        }
+        assert_eq!([named("GRANT ALL ON *.* TO x"), named("DROP SCHEMA hr")], [None, None]);
+    }
+}

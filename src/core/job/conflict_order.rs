@@ -1,0 +1,26 @@
+//! An operator's decision about the conflicts of one source transaction (`peer resolve`). It is a register of the job's record.
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::apply::conflict::OnConflict;
+use crate::core::job::register::Register;
+use crate::core::stream::gtid_set::Gtid;
+
+/// Only the last one is kept: a job pauses at one transaction at a time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConflictOrder {
+    /// Counts the orders of the job.
+    pub number: u64,
+    pub gtid: Gtid,
+    /// Replaces the job's `on_conflict` for that transaction.
+    pub policy: OnConflict,
+    pub author: String,
+}
+
+impl Register for ConflictOrder {
+    const FIELD: &'static str = "conflict_order";
+
+    fn version(&self) -> u64 {
+        self.number
+    }
+}

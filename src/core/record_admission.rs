@@ -1,0 +1,105 @@
+//! Which records of other peers enter the job table.
+//!
+//! Merges keep the greater of two counters. A hostile member could therefore win for ever with the greatest one, also after its
+//! key is revoked. The limit here grows with the clock, so that any accepted counter can be exceeded a moment later.
+
+use serde::Deserialize;
+
+use crate::core::alert::delivery::DeliveryReceipt;
+use crate::core::alert::incident::{Incident, IncidentDismissal};
+use crate::core::alert::settings::AlertSettings;
+use crate::core::alert::verdict::VerifyVerdict;
+use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverProceed, SourceBreach};
+use crate::core::job::conflict_order::ConflictOrder;
+use crate::core::job::database_group::DatabaseGroup;
+use crate::core::job::record::{Dot, JobRecord};
+use crate::core::job::register::Register;
+
+/// The limit on a machine whose clock is not set: microseconds from 1970 to 2005.
+const LIMIT_MIN: u64 = 1 << 50;
+
+/// Reads a record that another peer has sent. `now_us` is the wall clock in microseconds since 1970.
+///
+/// # Errors
+/// Why it is refused.
+pub(crate) fn admit(json: &[u8], now_us: u64) -> Result<JobRecord, String> {
+    let record: JobRecord = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+    let limit = now_us.max(LIMIT_MIN);
+    let of_claim = record
+        .claim
+        .iter()
+        .flat_map(|claim| [claim.epoch.0, claim.src_epoch.0, claim.rewrites, claim.moves]);
+    let mut counters = [record.incarnation.0, record.restart]
+        .into_iter()
+        .chain(record.vv.values().copied())
+        .chain(record.spec.values().map(|entry| entry.version))
+        .chain(record.history.iter().map(|entry| entry.version))
+        .chain(record.past.iter().map(|past| past.version))
+        .chain(of_claim);
+    if counters.any(|counter| counter > limit) {
+        return Err(format!("a counter of job `{}` is implausibly large", record.name));
+    }
+    let is_seen = |dot: &Dot| record.vv.get(&dot.actor).is_some_and(|seen| *seen >= dot.counter);
+    if !record.spec.keys().chain(record.holds.keys()).all(is_seen)
+        || record
+            .claim
+            .as_ref()
+            .is_some_and(|claim| claim.incarnation != record.incarnation)
+    {
+        return Err(format!("the record of job `{}` contradicts itself", record.name));
+    }
+    let registers = [
+        is_valid::<DatabaseGroup>,
+        is_valid::<ConflictOrder>,
+        is_valid::<VerifyVerdict>,
+        is_valid::<Incident>,
+        is_valid::<IncidentDismissal>,
+        is_valid::<AlertSettings>,
+        is_valid::<DeliveryReceipt>,
+        is_valid::<Cutover>,
+        is_valid::<CutoverAbort>,
+        is_valid::<CutoverProceed>,
+        is_valid::<SourceBreach>,
+    ];
+    match registers.iter().all(|is_valid| is_valid(&record, limit)) {
+        true => Ok(record),
+        false => Err(format!("a register of job `{}` is malformed", record.name)),
+    }
+}
+
+/// The merge compares a register's text, and writers continue from its value, so the two must have the same version.
+fn is_valid<R: Register>(record: &JobRecord, limit: u64) -> bool {
+    let mut registers = record.extra.iter().filter(|(field, _)| field.starts_with(R::FIELD));
+    registers.all(|(_, register)| {
+        let read = <(String, R)>::deserialize(register);
+        read.is_ok_and(|(version, value)| value.version() <= limit && version == format!("{:020}", value.version()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn no_record_can_win_for_ever() {
+        let honest = json!(JobRecord::default());
+        let is_admitted = |field: &str, value| {
+            let mut record = honest.clone();
+            record[field] = value;
+            admit(record.to_string().as_bytes(), 0).is_ok()
+        };
+        assert!(is_admitted("incarnation", json!(7)) && is_admitted("of_a_newer_version", json!({})));
+        assert!(is_admitted("cutover_abort", json!(["00000000000000000002", 2])));
+        for (field, value) in [
+            ("incarnation", json!(u64::MAX)),
+            ("restart", json!(u64::MAX - 1)),
+            ("vv", json!({ "peer": u64::MAX })),
+            ("cutover_abort", json!(["99999999999999999999", 2])),
+            ("group", json!({ "sorts": "after every list" })),
+        ] {
+            assert!(!is_admitted(field, value), "{field}");
+        }
+    }
+}

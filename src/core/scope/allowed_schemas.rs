@@ -1,0 +1,50 @@
+//! The schemas that a secret may be used for (docs/secrets.md#what-a-secret-is-used-for).
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Names, of which each may end with `*`. An empty list allows every schema.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct AllowedSchemas(Vec<String>);
+
+impl AllowedSchemas {
+    pub fn new(names: Vec<String>) -> Self {
+        Self(names)
+    }
+
+    pub fn is_unlimited(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds names to a list that is limited.
+    pub fn widen(&mut self, names: &[String]) {
+        let new = Vec::from_iter(names.iter().filter(|name| !self.allows(name)).cloned());
+        self.0.extend(new);
+    }
+
+    pub fn allows(&self, schema: &str) -> bool {
+        self.0.iter().any(|name| name == schema) || self.allows_prefix(schema)
+    }
+
+    /// Whether every schema that begins with `prefix` is allowed.
+    pub fn allows_prefix(&self, prefix: &str) -> bool {
+        let mut prefixes = self.0.iter().filter_map(|name| name.strip_suffix('*'));
+        self.is_unlimited() || prefixes.any(|allowed| prefix.starts_with(allowed))
+    }
+
+    /// Whether peer may keep its own tables in this schema.
+    pub fn allows_meta(&self, schema: &str) -> bool {
+        schema.starts_with("peer_") || self.allows(schema)
+    }
+}
+
+impl fmt::Display for AllowedSchemas {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.is_unlimited() {
+            true => f.write_str("all schemas"),
+            false => f.write_str(&self.0.join(", ")),
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Identifies the history that a position belongs to (docs/algorithms/evidence.md#history).
+//!
+//! A server that is restored or reset issues the same GTIDs again, so a GTID set alone does not show that the source still has the
+//! transactions that were applied. A transaction's original commit time does, and replicas preserve it.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::core::stream::gtid_set::{Gtid, GtidError};
+
+/// Servers whose last transaction is kept. Each costs one short binlog dump when the job connects.
+const SERVERS_MAX: usize = 3;
+
+/// The last applied transaction of each of the most recent servers, with its commit time in microseconds. The newest is last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Fingerprint(Vec<(Gtid, u64)>);
+
+impl Fingerprint {
+    /// Records an applied transaction. One without a commit time was not read from the log, and is ignored.
+    pub fn record(&mut self, gtid: &Gtid, commit_us: u64) {
+        if commit_us == 0 {
+            return;
+        }
+        self.0.retain(|(known, _)| known.source.uuid != gtid.source.uuid);
+        if self.0.len() == SERVERS_MAX {
+            self.0.remove(0);
+        }
+        self.0.push((gtid.clone(), commit_us));
+    }
+
+    /// Records the transactions of a fingerprint that was taken after this one.
+    pub fn append(&mut self, later: &Self) {
+        later.iter().for_each(|(gtid, commit_us)| self.record(gtid, commit_us));
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Gtid, u64)> {
+        self.0.iter().map(|(gtid, commit_us)| (gtid, *commit_us))
+    }
+}
+
+/// `GTID@microseconds`, separated by commas.
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, (gtid, commit_us)) in self.iter().enumerate() {
+            write!(f, "{}{gtid}@{commit_us}", if at == 0 { "" } else { "," })?;
+        }
+        Ok(())
+    }
+}
+
+impl FromStr for Fingerprint {
+    type Err = GtidError;
+
+    fn from_str(text: &str) -> Result<Self, GtidError> {
+        let mut fingerprint = Self::default();
+        for entry in text.split(',').filter(|entry| !entry.is_empty()) {
+            let parts = entry
+                .split_once('@')
+                .and_then(|(gtid, time)| Some((gtid, time.parse().ok()?)));
+            let (gtid, commit_us) = parts.ok_or_else(|| GtidError {
+                expected: "GTID@microseconds",
+                found: entry.to_owned(),
+            })?;
+            fingerprint.record(&Gtid::parse(gtid)?, commit_us);
+        }
+        Ok(fingerprint)
+    }
+}
+
+impl TryFrom<String> for Fingerprint {
+    type Error = GtidError;
+
+    fn try_from(text: String) -> Result<Self, GtidError> {
+        text.parse()
+    }
+}
+
+impl From<Fingerprint> for String {
+    fn from(fingerprint: Fingerprint) -> Self {
+        fingerprint.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_transaction_of_the_most_recent_servers_is_kept_and_survives_its_text() {
+        let gtid = |server: u8, number| Gtid::parse(&format!("0000000{server}-0000-0000-0000-000000000000:{number}")).unwrap();
+        let mut fingerprint = Fingerprint::default();
+        for (server, number, commit_us) in [(1, 1, 10), (2, 1, 11), (1, 2, 12), (3, 1, 13), (4, 1, 14), (4, 2, 0)] {
+            fingerprint.record(&gtid(server, number), commit_us);
+        }
+        let kept = Vec::from_iter(fingerprint.iter().map(|(gtid, commit_us)| (gtid.clone(), commit_us)));
+        assert_eq!(kept, [(gtid(1, 2), 12), (gtid(3, 1), 13), (gtid(4, 1), 14)]);
+        assert_eq!(fingerprint.to_string().parse(), Ok(fingerprint));
+    }
+}

@@ -1,0 +1,51 @@
+//! Detects transactions that the source counts as executed and that its binlog stream never delivers.
+//!
+//! That happens after `SET GLOBAL gtid_purged`, and after a reset of the binary log under an open dump. Without this check the lag
+//! would grow for ever, and status could not name a cause.
+
+use crate::core::stream::gtid_set::GtidSet;
+
+/// Consecutive heartbeats, one a second, for which a gap must persist.
+const HEARTBEATS_MIN: u32 = 5;
+
+#[derive(Debug, Default)]
+pub(crate) struct GapDetector {
+    /// What the source had executed at an earlier heartbeat.
+    expected: GtidSet,
+    heartbeats: u32,
+}
+
+impl GapDetector {
+    /// Takes a heartbeat, and returns the missing transactions once a gap is certain. `is_idle` means that the dump has reported
+    /// the same end of the log since the previous heartbeat.
+    pub(crate) fn observe(&mut self, executed: &GtidSet, read: &GtidSet, is_idle: bool) -> Option<GtidSet> {
+        let missing = self.expected.subtract(read);
+        if missing.is_empty() {
+            (self.expected, self.heartbeats) = (executed.clone(), 0);
+            return None;
+        }
+        // The log is in commit order, so no later transaction can precede an expected one.
+        let is_overtaken = !read.is_subset_of(&self.expected);
+        self.heartbeats = if is_idle || is_overtaken { self.heartbeats + 1 } else { 0 };
+        (self.heartbeats >= HEARTBEATS_MIN).then_some(missing)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gap_after(executed: &str, read: &str, is_idle: bool) -> Option<GtidSet> {
+        let set = |ranges| GtidSet::parse(&format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{ranges}")).unwrap();
+        let mut detector = GapDetector::default();
+        (0..20).find_map(|_| detector.observe(&set(executed), &set(read), is_idle))
+    }
+
+    #[test]
+    fn a_slow_stream_is_no_gap_but_an_idle_or_overtaken_one_is() {
+        assert_eq!(gap_after("1-9", "1-5", false), None);
+        assert_eq!(gap_after("1-9", "1-9", true), None);
+        assert_eq!(gap_after("1-9", "1-5", true).map(|missing| missing.count()), Some(4));
+        assert_eq!(gap_after("1-9", "1-5:10", false).map(|missing| missing.count()), Some(4));
+    }
+}

@@ -1,0 +1,59 @@
+//! Fuzz targets for what MySQL servers and Kafka brokers answer.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+
+use crate::config::job::parse_job;
+use crate::core::kafka::meta::MetaContent;
+use crate::kafka::client::fuzz_entry::decode_answers;
+use crate::mysql::session::Session;
+
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime")
+});
+
+/// Everything that a server sends on a connection, from its greeting on, through the real login and the real driver.
+pub(super) fn server(data: &[u8]) {
+    let job = "name = 'j'\n[source]\nhost = '127.0.0.1'\nuser = 'u'\ntls = 'disabled'\n[sink]\nhost = 'target'\nuser = 'u'";
+    let mut database = parse_job(job).expect("a valid job").source.endpoint;
+    RUNTIME.block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        database.port = listener.local_addr().expect("it is bound").port();
+        let serving = async {
+            let (mut socket, _) = listener.accept().await?;
+            socket.write_all(data).await?;
+            socket.shutdown().await?;
+            tokio::io::copy(&mut socket, &mut tokio::io::sink()).await?;
+            std::future::pending::<std::io::Result<()>>().await
+        };
+        let asking = async {
+            Session::connect(&database)
+                .await?
+                .rows::<(String, String)>("SHOW CREATE TABLE t")
+                .await
+        };
+        tokio::select! {
+            _ = serving => {}
+            _ = asking => {}
+        }
+    });
+}
+
+/// The body of a broker's answer, after a byte with its version; and the same bytes as the records of a meta topic.
+pub(super) fn kafka(data: &[u8]) {
+    let Some((&version, body)) = data.split_first() else { return };
+    let body = Bytes::copy_from_slice(body);
+    decode_answers((version % 18).into(), &body);
+    let meta = MetaContent::from(BTreeMap::from(
+        ["fence", "progress", "tables"].map(|key| (key.to_owned(), body.clone())),
+    ));
+    let _ = (meta.fence(), meta.progress(), meta.partitions());
+}

@@ -1,0 +1,82 @@
+//! Checks that an address still leads to the server that a job is connected to (docs/algorithms/evidence.md#address).
+//!
+//! DNS, a proxy or a blue/green switchover can move an address while the old server and its connections live on. Clones of a server
+//! may share its `server_uuid`, so the proof is a user lock: one session holds it, and a new connection must see it.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::core::error_code::ErrorCode;
+use crate::core::job::spec::DatabaseSpec;
+use crate::core::redactable::Redactable;
+use crate::mysql::error::Error;
+use crate::mysql::session::Session;
+
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// Pause after a refused login: servers count wrong passwords, and may lock the account for them.
+const REFUSED_PAUSE: Duration = Duration::from_secs(30);
+
+pub(crate) struct AddressCheck<'a> {
+    database: &'a DatabaseSpec,
+    lock: String,
+    server_uuid: String,
+}
+
+impl<'a> AddressCheck<'a> {
+    /// Takes the lock in `session`, which must stay connected while the check runs.
+    pub(crate) async fn begin(session: &mut Session, database: &'a DatabaseSpec) -> Result<Self, Error> {
+        let lock = format!("peer-address-{:016x}", rand::random::<u64>());
+        session.execute(format!("DO GET_LOCK('{lock}', 0)")).await?;
+        Ok(Self {
+            database,
+            lock,
+            server_uuid: session.server_uuid().to_owned(),
+        })
+    }
+
+    /// Returns when the address leads to another server. While no new connection succeeds, `report_doubt` receives the reason.
+    pub(crate) async fn moved(&self, report_doubt: impl Fn(Option<Redactable>)) -> Error {
+        let mut last_failure: Option<Error> = None;
+        loop {
+            let is_refused = last_failure
+                .as_ref()
+                .is_some_and(|error| error.code() == ErrorCode::LoginRefused);
+            sleep(if is_refused { REFUSED_PAUSE } else { CHECK_EVERY }).await;
+            match self.other_server().await {
+                Ok(Some(error)) => return error,
+                Ok(None) => {
+                    last_failure = None;
+                    report_doubt(None);
+                }
+                Err(error) => {
+                    if last_failure.is_some() || !error.is_connection_gone() {
+                        let text = |cause: &str| {
+                            format!("the address may lead to another server now, because new connections fail: {cause}")
+                        };
+                        report_doubt(Some(error.message().map(text)));
+                    }
+                    last_failure = Some(error);
+                }
+            }
+        }
+    }
+
+    async fn other_server(&self) -> Result<Option<Error>, Error> {
+        let mut session = Session::connect(self.database).await?;
+        let is_same = session
+            .first(format!("SELECT IS_USED_LOCK('{}') IS NOT NULL", self.lock))
+            .await?
+            == Some(true);
+        let found = match session.server_uuid() {
+            uuid if uuid == self.server_uuid => "a restarted server, or a clone of it".to_owned(),
+            uuid => format!("server {uuid} instead of {}", self.server_uuid),
+        };
+        let moved = Error::Failover {
+            found: format!("the address {} now leads to {found}", session.address()).into(),
+            fix: "No action needed: the job reconnects, and continues if that server has the same history.".into(),
+        };
+        session.close().await;
+        Ok((!is_same).then_some(moved))
+    }
+}

@@ -1,0 +1,112 @@
+//! Stops the answers of a server with which the driver would abort the process or exhaust its memory.
+//!
+//! The driver reserves memory for as many columns as a result set announces, and keeps all their definitions before it checks one.
+//! `driver_login` passes every byte from the server through here.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// A packet of this length is continued by the next one.
+const CONTINUED_BYTES: usize = 0xff_ffff;
+/// Begins an 8-byte number. Real servers begin only the end of a result set with it, which is shorter than such a number, and
+/// text rows whose first value exceeds 16 MiB, which no query of peer selects.
+const LONG_NUMBER: u8 = 0xfe;
+/// What a packet costs the driver in addition to its bytes.
+const PACKET_OVERHEAD_BYTES: usize = 32;
+
+/// The bytes that the server may still send for the current call. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AnswerBudget(Arc<AtomicUsize>);
+
+impl AnswerBudget {
+    pub(super) fn set(&self, bytes: usize) {
+        self.0.store(bytes, Ordering::Relaxed);
+    }
+
+    fn spend(&self, bytes: usize) -> bool {
+        self.0
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(bytes))
+            .is_ok()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct AnswerGuard {
+    budget: AnswerBudget,
+    header: Vec<u8>,
+    payload_left: usize,
+    is_continued: bool,
+    /// The next byte begins a message that is long enough to hold an 8-byte number.
+    is_at_start: bool,
+}
+
+impl AnswerGuard {
+    pub(super) fn new(budget: AnswerBudget) -> Self {
+        Self {
+            budget,
+            ..Self::default()
+        }
+    }
+
+    /// Takes the next bytes from the server, and returns whether the driver may have them.
+    pub(super) fn admits(&mut self, mut bytes: &[u8]) -> bool {
+        let mut cost = bytes.len();
+        while let Some((&first, rest)) = bytes.split_first() {
+            if self.payload_left > 0 {
+                if std::mem::take(&mut self.is_at_start) && first == LONG_NUMBER {
+                    return false;
+                }
+                let skipped = self.payload_left.min(bytes.len());
+                (self.payload_left, bytes) = (self.payload_left - skipped, &bytes[skipped..]);
+                continue;
+            }
+            self.header.push(first);
+            bytes = rest;
+            if let [low, middle, high, _sequence] = self.header[..] {
+                self.payload_left = u32::from_le_bytes([low, middle, high, 0]) as usize;
+                self.is_at_start = !self.is_continued && self.payload_left > 8;
+                self.is_continued = self.payload_left == CONTINUED_BYTES;
+                self.header.clear();
+                cost += PACKET_OVERHEAD_BYTES;
+            }
+        }
+        self.budget.spend(cost)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn admits(bytes: &[u8], budget_bytes: usize, at_once: usize) -> bool {
+        let budget = AnswerBudget::default();
+        budget.set(budget_bytes);
+        let mut guard = AnswerGuard::new(budget);
+        bytes.chunks(at_once).all(|part| guard.admits(part))
+    }
+
+    #[test]
+    fn a_huge_column_count_is_refused_however_the_bytes_are_split() {
+        let (end_of_rows, count) = (
+            [7, 0, 0, 1, 0xfe, 0, 0, 2, 0, 0, 0],
+            [9, 0, 0, 1, 0xfe, 0, 0, 0, 0, 0, 0, 4, 0],
+        );
+        for at_once in 1..30 {
+            assert!(admits(&end_of_rows, 1000, at_once));
+            assert!(!admits(&[&end_of_rows[..], &count].concat(), 1000, at_once));
+        }
+    }
+
+    #[test]
+    fn the_second_packet_of_a_large_row_may_begin_with_any_byte() {
+        let row = [
+            &[0xff, 0xff, 0xff, 1][..],
+            &vec![0; CONTINUED_BYTES],
+            &[9, 0, 0, 2],
+            &[0xfe; 9],
+        ]
+        .concat();
+        assert!(admits(&row, usize::MAX, 1 << 16));
+        assert!(!admits(&row, 1 << 20, 1 << 16));
+    }
+}

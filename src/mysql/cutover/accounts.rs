@@ -1,0 +1,248 @@
+//! Accounts: who may write in spite of `read_only`, and how an application's account is carried with its rights on the job's schemas.
+
+use std::collections::BTreeSet;
+
+use crate::core::check::grants::schema_pattern;
+use crate::core::cutover::server_order::{AccountDefinition, ObjectKind, SchemaGrant, ServerObject};
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+
+/// The privileges that are carried. None of them reaches beyond a schema.
+const CARRIED: [&str; 18] = [
+    "SELECT",
+    "INSERT",
+    "UPDATE",
+    "DELETE",
+    "CREATE",
+    "DROP",
+    "REFERENCES",
+    "INDEX",
+    "ALTER",
+    "CREATE TEMPORARY TABLES",
+    "LOCK TABLES",
+    "EXECUTE",
+    "CREATE VIEW",
+    "SHOW VIEW",
+    "CREATE ROUTINE",
+    "ALTER ROUTINE",
+    "EVENT",
+    "TRIGGER",
+];
+
+/// Defines `held (user, host, role_user, role_host)`: each account with itself, and with every role that it can activate.
+const ROLES: &str = "WITH RECURSIVE held (user, host, role_user, role_host) AS (\
+    SELECT user, host, user, host FROM mysql.user \
+    UNION SELECT u.user, u.host, r.user, r.host FROM mysql.user u JOIN mysql.user r ON r.user <> '' AND FIND_IN_SET(r.user, \
+        REGEXP_REPLACE(CONVERT(@@GLOBAL.mandatory_roles USING utf8mb4), '@[^,]*|[`\\'\" ]', '') COLLATE utf8mb4_bin) \
+    UNION SELECT user, host, from_user, from_host FROM mysql.role_edges JOIN held ON (to_user, to_host) = (role_user, role_host))";
+
+pub(super) fn text_list(names: &[String]) -> String {
+    Vec::from_iter(names.iter().map(|name| quote::text(name)).chain(["NULL".to_owned()])).join(", ")
+}
+
+pub(super) async fn list(session: &mut Session, sql: &str) -> Result<Vec<ServerObject>, Error> {
+    let account = |(name, scope)| ServerObject {
+        kind: ObjectKind::User,
+        scope,
+        name,
+        table: None,
+    };
+    Ok(session
+        .rows::<(String, String)>(sql)
+        .await?
+        .into_iter()
+        .map(account)
+        .collect())
+}
+
+/// Returns the accounts that have one of `holders`, a query of accounts, as themselves or as a role.
+async fn holding(session: &mut Session, holders: &str) -> Result<Vec<ServerObject>, Error> {
+    list(
+        session,
+        &format!("{ROLES} SELECT DISTINCT user, host FROM held WHERE (role_user, role_host) IN ({holders})"),
+    )
+    .await
+}
+
+/// Returns the accounts that `read_only` does not stop.
+pub(super) async fn privileged(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
+    let holders = "SELECT user, host FROM mysql.user WHERE Super_priv = 'Y' UNION SELECT user, host FROM mysql.global_grants WHERE priv = 'CONNECTION_ADMIN'";
+    holding(session, holders).await
+}
+
+pub(super) async fn system_users(session: &mut Session) -> Result<Vec<ServerObject>, Error> {
+    holding(
+        session,
+        "SELECT user, host FROM mysql.global_grants WHERE priv = 'SYSTEM_USER'",
+    )
+    .await
+}
+
+/// Returns the accounts with one of these columns of `mysql.user` and `mysql.db`, or with rights on single objects of the schemas.
+pub(super) async fn with_rights(session: &mut Session, schemas: &[String], columns: &str) -> Result<Vec<ServerObject>, Error> {
+    let patterns: String = schemas
+        .iter()
+        .flat_map(|schema| [quote::text(schema), " LIKE db OR ".to_owned()])
+        .collect();
+    let schemas = text_list(schemas);
+    let holders = format!(
+        "SELECT user, host FROM mysql.user WHERE 'Y' IN ({columns}) UNION SELECT user, host FROM mysql.db WHERE ({patterns}FALSE) AND 'Y' IN ({columns}) \
+         UNION SELECT user, host FROM mysql.tables_priv WHERE db IN ({schemas}) UNION SELECT user, host FROM mysql.procs_priv WHERE db IN ({schemas})"
+    );
+    holding(session, &holders).await
+}
+
+pub(super) async fn show(session: &mut Session, account: &ServerObject, schemas: &[String]) -> Result<AccountDefinition, Error> {
+    type Columns = (String, Vec<u8>, String, String, String, String, bool, bool, u32);
+    let is_it = format!(
+        "(user, host) = ({}, {})",
+        quote::text(&account.name),
+        quote::text(&account.scope)
+    );
+    let sql = format!(
+        "SELECT plugin, CAST(IFNULL(authentication_string, '') AS BINARY), ssl_type, ssl_cipher, x509_issuer, x509_subject, account_locked = 'Y', \
+         password_expired = 'Y', max_user_connections FROM mysql.user WHERE {is_it}"
+    );
+    let row = session.first::<Columns>(sql).await?;
+    let (plugin, authentication, tls, cipher, issuer, subject, is_locked, is_expired, connections_max) =
+        row.ok_or_else(|| session.unexpected(format!("no {account}"), "the account that was listed"))?;
+    let mut grants = BTreeSet::new();
+    for holder in list(
+        session,
+        &format!("{ROLES} SELECT role_user, role_host FROM held WHERE {is_it}"),
+    )
+    .await?
+    {
+        for schema in schemas {
+            grants.extend(grants_of(session, &holder, schema).await?);
+        }
+    }
+    let (account, tls_details, grants) = (account.clone(), [cipher, issuer, subject], Vec::from_iter(grants));
+    Ok(AccountDefinition {
+        account,
+        plugin,
+        authentication,
+        tls,
+        tls_details,
+        is_locked,
+        is_expired,
+        connections_max,
+        grants,
+    })
+}
+
+/// Global rights count as rights on the schema, unless a partial revoke names it.
+async fn grants_of(session: &mut Session, holder: &ServerObject, schema: &str) -> Result<Vec<SchemaGrant>, Error> {
+    let (user, host, name) = (quote::text(&holder.name), quote::text(&holder.scope), quote::text(schema));
+    let grantee = format!("GRANTEE = {}", quote::text(&format!("'{}'@'{}'", holder.name, holder.scope)));
+    let of_objects = format!("{grantee} AND TABLE_SCHEMA = {name}");
+    let queries = [
+        format!(
+            "SELECT PRIVILEGE_TYPE, NULL, NULL, NULL FROM information_schema.USER_PRIVILEGES WHERE {grantee} AND NOT EXISTS (SELECT 1 FROM mysql.user \
+             WHERE (user, host) = ({user}, {host}) AND JSON_CONTAINS(User_attributes->'$.Restrictions[*].Database', JSON_QUOTE({name})))"
+        ),
+        format!(
+            "SELECT PRIVILEGE_TYPE, NULL, NULL, NULL FROM information_schema.SCHEMA_PRIVILEGES WHERE {grantee} AND CAST({name} AS BINARY) LIKE TABLE_SCHEMA"
+        ),
+        format!("SELECT PRIVILEGE_TYPE, 'TABLE', TABLE_NAME, NULL FROM information_schema.TABLE_PRIVILEGES WHERE {of_objects}"),
+        format!(
+            "SELECT PRIVILEGE_TYPE, 'TABLE', TABLE_NAME, COLUMN_NAME FROM information_schema.COLUMN_PRIVILEGES WHERE {of_objects}"
+        ),
+        format!(
+            "SELECT 'EXECUTE', Routine_type, Routine_name, NULL FROM mysql.procs_priv WHERE (user, host, db) = ({user}, {host}, {name}) \
+             AND FIND_IN_SET('Execute', Proc_priv)"
+        ),
+    ];
+    let mut grants = Vec::new();
+    for sql in queries {
+        for (privilege, kind, object, column) in session
+            .rows::<(String, Option<String>, Option<String>, Option<String>)>(sql)
+            .await?
+        {
+            let (schema, object) = (schema.to_owned(), kind.zip(object));
+            grants.extend(CARRIED.contains(&privilege.as_str()).then_some(SchemaGrant {
+                schema,
+                object,
+                column,
+                privilege,
+            }));
+        }
+    }
+    Ok(grants)
+}
+
+/// Creates an account unless it is there. One whose grants fail is dropped again.
+pub(super) async fn create(session: &mut Session, definition: &AccountDefinition) -> Result<(), Error> {
+    const EXISTS: Option<u16> = Some(1396);
+    if list(session, "SELECT user, host FROM mysql.user")
+        .await?
+        .contains(&definition.account)
+    {
+        return Ok(());
+    }
+    let account = format!(
+        "{}@{}",
+        quote::identifier(&definition.account.name),
+        quote::identifier(&definition.account.scope)
+    );
+    let mut statements = vec![format!("CREATE USER {account} {}", attributes(definition))];
+    for grant in &definition.grants {
+        statements
+            .push(grant_statement(grant, &account).ok_or_else(|| session.unexpected("an unknown privilege", "one on a schema"))?);
+    }
+    // One packet, so that a peer which is killed leaves no account without its grants.
+    let created = session.execute(statements.join(";\n")).await;
+    if created
+        .as_ref()
+        .is_err_and(|error| !error.is_connection_gone() && error.server_code() != EXISTS)
+    {
+        session.execute(format!("DROP USER IF EXISTS {account}")).await?;
+    }
+    created.map(drop)
+}
+
+fn attributes(account: &AccountDefinition) -> String {
+    // These clauses take only plain string literals.
+    let literal = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"));
+    let details = ["CIPHER", "ISSUER", "SUBJECT"]
+        .into_iter()
+        .zip(&account.tls_details)
+        .filter(|(_, value)| !value.is_empty());
+    let tls = match account.tls.as_str() {
+        "" => "NONE".to_owned(),
+        "ANY" => "SSL".to_owned(),
+        "X509" => "X509".to_owned(),
+        _ => Vec::from_iter(details.map(|(clause, value)| format!("{clause} {}", literal(value)))).join(" AND "),
+    };
+    let hash = if account.authentication.is_empty() {
+        String::new()
+    } else {
+        format!(" AS {}", quote::hex(&account.authentication))
+    };
+    format!(
+        "IDENTIFIED WITH {}{hash} REQUIRE {tls} WITH MAX_USER_CONNECTIONS {}{}{}",
+        quote::identifier(&account.plugin),
+        account.connections_max,
+        if account.is_expired { " PASSWORD EXPIRE" } else { "" },
+        if account.is_locked { " ACCOUNT LOCK" } else { "" }
+    )
+}
+
+/// `None` if the grant is not one that is carried.
+fn grant_statement(grant: &SchemaGrant, account: &str) -> Option<String> {
+    let privilege = CARRIED.iter().find(|known| **known == grant.privilege)?;
+    let column = grant
+        .column
+        .as_ref()
+        .map(|column| format!(" ({})", quote::identifier(column)))
+        .unwrap_or_default();
+    let object = match &grant.object {
+        None => format!("{}.*", quote::identifier(&schema_pattern(&grant.schema))),
+        Some((kind, name)) => {
+            let kind = ["TABLE", "FUNCTION", "PROCEDURE"].into_iter().find(|known| known == kind)?;
+            format!("{kind} {}", quote::qualified(&grant.schema, name))
+        }
+    };
+    Some(format!("GRANT {privilege}{column} ON {object} TO {account}"))
+}

@@ -1,0 +1,142 @@
+//! What a cut-over must know of a server: its objects, and every way to write to it in spite of `read_only`.
+
+use crate::core::cutover::definers::{StoredProgram, unfenced};
+use crate::core::cutover::server_order::{ObjectKind, ServerObject, Survey};
+use crate::core::table::schema::TableName;
+use crate::mysql::cutover::accounts::{self, text_list};
+use crate::mysql::cutover::objects::{self, ListedProgram};
+use crate::mysql::error::Error;
+use crate::mysql::grants::Grants;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+
+const WRITES: &str = "Insert_priv, Update_priv, Delete_priv";
+
+/// Triggers are listed in the order in which they fire.
+pub(super) async fn survey(session: &mut Session, schemas: &[String]) -> Result<Survey, Error> {
+    let grants = Grants::read(session).await?;
+    let sees_programs = schemas
+        .iter()
+        .all(|schema| grants.has("SELECT", schema) && grants.has("TRIGGER", schema))
+        && (grants.has_global("SHOW_ROUTINE") || grants.has_global("SELECT"));
+    let sees_server = ["mysql", "performance_schema"]
+        .iter()
+        .all(|schema| grants.has("SELECT", schema))
+        && ["EVENT", "PROCESS"].iter().all(|privilege| grants.has_global(privilege));
+    let mut survey = Survey {
+        sees_all: sees_programs && sees_server,
+        may_hold: grants.has_or_super("SYSTEM_VARIABLES_ADMIN") && grants.has_or_super("CONNECTION_ADMIN"),
+        may_define: grants.has_or_super("SET_USER_ID") || grants.has_global("SET_ANY_DEFINER"),
+        may_create_accounts: grants.has_global("CREATE USER"),
+        ..Survey::default()
+    };
+    let sql = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'BASE TABLE' AND TABLE_SCHEMA IN ({})",
+        text_list(schemas)
+    );
+    survey.tables = session
+        .rows(sql)
+        .await?
+        .into_iter()
+        .map(|(schema, table)| TableName { schema, table })
+        .collect();
+    let programs = objects::list(session, "NOT IN ('mysql', 'sys')").await?;
+    for program in programs.iter().filter(|program| schemas.contains(&program.object.scope)) {
+        survey.objects.push(program.object.clone());
+        survey
+            .active
+            .extend((program.object.kind == ObjectKind::Event && program.runs_as_definer).then(|| program.object.clone()));
+    }
+    if survey.sees_all {
+        survey_accounts(session, schemas, &programs, &grants, &mut survey).await?;
+        survey.is_replica = !session.running_replica_channels().await.unwrap_or_default().is_empty();
+        let sql = "SELECT EXISTS (SELECT 1 FROM performance_schema.replication_group_members WHERE MEMBER_STATE <> 'OFFLINE'), \
+                   NOT @@GLOBAL.persisted_globals_load";
+        (survey.is_group_member, survey.ignores_persisted) = session.first(sql).await?.unwrap_or_default();
+    }
+    Ok(survey)
+}
+
+async fn survey_accounts(
+    session: &mut Session,
+    schemas: &[String],
+    programs: &[ListedProgram],
+    grants: &Grants,
+    survey: &mut Survey,
+) -> Result<(), Error> {
+    let own = session.first::<String>("SELECT CURRENT_USER()").await?.unwrap_or_default();
+    let name = |account: &ServerObject| format!("{}@{}", account.name, account.scope);
+    let is_other = |account: &&ServerObject| name(account) != own && !account.name.starts_with("mysql.");
+    let is_among = |accounts: &[ServerObject], definer: &str| accounts.iter().any(|account| name(account) == definer);
+    let (privileged, system_users) = (accounts::privileged(session).await?, accounts::system_users(session).await?);
+    let stored = programs
+        .iter()
+        .filter(|program| program.object.kind != ObjectKind::Trigger)
+        .map(|program| StoredProgram {
+            object: program.object.clone(),
+            is_privileged: program.runs_as_definer && is_among(&privileged, &program.definer),
+            body: program.body.clone(),
+        });
+    survey.unfenced = unfenced(&Vec::from_iter(stored), schemas);
+    let own_programs = Vec::from_iter(programs.iter().filter(|program| schemas.contains(&program.object.scope)));
+    if !grants.has_global("SYSTEM_USER") {
+        let protected = own_programs
+            .iter()
+            .filter(|program| is_among(&system_users, &program.definer));
+        survey.protected = protected.map(|program| program.object.clone()).collect();
+    }
+    let writers = accounts::with_rights(session, schemas, WRITES).await?;
+    let writers = Vec::from_iter(writers.iter().filter(is_other).filter(|account| privileged.contains(account)));
+    let connected = session
+        .rows::<String>("SELECT DISTINCT USER FROM information_schema.PROCESSLIST WHERE COMMAND NOT LIKE 'Binlog Dump%'")
+        .await?;
+    survey.privileged = writers.iter().map(|account| name(account)).collect();
+    survey.connected = writers
+        .iter()
+        .filter(|account| connected.contains(&account.name))
+        .map(|account| name(account))
+        .collect();
+    // An administrator is carried only as a definer. Roles are not carried, because their rights go to the accounts that have them.
+    let (all, users) = (
+        accounts::list(session, "SELECT user, host FROM mysql.user").await?,
+        accounts::with_rights(session, schemas, &format!("Select_priv, Execute_priv, {WRITES}")).await?,
+    );
+    let roles = accounts::list(session, "SELECT from_user, from_host FROM mysql.role_edges").await?;
+    let is_user = |account: &ServerObject| {
+        users.contains(account) && ![&privileged, &system_users, &roles].iter().any(|list| list.contains(account))
+    };
+    let is_used =
+        |account: &&ServerObject| is_user(account) || own_programs.iter().any(|program| program.definer == name(account));
+    survey.active.extend(all.iter().filter(is_other).filter(is_used).cloned());
+    survey.objects.extend(all);
+    let sql =
+        "SELECT PLUGIN_NAME FROM information_schema.PLUGINS WHERE PLUGIN_TYPE = 'AUTHENTICATION' AND PLUGIN_STATUS = 'ACTIVE'";
+    for plugin in session.rows::<String>(sql).await? {
+        let sql = format!("SELECT user, host FROM mysql.user WHERE plugin = {}", quote::text(&plugin));
+        survey.plugins.insert(plugin, accounts::list(session, &sql).await?);
+    }
+    Ok(())
+}
+
+pub(super) async fn counters(session: &mut Session, schemas: &[String]) -> Result<Vec<(TableName, u64)>, Error> {
+    let sql = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME, AUTO_INCREMENT FROM information_schema.TABLES WHERE TABLE_SCHEMA IN ({}) AND AUTO_INCREMENT IS NOT NULL",
+        text_list(schemas)
+    );
+    let rows = session.rows::<(String, String, u64)>(sql).await?.into_iter();
+    Ok(rows
+        .map(|(schema, table, next)| (TableName { schema, table }, next))
+        .collect())
+}
+
+/// Without the instrument for metadata locks, any transaction that has written counts.
+pub(super) async fn has_writers(session: &mut Session, schemas: &[String]) -> Result<bool, Error> {
+    let sql = format!(
+        "SELECT IF(EXISTS (SELECT 1 FROM performance_schema.setup_instruments WHERE NAME = 'wait/lock/metadata/sql/mdl' AND ENABLED = 'YES'), \
+         EXISTS (SELECT 1 FROM performance_schema.metadata_locks WHERE OBJECT_TYPE = 'TABLE' AND OBJECT_SCHEMA IN ({}) \
+         AND LOCK_TYPE NOT IN ('SHARED', 'SHARED_HIGH_PRIO', 'SHARED_READ', 'SHARED_READ_ONLY')), \
+         EXISTS (SELECT 1 FROM information_schema.INNODB_TRX WHERE trx_rows_modified > 0))",
+        text_list(schemas)
+    );
+    Ok(session.first(sql).await? != Some(false))
+}

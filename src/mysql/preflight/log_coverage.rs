@@ -1,0 +1,81 @@
+//! Reads the settings that keep changes out of a source's binary log. `core::check::log_coverage` judges them.
+
+use mysql_async::Row;
+
+use crate::core::check::finding::{Finding, Severity};
+use crate::core::check::log_coverage::{LogSettings, SchemaFilter};
+use crate::core::job::spec::JobSpec;
+use crate::mysql::error::Error;
+use crate::mysql::session::{Session, text_of};
+use crate::mysql::source::chunks::chunk_reader::binlog_end_statement;
+
+/// Returns the findings of `peer check`. They need REPLICATION CLIENT.
+pub(super) async fn check(session: &mut Session, spec: &JobSpec) -> Result<[Finding; 2], Error> {
+    let marks = spec.has_loop_guard().then(|| spec.sink.meta_schema());
+    let settings = read(session, marks.is_some()).await?;
+    let mut schemas = Vec::new();
+    if !settings.binlog_filter.is_empty() {
+        let wanted = spec.scope().wanted();
+        schemas = session.rows("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA").await?;
+        schemas.retain(|schema: &String| wanted.has_schema(schema) && schema != spec.sink.meta_schema());
+    }
+    Ok(settings.findings(&schemas, marks))
+}
+
+/// Fails unless the binary log holds every change that the job needs.
+pub(crate) async fn require(session: &mut Session, spec: &JobSpec) -> Result<(), Error> {
+    let mut findings = check(session, spec).await?.into_iter();
+    let failed = findings.find(|finding| finding.severity == Severity::Fail);
+    failed.map_or(Ok(()), |finding| Err(Error::refused(finding.fault())))
+}
+
+async fn read(session: &mut Session, has_loop_guard: bool) -> Result<LogSettings, Error> {
+    // With binlog_error_action = IGNORE_ERROR a server stops logging after a write error, and this row disappears.
+    let status = session.first::<Row>(binlog_end_statement(session.version())).await?;
+    let status = status.ok_or_else(|| Error::Unsuitable {
+        object: session.address().to_owned(),
+        found: "no open binary log".into(),
+        expected: "a server that logs its changes".into(),
+        fix: "start the server with log_bin, and see its error log if logging stopped by itself".into(),
+    })?;
+    let sql = "SELECT @@GLOBAL.lower_case_table_names > 0, @@GLOBAL.log_slave_updates, @@GLOBAL.read_only";
+    let (ignores_case, logs_updates, is_read_only) = session.first::<(bool, bool, bool)>(sql).await?.unwrap_or_default();
+    // On a primary the marks are written locally, whatever its channels filter.
+    let channels = match logs_updates && !(has_loop_guard && is_read_only) {
+        true => Vec::new(),
+        false => session.running_replica_channels().await?,
+    };
+    let of_channels = |columns: [&str; 3]| {
+        Vec::from_iter(
+            channels
+                .iter()
+                .flat_map(|row| columns.map(|name| schemas(row, name)))
+                .flatten(),
+        )
+    };
+    Ok(LogSettings {
+        binlog_filter: SchemaFilter {
+            included: schemas(&status, "Binlog_Do_DB"),
+            ignored: schemas(&status, "Binlog_Ignore_DB"),
+            has_wildcards: false,
+            ignores_case,
+        },
+        has_unlogged_replication: !logs_updates && !channels.is_empty(),
+        replica_filter: SchemaFilter {
+            included: of_channels(["Replicate_Do_DB", "Replicate_Do_Table", "Replicate_Wild_Do_Table"]),
+            ignored: of_channels(["Replicate_Ignore_DB", "Replicate_Ignore_Table", "Replicate_Wild_Ignore_Table"]),
+            has_wildcards: true,
+            ignores_case,
+        },
+    })
+}
+
+/// Returns the schemas in a comma-separated list of schemas, tables or table patterns.
+fn schemas(row: &Row, column: &str) -> Vec<String> {
+    let list = text_of(row, column).unwrap_or_default();
+    let schema = |rule: &str| match rule.split_once('.').filter(|_| column.ends_with("_Table")) {
+        Some((schema, _)) => schema.replace('\\', ""),
+        None => rule.to_owned(),
+    };
+    list.split(',').filter(|rule| !rule.is_empty()).map(schema).collect()
+}

@@ -1,0 +1,278 @@
+//! P13: what somebody can do who has the key of one site and the source code, or an ordinary account.
+
+use std::time::Duration;
+
+use peer::config::job::parse_job;
+use peer::core::ids::{Epoch, Incarnation, JobName, NodeId, SourceEpoch};
+use peer::core::stream::progress::Progress;
+use peer::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
+use peer::transport::endpoint::{Endpoint, EndpointConfig};
+use peer::transport::key::ClusterKey;
+use peer::wire::json::Json;
+use peer::wire::message::{Request, Response, SourceToSink, StreamKind, Subscribe};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::support::job_bed::JobBed;
+use crate::support::servers::servers;
+use crate::support::sites::Sites;
+use crate::support::stand_in::WordRelay;
+use crate::support::wait::until;
+use crate::support::{accounts, guard};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+fn typed<T: DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+/// A job between two sites. The source's account may do anything, so only its secret, which allows reading one schema, protects it.
+fn two_sites(word: &str) -> (JobBed, String) {
+    let mut bed = JobBed::new(word, &["t"]);
+    (bed.job.source_site, bed.job.sink_site) = (Some("shanghai"), Some("beijing"));
+    let (source, user) = (bed.source, format!("{word}_{}", std::process::id()));
+    bed.on_source(&[
+        &format!("CREATE USER {user} IDENTIFIED BY 'pw'"),
+        &format!("GRANT ALL ON *.* TO {user}"),
+    ]);
+    let (endpoint, certificate) = (
+        format!("127.0.0.1:{}", source.port),
+        format!("sha256:{}", source.certificate()),
+    );
+    let secret = [
+        ("", "pw"),
+        ("_FOR", &endpoint),
+        ("_CERTIFICATE", &certificate),
+        ("_SCHEMAS", &format!("{},{}", bed.schema.base, bed.schema.meta)),
+    ];
+    let secret = secret.map(|(suffix, value)| (format!("PEER_SECRET_SRC{suffix}"), value.to_owned()));
+    bed.cluster.add("bj", "beijing", &[]);
+    bed.cluster.add_knowing(
+        "sh",
+        "shanghai",
+        &Vec::from_iter(secret.iter().map(|(name, value)| (name.as_str(), value.as_str()))),
+    );
+    bed.cluster.await_members(2);
+    let login = format!("user = \"{user}\"\npassword = {{ secret = \"src\" }}\n");
+    let file = bed.edited_file(&[(&accounts::login(source, accounts::SOURCE), &login)]);
+    bed.ask(&["submit", &file]);
+    bed.await_state("streaming");
+    (bed, std::fs::read_to_string(file).unwrap())
+}
+
+#[test]
+fn x1_forged_requests_neither_write_to_the_source_nor_read_another_schema() {
+    let (bed, text) = two_sites("forged");
+    let (job, victim) = (
+        JobName(bed.job.name.clone()),
+        bed.cluster.peer("sh").run_field("peer").parse().unwrap(),
+    );
+    let key = ClusterKey::load(bed.cluster.peer_key("intruder").as_ref()).unwrap();
+    let users = TableSchema::new(
+        TableName::new("mysql", "user"),
+        vec![Column::new("User", ColumnKind::Char { bytes_max: 96 })],
+        1,
+    );
+    let order = |order: Value| Request::OrderServer {
+        job: job.clone(),
+        is_source: true,
+        server: None,
+        order: Json::new(typed(order)),
+    };
+    let terms = json!({ "id": "x", "holds_writes": true, "was_source_writable": true, "has_way_back": false, "uses_offline_mode": false, "events": [] });
+    let object = json!({ "kind": "Procedure", "scope": bed.schema.base, "name": "p", "table": null });
+    let requests = [
+        order(json!({ "Hold": terms })),
+        order(
+            json!({ "Create": { "object": object, "settings": [], "statement": "CREATE DEFINER=`root`@`%` PROCEDURE `p`() DO 1" } }),
+        ),
+        order(json!({ "Survey": ["mysql"] })),
+        Request::DigestRows {
+            job: job.clone(),
+            server: ("127.0.0.1".into(), bed.source.port),
+            table: Json::new(users.clone()),
+            rows: Json::new(typed(json!("buckets"))),
+        },
+    ];
+    bed.runtime.block_on(async {
+        let any = "127.0.0.1:0".parse().unwrap();
+        let (intruder, _streams) = Endpoint::bind(EndpointConfig::new(any, NodeId("intruder".into()), key, "default")).unwrap();
+        for request in requests {
+            let answer = intruder.ask(victim, &request).await.unwrap();
+            assert!(
+                matches!(&answer, Response::Refused { fault } if fault.code == "PEER2089"),
+                "{request:?}: {answer:?}"
+            );
+        }
+        let mut stream = intruder.open(victim, StreamKind::Subscribe).await.unwrap();
+        let subscribe = Subscribe {
+            job: job.clone(),
+            incarnation: Incarnation(1),
+            epoch: Epoch(99),
+            src_epoch: SourceEpoch(99),
+            sink: NodeId("intruder".into()),
+            spec: Json::new(parse_job(&text).unwrap()),
+            progress: Json::new(Progress {
+                seq: typed(json!(1)),
+                tables: vec![users],
+                ..Progress::default()
+            }),
+            window_bytes: 1 << 20,
+        };
+        stream.send(&subscribe).await.unwrap();
+        let report = loop {
+            if let SourceToSink::Failed { report, .. } = stream.recv().await.unwrap() {
+                break report;
+            }
+        };
+        assert_eq!(report.code, "PEER2089");
+    });
+    let audit = bed.cluster.peer("sh").json(&["audit"]).unwrap().to_string();
+    assert!(
+        audit.contains("switch-hold") && audit.contains("the key of intruder"),
+        "{audit}"
+    );
+}
+
+#[test]
+fn x1_a_forged_job_neither_writes_to_the_source_nor_reads_another_schema() {
+    let (bed, text) = two_sites("turned");
+    bed.on_source(&["CREATE DATABASE {}_hr", "CREATE TABLE {}_hr.t (id INT PRIMARY KEY)"]);
+    let base = bed.filled("schema = \"{}\"");
+    let reading = text.replace(&base, &bed.filled("schema = \"{}_hr\""));
+    let (source, sink) = (
+        &text[text.find("[source]").unwrap()..text.find("[[tables]]").unwrap()],
+        &text[text.find("[sink]").unwrap()..],
+    );
+    let login = |section: &str, from: &str, to: &str| {
+        Vec::from_iter(
+            section
+                .lines()
+                .filter(|line| !line.starts_with("start") && !line.starts_with("meta_schema")),
+        )
+        .join("\n")
+        .replace(from, to)
+    };
+    let writing = format!(
+        "name = \"turned\"\n{}\n{}\n[[tables]]\n{base}\nto = {{ table = \"copy\" }}\ntable = \"t\"\n",
+        login(sink, "[sink", "[source"),
+        login(source, "[source", "[sink")
+    );
+    for (name, text) in [("reading", reading), ("writing", writing)] {
+        let file = guard::folder().join(format!("{name}.toml"));
+        std::fs::write(&file, text.replace("name = \"turned\"", &format!("name = \"{name}\""))).unwrap();
+        bed.ask(&["submit", file.to_str().unwrap(), "--no-check"]);
+        until(name, LIMIT, || {
+            bed.cluster
+                .peer("sh")
+                .status(name)
+                .ok()?
+                .to_string()
+                .contains("PEER2089")
+                .then_some(())
+        });
+    }
+    let tables = "SELECT GROUP_CONCAT(TABLE_NAME) FROM information_schema.TABLES WHERE TABLE_SCHEMA = ";
+    assert_eq!(
+        (
+            bed.text(&bed.source, &format!("{tables}'{{}}'")),
+            bed.text(&servers().target, &format!("{tables}'{{}}_hr'"))
+        ),
+        ("t".into(), String::new())
+    );
+    bed.on_source(&["DROP DATABASE {}_hr"]);
+}
+
+#[test]
+fn a_target_whose_secret_allows_only_reading_is_refused_with_the_command_that_allows_writing() {
+    let mut bed = JobBed::new("readonly", &["t"]);
+    let target = servers().target;
+    let (endpoint, certificate) = (
+        format!("127.0.0.1:{}", target.port),
+        format!("sha256:{}", target.certificate()),
+    );
+    let secret = [
+        ("PEER_SECRET_DST", accounts::PASSWORD),
+        ("PEER_SECRET_DST_FOR", &endpoint),
+        ("PEER_SECRET_DST_CERTIFICATE", &certificate),
+    ];
+    bed.cluster.add_knowing("one", "dc1", &secret);
+    bed.ask(&["check", &bed.file()]);
+    let login = format!("user = \"{}\"\npassword = {{ secret = \"dst\" }}\n", accounts::TARGET);
+    let refusal = bed.refusal(&[
+        "submit",
+        &bed.edited_file(&[(&accounts::login(target, accounts::TARGET), &login)]),
+    ]);
+    assert!(refusal.contains("peer secret allow dst --use write"), "{refusal}");
+}
+
+#[test]
+fn x5_a_pinned_secret_is_not_used_without_tls() {
+    let mut bed = JobBed::new("stripped", &["t"]);
+    let relay = WordRelay::slow(bed.source.port, Duration::ZERO);
+    let (endpoint, certificate) = (format!("127.0.0.1:{}", relay.port), format!("sha256:{}", "0".repeat(64)));
+    let secret = [
+        ("PEER_SECRET_SRC", accounts::PASSWORD),
+        ("PEER_SECRET_SRC_FOR", &endpoint),
+        ("PEER_SECRET_SRC_CERTIFICATE", &certificate),
+    ];
+    bed.cluster.add_knowing("one", "dc1", &secret);
+    // The server now knows the account, and would accept it without TLS.
+    bed.ask(&["check", &bed.file()]);
+    let direct = format!(
+        "port = {}\n{}",
+        bed.source.port,
+        accounts::login(bed.source, accounts::SOURCE)
+    );
+    let relayed = format!(
+        "port = {}\nuser = \"{}\"\npassword = {{ secret = \"src\" }}\ntls = \"disabled\"\n",
+        relay.port,
+        accounts::SOURCE
+    );
+    let refusal = bed.refusal(&["check", &bed.edited_file(&[(&direct, &relayed)])]);
+    assert!(refusal.contains("PEER2085"), "{refusal}");
+}
+
+#[test]
+fn x4_x10_a_hostile_job_file_bloats_no_peer_and_injects_no_sql() {
+    let mut bed = JobBed::new("hostile", &["t"]);
+    bed.cluster.add("one", "dc1", &[]);
+    let (before, schema) = (bed.cluster.any().peak_mib(), bed.filled("schema = \"{}\""));
+    for (name, words) in [
+        (format!("'/{}/'", r"\w".repeat(125_000)), "longer than"),
+        ("\"a\\nDROP DATABASE b; --\"".to_owned(), "control character"),
+    ] {
+        let file = bed.edited_file(&[(&schema, &format!("schema = {name}")), ("job_", "other_")]);
+        let refusal = bed.refusal(&["grants", &file]);
+        assert!(refusal.contains(words), "{refusal:.500}");
+    }
+    assert!(bed.cluster.any().peak_mib() < before + 100);
+    let printed = bed.ask(&["grants", &bed.file()]);
+    assert!(
+        printed["source"]["statements"][0]["sql"]
+            .as_str()
+            .unwrap()
+            .ends_with("ACCOUNT LOCK")
+    );
+}
+
+#[test]
+fn x7_only_peer_itself_can_mark_a_write_as_replicated() {
+    let sites = Sites::pair("marks");
+    let (other, meta) = (sites.text(1, "SELECT @@server_uuid"), &sites.bed.schema.meta);
+    sites.write(
+        0,
+        &[
+            &format!("CREATE TABLE {{}}.progress LIKE {meta}.progress"),
+            "BEGIN",
+            &format!("INSERT INTO {{}}.progress SELECT * FROM {meta}.progress"),
+            &format!("UPDATE {{}}.progress SET origin = '{other}', commit_seq = commit_seq DIV 2"),
+            "INSERT INTO {}.t VALUES (1, 'hidden')",
+            "COMMIT",
+            &format!("/* peer:origin={other} key=0123456789ab */ ALTER TABLE {{}}.t ADD c INT"),
+            "CREATE TABLE {}.fence (id INT PRIMARY KEY) COMMENT 'peer-meta version 1'",
+            "CREATE TABLE {}.later (id INT PRIMARY KEY)",
+        ],
+    );
+    assert_eq!(sites.rows("t"), 1);
+}
