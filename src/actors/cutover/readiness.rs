@@ -477,7 +477,7 @@ impl Readiness<'_> {
             ),
             (
                 "name definers on the target",
-                !(programs.is_empty() && events.is_empty()) && !target.may_define,
+                programs.len() + events.len() > 0 && !target.may_define,
             ),
             ("name definers on the source", !events.is_empty() && !source.may_define),
             (

@@ -39,11 +39,10 @@ impl Actor {
         let seen = record.vv.entry(self.id.clone()).or_default();
         *seen = seen.saturating_add(1).max(self.next);
         self.next += 1;
-        let dot = Dot {
+        Dot {
             actor: self.id.clone(),
             counter: *seen,
-        };
-        dot
+        }
     }
 
     fn hold(&self, kind: HoldKind, reason: Redactable) -> Hold {

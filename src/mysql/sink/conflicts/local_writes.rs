@@ -298,7 +298,7 @@ fn as_target_error(error: FlowError) -> Error {
     if matches!(error, FlowError::Store(_)) {
         return Error::Waiting {
             object: "the spill file with the changes that the other site does not have yet".into(),
-            found: reason.into(),
+            found: reason,
             expected: "room for them".into(),
             fix: "free disk space in data_dir or raise limits.spill, and get the reverse job running; this job then continues"
                 .into(),
