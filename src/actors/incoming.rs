@@ -132,7 +132,8 @@ async fn subscribe(mut stream: Stream, own: &PeerHandle) {
         name: request.job,
         incarnation: request.incarnation,
     };
-    let guard = GuardContext::of(&spec, own.jobs().view().records().map(AsRef::as_ref), with_primaries);
+    let (table, guarded) = (own.jobs().clone(), spec.clone());
+    let guard = Arc::new(move || GuardContext::of(&guarded, table.view().records().map(AsRef::as_ref), with_primaries));
     let flow = SourceArgs {
         relay: spec.source.relay_bytes.map(|_| own.me().relays().of(&job)),
         job,

@@ -58,7 +58,7 @@ pub fn refuse_after_switch(record: &JobRecord) -> Result<(), CommandError> {
         &record.name,
         "the job was switched, and applications write to its target now",
         "a job that stays stopped",
-        "return with `peer switch` of the way back, or purge this job",
+        "return with `peer switch` of the failback job, or purge this job",
     )))
 }
 

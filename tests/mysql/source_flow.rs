@@ -59,7 +59,7 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
     let (acks, frames) = wire.sink.split();
     let args = SourceArgs {
         relay: None,
-        guard: Default::default(),
+        guard: Arc::new(Default::default),
         job: JobId {
             name: spec.name.clone(),
             incarnation: Incarnation(1),

@@ -79,7 +79,7 @@ fn x1_forged_requests_neither_write_to_the_source_nor_read_another_schema() {
         server: None,
         order: Json::new(typed(order)),
     };
-    let terms = json!({ "id": "x", "holds_writes": true, "was_source_writable": true, "has_way_back": false, "uses_offline_mode": false, "events": [] });
+    let terms = json!({ "id": "x", "holds_writes": true, "was_source_writable": true, "has_failback": false, "uses_offline_mode": false, "events": [] });
     let object = json!({ "kind": "Procedure", "scope": bed.schema.base, "name": "p", "table": null });
     let requests = [
         order(json!({ "Hold": terms })),

@@ -52,11 +52,11 @@ fn shards_are_merged_and_the_switch_waits_until_they_are_quiet() {
     assert!(
         sites
             .refusal(&["switch", "0-1", "--wait-for-quiet"])
-            .contains("--no-way-back")
+            .contains("--no-failback")
     );
     sites.write(0, &["INSERT INTO {}.orders_2 VALUES (2, 'b')"]);
     assert_eq!(
-        sites.ask(&["switch", "0-1", "--wait-for-quiet", "--no-way-back", "--timeout", "2m"])["phase"],
+        sites.ask(&["switch", "0-1", "--wait-for-quiet", "--no-failback", "--timeout", "2m"])["phase"],
         "done"
     );
     assert_eq!(sites.text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t"), "a,b");

@@ -32,6 +32,19 @@ fn p1_a_row_without_a_key_is_on_each_site_once_whatever_its_transaction_and_acro
     );
 }
 
+/// The first job of a pair starts before the second exists, and must still know that the second has a loop guard.
+#[test]
+fn tables_that_are_created_later_in_either_site_do_not_count_as_a_ring() {
+    let sites = Sites::pair("latertables");
+    for number in 0..12 {
+        sites.write(
+            number % 2,
+            &[&format!("CREATE TABLE {{}}.later{number} (id INT PRIMARY KEY)")],
+        );
+    }
+    sites.settle();
+}
+
 #[test]
 fn the_check_warns_of_sites_that_generate_the_same_keys() {
     let sites = Sites::new("pair_keys", None);
@@ -121,7 +134,7 @@ fn a_row_that_both_sites_change_pauses_both_jobs_and_a_repair_does_not_come_back
         sites.bed.await_other(job, "streaming");
     }
     until(
-        "the way back is up to date, and the repair done",
+        "the reverse job is up to date, and the repair done",
         Duration::from_secs(20),
         || repair().ok(),
     );

@@ -9,14 +9,14 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::actors::cutover::preparation::{SINK_TIME_MAX, ServerPair, compare};
-use crate::actors::cutover::readiness::{listed, streaming, way_back_of};
+use crate::actors::cutover::readiness::{failback_of, listed, streaming};
 use crate::actors::handle::PeerHandle;
 use crate::actors::job_table::writer::JobTableChange;
 use crate::actors::requests::remote_server::{RemoteServer, is_transient};
+use crate::core::cutover::failback::failback_name;
 use crate::core::cutover::machine::{CutoverStep, StepOutcome};
 use crate::core::cutover::server_order::{ObjectKind, ServerAnswer, ServerOrder};
 use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverPhase, CutoverProceed, obstacle};
-use crate::core::cutover::way_back::way_back_name;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::{JobId, JobName};
@@ -108,7 +108,7 @@ impl Driver<'_> {
     async fn perform(&mut self, step: &CutoverStep) -> Result<StepOutcome, Fault> {
         let of_source = |answer: ServerAnswer| StepOutcome::Source(answer.is_committed, answer.executed);
         let terms = self.state.terms();
-        if matches!(step, CutoverStep::Retire | CutoverStep::StartWayBack | CutoverStep::Open) {
+        if matches!(step, CutoverStep::Retire | CutoverStep::StartFailback | CutoverStep::Open) {
             self.expect_drained_target().await?;
         }
         match step {
@@ -143,9 +143,9 @@ impl Driver<'_> {
             }
             CutoverStep::DrainLate => self.drain_late().await?,
             CutoverStep::Retire => self.retire().await?,
-            CutoverStep::StartWayBack => self.start_way_back().await?,
+            CutoverStep::StartFailback => self.start_failback().await?,
             CutoverStep::Open => drop(self.servers.target.ask(&ServerOrder::Open(terms)).await?),
-            CutoverStep::AwaitWayBack => self.await_way_back().await,
+            CutoverStep::AwaitFailback => self.await_failback().await,
             CutoverStep::Enter(phase) => self.enter(*phase).await,
             CutoverStep::End => {}
         }
@@ -372,8 +372,8 @@ impl Driver<'_> {
     async fn retire(&mut self) -> Result<(), Fault> {
         let job = &self.spec.name;
         if self
-            .way_back()
-            .is_some_and(|back| back.instance == self.state.way_back_instance())
+            .failback()
+            .is_some_and(|back| back.instance == self.state.failback_instance())
         {
             return Ok(());
         }
@@ -411,9 +411,9 @@ impl Driver<'_> {
         Ok(())
     }
 
-    async fn start_way_back(&mut self) -> Result<(), Fault> {
-        let (name, instance) = (way_back_name(&self.spec.name), self.state.way_back_instance());
-        let known = self.way_back();
+    async fn start_failback(&mut self) -> Result<(), Fault> {
+        let (name, instance) = (failback_name(&self.spec.name), self.state.failback_instance());
+        let known = self.failback();
         if known.as_ref().is_some_and(|back| back.instance == instance) {
             return Ok(());
         }
@@ -427,14 +427,14 @@ impl Driver<'_> {
             Some(earlier) if Cutover::has_retired(&earlier) => self.change(&name, JobTableChange::Purge).await?,
             Some(_) => {
                 self.note(format!(
-                    "Another job has taken the name {name}. Submit the way back yourself, to start after {start}."
+                    "Another job has taken the name {name}. Submit the failback job yourself, to start after {start}."
                 ))
                 .await;
                 return Ok(());
             }
             None => {}
         }
-        let spec = serde_json::json!(way_back_of(self.spec, &self.state, StartPoint::Gtid(start)));
+        let spec = serde_json::json!(failback_of(self.spec, &self.state, StartPoint::Gtid(start)));
         self.change(
             &name,
             JobTableChange::Submit {
@@ -446,26 +446,26 @@ impl Driver<'_> {
         )
         .await?;
         self.note(format!(
-            "Stopped job {}, and submitted the way back as job {name}.",
+            "Stopped job {}, and submitted the failback job {name}.",
             self.spec.name
         ))
         .await;
         Ok(())
     }
 
-    async fn await_way_back(&mut self) {
-        let back = way_back_name(&self.spec.name);
+    async fn await_failback(&mut self) {
+        let back = failback_name(&self.spec.name);
         let is_submitted = self
-            .way_back()
-            .is_some_and(|back| back.instance == self.state.way_back_instance());
+            .failback()
+            .is_some_and(|back| back.instance == self.state.failback_instance());
         let streams = is_submitted
             && matches!(
                 timeout(SINK_TIME_MAX, self.await_sink(&back, |sink| sink.reason.is_none())).await,
                 Ok(Ok(_))
             );
-        if !self.state.options.no_way_back && !streams {
+        if !self.state.options.no_failback && !streams {
             let (found, expected) = (
-                "it is done, but the way back does not stream",
+                "it is done, but the failback job does not stream",
                 "an old source that follows the new one",
             );
             self.failure = Some(obstacle(
@@ -482,7 +482,7 @@ impl Driver<'_> {
         let (source, target, back) = (
             shown(&self.state.source),
             shown(&self.state.target),
-            way_back_name(&self.spec.name),
+            failback_name(&self.spec.name),
         );
         let step = match phase {
             CutoverPhase::Ready => "Waiting for --exec-before.".to_owned(),
@@ -516,8 +516,10 @@ impl Driver<'_> {
                 format!("Opened {target}: send the applications there.{}", self.end_hold())
             }
             _ if self.failure.is_some() => "The switch has ended with a fault.".to_owned(),
-            _ if self.state.options.no_way_back => format!("Job {} is stopped, and there is no way back.", self.spec.name),
-            _ => format!("The way back streams. To go back, run `peer switch {back}`."),
+            _ if self.state.options.no_failback => {
+                format!("Job {} is stopped, and no failback job was submitted.", self.spec.name)
+            }
+            _ => format!("The failback job streams. To go back, run `peer switch {back}`."),
         };
         (self.state.phase, self.state.fault) = (phase, self.failure.clone());
         self.note(step).await;
@@ -533,11 +535,11 @@ impl Driver<'_> {
             .cloned()
     }
 
-    fn way_back(&self) -> Option<Arc<JobRecord>> {
+    fn failback(&self) -> Option<Arc<JobRecord>> {
         self.peer
             .jobs()
             .view()
-            .get(&way_back_name(&self.spec.name))
+            .get(&failback_name(&self.spec.name))
             .filter(|record| record.is_alive())
             .cloned()
     }
@@ -548,7 +550,7 @@ impl Driver<'_> {
             if *job == self.spec.name {
                 self.record()
             } else {
-                self.way_back()
+                self.failback()
             }
         };
         while current().is_some_and(|record| record.holds.is_empty()) {

@@ -8,8 +8,8 @@ use tracing::{debug, error};
 
 use crate::actors::binlog_watch::source_peer;
 use crate::actors::handle::PeerHandle;
+use crate::core::cutover::failback::failback_name;
 use crate::core::cutover::state::{Cutover, CutoverPhase, SourceBreach};
-use crate::core::cutover::way_back::way_back_name;
 use crate::core::job::record::JobRecord;
 use crate::core::job::register::Register;
 use crate::mysql::cutover::closed_source;
@@ -26,9 +26,9 @@ fn is_closed(peer: &PeerHandle, record: &JobRecord, cutover: &Cutover) -> bool {
     let is_returning = || {
         let table = peer.jobs().view();
         let back = table
-            .get(&way_back_name(&record.name))
+            .get(&failback_name(&record.name))
             .and_then(|back| Cutover::current(back));
-        back.is_some_and(|back| back.instance == cutover.way_back_instance() && back.phase >= CutoverPhase::Committed)
+        back.is_some_and(|back| back.instance == cutover.failback_instance() && back.phase >= CutoverPhase::Committed)
     };
     cutover.phase >= CutoverPhase::Committed && cutover.incarnation == record.incarnation && !is_returning()
 }

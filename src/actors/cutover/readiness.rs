@@ -7,9 +7,9 @@ use crate::actors::requests::check::check_job;
 use crate::actors::requests::remote_server::RemoteServer;
 use crate::actors::requests::table_plan::job_tables;
 use crate::core::check::overlap::Own;
+use crate::core::cutover::failback::{failback, failback_name, is_reversible};
 use crate::core::cutover::server_order::{ObjectKind, ServerAnswer, ServerObject, ServerOrder, Survey};
 use crate::core::cutover::state::{Cutover, CutoverOptions, obstacle};
-use crate::core::cutover::way_back::{is_reversible, way_back, way_back_name};
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Faults;
 use crate::core::ids::JobName;
@@ -20,7 +20,7 @@ use crate::core::scope::selection::choose_one;
 use crate::core::table::schema::TableName;
 use crate::mysql::group_primaries::with_primaries;
 
-/// What the way back is refused for only as long as the job itself runs: the ring, and a source that an earlier switch left read-only.
+/// What the failback job is refused for only as long as the job itself runs: the ring, and a source that an earlier switch left read-only.
 const IGNORED_CHECKS: [ErrorCode; 2] = [ErrorCode::ReplicationLoop, ErrorCode::TargetReadOnly];
 
 /// An XA transaction that has been prepared for longer is not about to be committed.
@@ -45,8 +45,8 @@ pub(crate) async fn check(peer: &PeerHandle, spec: &JobSpec, options: CutoverOpt
     if readiness.faults.is_empty() {
         readiness.check_servers().await;
     }
-    if readiness.faults.is_empty() && !readiness.cutover.options.no_way_back {
-        readiness.check_way_back().await;
+    if readiness.faults.is_empty() && !readiness.cutover.options.no_failback {
+        readiness.check_failback().await;
     }
     (readiness.cutover, readiness.faults)
 }
@@ -58,8 +58,8 @@ pub(super) async fn streaming(peer: &PeerHandle, job: &JobName) -> Option<SinkSt
     (sink.phase == SinkPhase::Streaming && sink.tables.iter().all(|table| table.state == "done")).then_some(sink)
 }
 
-pub(super) fn way_back_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) -> JobSpec {
-    let mut back = way_back(spec, start);
+pub(super) fn failback_of(spec: &JobSpec, cutover: &Cutover, start: StartPoint) -> JobSpec {
+    let mut back = failback(spec, start);
     let Some(sink) = back.sink.as_mysql_mut() else { return back };
     sink.drop_triggers = cutover.options.objects;
     if !spec.source.standbys.is_empty() {
@@ -117,11 +117,11 @@ impl Readiness<'_> {
                 "both sites take writes already: stop the application, run `peer wait`, and start it on the other",
             );
         }
-        if !is_reversible(self.spec) && (options.objects || !options.no_way_back) {
+        if !is_reversible(self.spec) && (options.objects || !options.no_failback) {
             self.refuse(
                 "it filters, renames or merges",
                 "tables that are the same on both sides",
-                "switch with --no-way-back and without --objects",
+                "switch with --no-failback and without --objects",
             );
         }
     }
@@ -247,10 +247,10 @@ impl Readiness<'_> {
                 "stop the applications, and switch with --wait-for-quiet",
             );
         }
-        // Without a way back the source stays `super_read_only`, which stops everybody.
-        let (has_way_back, moved) = (!options.no_way_back, self.cutover.events.clone());
+        // Without a failback job the source stays `super_read_only`, which stops everybody.
+        let (has_failback, moved) = (!options.no_failback, self.cutover.events.clone());
         let on_source = source.survey.unfenced.iter().filter(|object| {
-            has_way_back && !moved.contains(object) || self.cutover.missing.contains(object) && object.kind != ObjectKind::Event
+            has_failback && !moved.contains(object) || self.cutover.missing.contains(object) && object.kind != ObjectKind::Event
         });
         let unfenced = BTreeSet::from_iter(on_source.chain(&target.survey.unfenced).cloned());
         let (events, routines): (Vec<ServerObject>, Vec<ServerObject>) =
@@ -278,7 +278,7 @@ impl Readiness<'_> {
         }
         for (side, survey) in [("source", &source.survey), ("target", &target.survey)]
             .into_iter()
-            .skip(usize::from(!has_way_back))
+            .skip(usize::from(!has_failback))
         {
             if !survey.connected.is_empty() {
                 let found = format!(
@@ -292,7 +292,7 @@ impl Readiness<'_> {
                 );
             }
         }
-        if has_way_back && !source.survey.privileged.is_empty() {
+        if has_failback && !source.survey.privileged.is_empty() {
             let accounts = some_of(&source.survey.privileged);
             self.cutover.steps.push(format!(
                 "Note: read_only does not stop {accounts}. A write to the old source raises an alert."
@@ -328,7 +328,7 @@ impl Readiness<'_> {
             .peer
             .jobs()
             .view()
-            .get(&way_back_name(&self.spec.name))
+            .get(&failback_name(&self.spec.name))
             .and_then(|record| record.job_spec());
         let hosts = Vec::from_iter(
             earlier
@@ -339,10 +339,10 @@ impl Readiness<'_> {
         if hosts.len() > 1 && hosts.contains(&target.address) {
             self.cutover.target_hosts = hosts;
         }
-        if !self.spec.source.standbys.is_empty() && !self.cutover.options.no_way_back {
+        if !self.spec.source.standbys.is_empty() && !self.cutover.options.no_failback {
             let (host, port) = &source.address;
             self.cutover.steps.push(format!(
-                "Note: the way back writes to {host}:{port} only. Switching back restores `hosts`, unless you purge this job."
+                "Note: the failback job writes to {host}:{port} only. Switching back restores `hosts`, unless you purge this job."
             ));
         }
     }
@@ -394,7 +394,8 @@ impl Readiness<'_> {
                     "wait for its end",
                 );
             } else if reads_source && writes(target) && !other.has_loop_guard() && !self.cutover.options.wait_for_quiet {
-                let expected = "one job between the two servers: the target would be opened before the other has its way back";
+                let expected =
+                    "one job between the two servers: the target would be opened before the other has its failback job";
                 self.refuse(
                     &format!("job {name} has the same source and target"),
                     expected,
@@ -455,11 +456,11 @@ impl Readiness<'_> {
             self.check_plugins(&missing, source, target);
             self.check_object_rights(&missing, &events, source, target);
             (self.cutover.missing, self.cutover.events) = (missing, events);
-        } else if !self.cutover.options.no_way_back && !writing.is_empty() {
+        } else if !self.cutover.options.no_failback && !writing.is_empty() {
             self.refuse(
                 &format!("the source has {writing}"),
-                "nothing that would write there beside the way back",
-                "move them with --objects, or switch with --no-way-back",
+                "no writer there other than the failback job",
+                "move them with --objects, or switch with --no-failback",
             );
         }
     }
@@ -513,8 +514,8 @@ impl Readiness<'_> {
         }
     }
 
-    async fn check_way_back(&mut self) {
-        let back = way_back_of(self.spec, &self.cutover, StartPoint::Now);
+    async fn check_failback(&mut self) {
+        let back = failback_of(self.spec, &self.cutover, StartPoint::Now);
         if self
             .peer
             .jobs()
@@ -524,13 +525,13 @@ impl Readiness<'_> {
         {
             return self.refuse(
                 &format!("there is a job {}", back.name),
-                "that name for the way back",
-                "purge that job, or switch with --no-way-back",
+                "that name for the failback job",
+                "purge that job, or switch with --no-failback",
             );
         }
         for mut fault in check_job(self.peer, &back, false).await.failures().0 {
             if !IGNORED_CHECKS.contains(&fault.code) {
-                fault.object = format!("way back {}: {}", back.name, fault.object);
+                fault.object = format!("failback job {}: {}", back.name, fault.object);
                 self.faults.push(fault);
             }
         }

@@ -51,7 +51,7 @@ fn situation(view: &StatusView, now: &str) -> (String, String) {
         ),
         (JobSituation::Stopped, Some(primary)) => (
             format!("was switched to {primary}"),
-            format!("Do not resume it; `peer switch {name} --show` names the way back."),
+            format!("Do not resume it; `peer switch {name} --show` names the failback job."),
         ),
         (JobSituation::Stopped, None) => (
             held_by_operator(view, &HoldKind::Stop, now),

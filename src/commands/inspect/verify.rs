@@ -133,7 +133,7 @@ impl PeerCommand for Verify {
             .as_ref()
             .is_some_and(|order| order.repair == Repair::Apply && !order.stop)
         {
-            require_way_back(peer, &record)?;
+            require_reverse_job(peer, &record)?;
         }
         let asked = peer.verifications().ask(peer, &record, order).await;
         Ok(VerifyView {
@@ -144,7 +144,7 @@ impl PeerCommand for Verify {
 }
 
 /// Refuses to repair a target whose own changes have not reached the source: they would be taken for damage, and undone on the target alone.
-fn require_way_back(peer: &PeerHandle, record: &JobRecord) -> Result<(), CommandError> {
+fn require_reverse_job(peer: &PeerHandle, record: &JobRecord) -> Result<(), CommandError> {
     /// Below this lag a change arrives while its row is still looked at.
     const LAG_MS_MAX: u64 = 1_000;
     let (table, view) = (peer.jobs().view(), peer.view());

@@ -19,8 +19,8 @@ use crate::commands::job_change::{change_job, living_job, refuse_after_switch, r
 use crate::commands::target::readable_spec;
 use crate::commands::{AnswerText, CHECKED_ANSWER_TIME_MAX, PeerCommand};
 use crate::core::access::role::Role;
+use crate::core::cutover::failback::failback;
 use crate::core::cutover::state::{Cutover, CutoverAbort, CutoverOptions, CutoverPhase, CutoverProceed, obstacle};
-use crate::core::cutover::way_back::way_back;
 use crate::core::fault::{Fault, Faults};
 use crate::core::ids::JobName;
 use crate::core::job::record::JobRecord;
@@ -64,7 +64,7 @@ pub struct Switch {
     no_verify: bool,
     /// Start no job in the other direction
     #[arg(long)]
-    no_way_back: bool,
+    no_failback: bool,
     /// Run this shell command here just before writes are held; the switch is aborted if it fails
     #[arg(long, value_name = "COMMAND")]
     #[serde(skip)]
@@ -120,7 +120,7 @@ impl PeerCommand for Switch {
             ("--wait-for-quiet", self.wait_for_quiet),
             ("--objects", self.objects),
             ("--no-verify", self.no_verify),
-            ("--no-way-back", self.no_way_back),
+            ("--no-failback", self.no_failback),
         ];
         let flags = flags
             .into_iter()
@@ -223,8 +223,8 @@ impl Switch {
         }
         let spec = readable_spec(record)?;
         spec.require_mysql("`peer switch`").map_err(CommandError::invalid)?;
-        let back = way_back(&spec, StartPoint::Now).name;
-        if !self.no_way_back {
+        let back = failback(&spec, StartPoint::Now).name;
+        if !self.no_failback {
             check_job(peer.caller(), &back)?;
         }
         let options = CutoverOptions {
@@ -232,7 +232,7 @@ impl Switch {
             wait_for_quiet: self.wait_for_quiet,
             objects: self.objects,
             no_verify: self.no_verify,
-            no_way_back: self.no_way_back,
+            no_failback: self.no_failback,
             has_hook: self.has_hook,
         };
         let (mut cutover, faults) = readiness::check(peer, &spec, options).await;
@@ -308,7 +308,7 @@ fn planned_steps(
             options.objects,
             "move the triggers and the running events to the target".to_owned(),
         ),
-        (!options.no_way_back, format!("submit the way back as job {back}")),
+        (!options.no_failback, format!("submit the failback job {back}")),
         (true, format!("open {}:{} for writes", target.0, target.1)),
     ];
     steps

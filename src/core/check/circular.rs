@@ -333,7 +333,7 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
         ErrorCode::ReplicationLoop,
         OBJECT,
         words(job, &named),
-        "no way back for the rows of a table, or a loop guard: each change would go round for ever",
+        "no job that returns the rows of a table, or a loop guard: each change would circulate forever",
         format!(
             "write loop = \"guard\" under [sink] in all of these jobs, which must share a cluster and a meta_schema (docs/two-way.md); or leave the table out of one \
              of them with [[exclude]]; or `peer purge {other}` when the direction has changed"
@@ -631,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn a_way_back_to_a_standby_closes_a_ring_too() {
+    fn a_job_back_to_a_standby_closes_a_ring_too() {
         let mut there = job("there", "a", "b", &[("shop.orders", "", "")]);
         there.source.standbys.push(("a2".into(), 3306));
         let back = job("back", "b", "a2", &[("shop.orders", "", "")]);

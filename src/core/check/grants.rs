@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::core::cutover::way_back::way_back;
+use crate::core::cutover::failback::failback;
 use crate::core::filter::expr::name_sql;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, MysqlSink, SinkSpec, StartPoint};
@@ -75,10 +75,10 @@ impl JobGrants {
         }
     }
 
-    /// The statements that `peer switch` needs beyond those. On the way back, each account does the work of the other.
+    /// The statements that `peer switch` needs beyond those. In the failback job, each account does the work of the other.
     pub fn of_switch(spec: &JobSpec) -> Self {
         use GrantNeed::Always;
-        let Self { mut source, mut target } = Self::of(&way_back(spec, StartPoint::Now));
+        let Self { mut source, mut target } = Self::of(&failback(spec, StartPoint::Now));
         let schemas = scopes(rules_of(&spec.tables, &spec.selection).iter().map(target_scope));
         for account in [&mut source, &mut target] {
             account.statements.drain(..2);
@@ -86,7 +86,7 @@ impl JobGrants {
             account
                 .statements
                 .iter_mut()
-                .for_each(|statement| statement.reason.insert_str(0, "way back: "));
+                .for_each(|statement| statement.reason.insert_str(0, "failback: "));
             let reason = "sets read_only, and writes in spite of it; --wait-for-quiet does without";
             account.grant(Always, "SYSTEM_VARIABLES_ADMIN, CONNECTION_ADMIN", EVERYTHING, reason);
             let reason = "finds whatever could write in spite of read_only: accounts, routines, events and open transactions";

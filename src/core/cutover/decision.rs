@@ -126,7 +126,7 @@ impl ServerUnderSwitch {
         let is_held = self.row.before.is_some() && self.access.mode == WriteMode::SuperReadOnly;
         let may_commit = is_drained && self.rival <= Some(Rival::Stale) && (is_held || !terms.holds_writes);
         let is_committed = self.row.is_committed.unwrap_or(may_commit);
-        let mode = match (is_committed, terms.holds_writes, terms.has_way_back) {
+        let mode = match (is_committed, terms.holds_writes, terms.has_failback) {
             (false, ..) => self.row.before.unwrap_or(self.access).mode,
             (true, true, false) => WriteMode::SuperReadOnly,
             (true, true, true) => WriteMode::ReadOnly,

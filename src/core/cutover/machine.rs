@@ -21,9 +21,9 @@ pub(crate) enum CutoverStep {
     /// Waits for whatever privileged accounts wrote while the decision was recorded.
     DrainLate,
     Retire,
-    StartWayBack,
+    StartFailback,
     Open,
-    AwaitWayBack,
+    AwaitFailback,
     /// Publishes a phase. A peer that takes over must know that writes may be held before they are.
     Enter(CutoverPhase),
     End,
@@ -46,7 +46,7 @@ impl CutoverStep {
             CutoverPhase::Ready => Self::AwaitHook,
             CutoverPhase::Holding => Self::Hold,
             CutoverPhase::Committed => Self::DrainLate,
-            CutoverPhase::Opened => Self::AwaitWayBack,
+            CutoverPhase::Opened => Self::AwaitFailback,
             CutoverPhase::Refused | CutoverPhase::Aborted | CutoverPhase::Done | CutoverPhase::Abandoned => Self::End,
         }
     }
@@ -65,10 +65,10 @@ impl CutoverStep {
             (Self::Conclude, Source(Some(false), _)) => Self::Enter(CutoverPhase::Aborted),
             (step @ Self::Conclude, _) | (step, Failed) => step,
             (Self::DrainLate, _) => Self::Retire,
-            (Self::Retire, _) if !options.no_way_back => Self::StartWayBack,
-            (Self::Retire | Self::StartWayBack, _) => Self::Open,
+            (Self::Retire, _) if !options.no_failback => Self::StartFailback,
+            (Self::Retire | Self::StartFailback, _) => Self::Open,
             (Self::Open, _) => Self::Enter(CutoverPhase::Opened),
-            (Self::AwaitWayBack, _) => Self::Enter(CutoverPhase::Done),
+            (Self::AwaitFailback, _) => Self::Enter(CutoverPhase::Done),
             (Self::Enter(phase), _) => Self::of(phase),
             (Self::End, _) => Self::End,
         }

@@ -2,9 +2,9 @@
 
 pub(crate) mod decision;
 pub(crate) mod definers;
+pub(crate) mod failback;
 pub(crate) mod machine;
 pub(crate) mod server_order;
 #[cfg(test)]
 mod simulation;
 pub(crate) mod state;
-pub(crate) mod way_back;

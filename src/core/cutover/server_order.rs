@@ -44,7 +44,7 @@ pub enum ServerOrder {
     Abort(CutoverTerms),
     /// On the target: shut the fence of this job for good, so that a peer which has missed the cut-over cannot run it again.
     Retire(JobId, JobInstanceId),
-    /// On the target: answer with what it had executed when this was first asked. The way back begins there.
+    /// On the target: answer with what it had executed when this was first asked. The failback job begins there.
     MarkStart(CutoverTerms),
     /// On the target: let applications write and events run, once.
     Open(CutoverTerms),
@@ -109,7 +109,7 @@ pub struct CutoverTerms {
     /// If so, a source that is read-only before the hold was closed by somebody else.
     pub was_source_writable: bool,
     /// A job will write to the old source afterwards.
-    pub has_way_back: bool,
+    pub has_failback: bool,
     /// The source is also put into `offline_mode`.
     pub uses_offline_mode: bool,
     /// The events that stop on the source and start on the target.

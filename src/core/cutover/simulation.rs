@@ -90,7 +90,7 @@ fn executed(count: u64) -> GtidSet {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let (uses_offline_mode, no_way_back) = (seed.is_multiple_of(2), seed.is_multiple_of(3));
+        let (uses_offline_mode, no_failback) = (seed.is_multiple_of(2), seed.is_multiple_of(3));
         let closed = WriteAccess {
             mode: WriteMode::ReadOnly,
             is_offline: uses_offline_mode,
@@ -100,14 +100,14 @@ impl World {
             draws: 0,
             has_faults: true,
             options: CutoverOptions {
-                no_way_back,
+                no_failback,
                 has_hook: seed.is_multiple_of(5),
                 ..CutoverOptions::default()
             },
             terms: CutoverTerms {
                 holds_writes: true,
                 was_source_writable: true,
-                has_way_back: !no_way_back,
+                has_failback: !no_failback,
                 uses_offline_mode,
                 ..CutoverTerms::default()
             },

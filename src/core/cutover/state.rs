@@ -26,7 +26,7 @@ pub struct CutoverOptions {
     pub objects: bool,
     pub no_verify: bool,
     /// No job is started in the other direction.
-    pub no_way_back: bool,
+    pub no_failback: bool,
     /// Writes are held only after the command line has run `--exec-before`.
     pub has_hook: bool,
 }
@@ -169,7 +169,7 @@ impl Cutover {
     }
 
     /// Two drivers of one cut-over submit the same instance.
-    pub(crate) fn way_back_instance(&self) -> JobInstanceId {
+    pub(crate) fn failback_instance(&self) -> JobInstanceId {
         JobInstanceId(hex256(self.id.as_bytes())[..32].to_owned())
     }
 
@@ -178,7 +178,7 @@ impl Cutover {
             id: self.id.clone(),
             holds_writes: !self.options.wait_for_quiet,
             was_source_writable: self.was_source_writable,
-            has_way_back: !self.options.no_way_back,
+            has_failback: !self.options.no_failback,
             uses_offline_mode: self.uses_offline_mode,
             events: self.events.clone(),
         }

@@ -173,7 +173,7 @@ pub enum StreamEnd {
     WholeImagesNeeded(FlowError),
 }
 
-/// The way back from a sink: to the source, and to whoever looks at the job.
+/// What a sink reports to the source and to status.
 #[derive(Debug)]
 pub struct SinkReporter {
     meter: Arc<SinkMeter>,

@@ -1,4 +1,4 @@
-//! Watches the old source of a switched job. The way back must write there, so it is only `read_only`, which privileged accounts pass.
+//! Watches the old source of a switched job. The failback job must write there, so it is only `read_only`, which privileged accounts pass.
 
 use std::time::Duration;
 

@@ -81,7 +81,8 @@ pub struct SourceArgs {
     pub window_bytes: u64,
     /// Part of the reader's identity on the source.
     pub cluster_id: ClusterId,
-    pub guard: GuardContext,
+    /// Reads the job table at each call, because the reverse job may be submitted after this task has started.
+    pub guard: Arc<dyn Fn() -> GuardContext + Send + Sync>,
     /// To and from the sink; `Subscribe` was already read from it.
     pub stream: Stream,
     /// The job's own rate, then those shared with other jobs.
@@ -256,7 +257,7 @@ struct SourceStages {
     task: String,
     spec: JobSpec,
     history: SourceHistory,
-    guard: GuardContext,
+    guard: Arc<dyn Fn() -> GuardContext + Send + Sync>,
     budget_bytes: usize,
     spill: SpillFolder,
     out: ByteSender<Outgoing>,
@@ -295,7 +296,7 @@ impl SourceStages {
         }
         let unfinished = progress.unfinished.subtract(&progress.skips);
         let mut start = source_start::prepare(&mut session, &self.spec, progress, &self.history, &self.tables_read).await?;
-        source_start::check_circular(&mut session, &self.spec, &start.tables, &start.target_uuid, &self.guard.jobs).await?;
+        source_start::check_circular(&mut session, &self.spec, &start.tables, &start.target_uuid, &*self.guard).await?;
         self.tables_read.send_replace(None);
         session.close().await;
         for item in std::mem::take(&mut start.items) {
@@ -353,7 +354,7 @@ impl SourceStages {
         });
         if !changed.is_empty() {
             let mut session = session::connect(&self.spec.source.endpoint).await?;
-            source_start::check_circular(&mut session, &self.spec, &changed, &start.target_uuid, &self.guard.jobs).await?;
+            source_start::check_circular(&mut session, &self.spec, &changed, &start.target_uuid, &*self.guard).await?;
             session.close().await;
         }
         Ok(())
@@ -377,7 +378,7 @@ impl SourceStages {
         ));
         let merger = Merger::new(endpoint, &start.tables, &start.copy, start.position.clone())
             .guarding(self.spec.has_loop_guard().then(|| start.target_uuid.clone()))
-            .with_former_targets(self.guard.target_site.clone())
+            .with_former_targets((self.guard)().target_site)
             .acknowledging(start.acknowledged.clone())
             .starting_near(start.hint.clone());
         let tasks = ChunkTasks::new(endpoint.clone(), start.source_uuid.clone()).reading_as(self.spec.source.snapshot);

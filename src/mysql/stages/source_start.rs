@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::core::check::circular;
 use crate::core::check::finding::Severity;
+use crate::core::check::guard_context::GuardContext;
 use crate::core::check::overlap::Own;
 use crate::core::job::skip::SKIPS_MAX;
 use crate::core::job::spec::{JobSpec, StartPoint};
@@ -134,7 +135,6 @@ pub(crate) async fn prepare(
 }
 
 /// Refuses rows that another job, of another cluster perhaps, would bring back here. A job that is being stopped is given the time for that.
-/// `guarded` names the jobs of this cluster that have a loop guard.
 ///
 /// # Errors
 /// There is such a job, or the server cannot be asked.
@@ -143,13 +143,13 @@ pub(crate) async fn check_circular(
     spec: &JobSpec,
     tables: &[TableSchema],
     target_uuid: &str,
-    guarded: &[String],
+    guard: &(dyn Fn() -> GuardContext + Sync),
 ) -> Result<(), Error> {
     let deadline = Instant::now() + STOP_PATIENCE;
     let (names, own): (Vec<TableName>, Vec<Own>) = tables.iter().map(|table| (table.name.clone(), Own::of_table(table))).unzip();
     loop {
         let upstream = preflight::upstream(session, &names, Some(target_uuid)).await?;
-        let finding = circular::finding(spec, &circular::rings_with(spec, &own, &upstream, target_uuid, guarded));
+        let finding = circular::finding(spec, &circular::rings_with(spec, &own, &upstream, target_uuid, &guard().jobs));
         if finding.severity < Severity::Fail {
             return Ok(());
         }

@@ -144,7 +144,7 @@ impl XaSpill {
     }
 }
 
-/// Rows that are on their way back.
+/// Rows that are being read back.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
     file: Option<(File, SpillFolder)>,

@@ -292,7 +292,7 @@ fn second_version(bed: &JobBed, file: &str) -> Value {
 }
 
 /// The bed's job the other way round, under another name.
-fn way_back(bed: &JobBed, name: &str) -> String {
+fn reverse_job(bed: &JobBed, name: &str) -> String {
     let (source, target) = (servers().source, servers().target);
     let text = bed.job.text(&bed.schema, &["t"]);
     let (head, sink) = text.split_once("[sink]").expect("a sink");
@@ -317,7 +317,7 @@ fn failure_of(peer: &TestPeer, job: &str) -> String {
 fn two_jobs_that_would_send_each_others_rows_round_are_refused_wherever_the_second_one_comes_from() {
     let bed = JobBed::streaming("round", &["t"]);
     bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    let back = way_back(&bed, "back");
+    let back = reverse_job(&bed, "back");
     let both =
         |text: &str| text.contains("PEER2062") && text.contains("job back carries") && text.contains("job round brings it back");
 
@@ -333,7 +333,7 @@ fn two_jobs_that_would_send_each_others_rows_round_are_refused_wherever_the_seco
     // Another cluster knows the first job from what it keeps on its target alone.
     let mut other = TestCluster::new("round_other");
     other.add("other", "dc1", &[]);
-    let foreign = way_back(&bed, "foreign");
+    let foreign = reverse_job(&bed, "foreign");
     let talk = other.any().json(&["submit", &foreign]).expect_err("is refused");
     assert!(
         talk.contains("PEER2062") && talk.contains("job round brings it back"),
@@ -360,7 +360,7 @@ fn of_two_jobs_in_opposite_directions_that_are_submitted_at_once_one_runs() {
     bed.cluster.add("one", "dc1", &[]);
     bed.cluster.add("two", "dc1", &[]);
     bed.cluster.await_members(2);
-    let (there, back) = (bed.file(), way_back(&bed, "back"));
+    let (there, back) = (bed.file(), reverse_job(&bed, "back"));
     std::thread::scope(|scope| {
         for (peer, file) in [("one", &there), ("two", &back)] {
             let peer = bed.cluster.peer(peer);

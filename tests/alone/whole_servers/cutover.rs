@@ -142,7 +142,7 @@ fn p1_applications_move_to_a_newer_server_and_back_and_no_write_is_lost() {
         sites
             .ask(&["switch", "0-1", "--dry-run"])
             .to_string()
-            .contains("Would submit the way back")
+            .contains("Would submit the failback job")
     );
     sites.write(1, &["INSERT INTO {}.marks VALUES (1, 'stray')"]);
     sites.assert_refused(&["switch", "0-1"], "1 rows differ");
@@ -232,9 +232,11 @@ fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only()
                 .await
                 .unwrap()
         });
-        until("the way back brings the trigger's row once", Duration::from_secs(60), || {
-            (sites.text(1 - to, "SELECT GROUP_CONCAT(v ORDER BY v) FROM {}.a_view") == seen).then_some(())
-        });
+        until(
+            "the failback job brings the trigger's row once",
+            Duration::from_secs(60),
+            || (sites.text(1 - to, "SELECT GROUP_CONCAT(v ORDER BY v) FROM {}.a_view") == seen).then_some(()),
+        );
         let event = |site| {
             sites.text(
                 site,
@@ -402,7 +404,7 @@ fn w1_w2_w3_whatever_would_lose_a_write_is_refused_and_a_later_one_raises_an_ale
     );
     let persisted = "SELECT VARIABLE_VALUE FROM performance_schema.persisted_variables WHERE VARIABLE_NAME = 'read_only'";
     assert_eq!([sites.text(0, persisted), sites.text(1, persisted)], ["ON", "OFF"]);
-    sites.write(1, &["INSERT INTO {}.t VALUES (3, 'on its way back')"]);
+    sites.write(1, &["INSERT INTO {}.t VALUES (3, 'replicated back')"]);
     sites.await_equal(&sites.servers[1]);
     assert!(sites.ask(&["status", "0-1"])["source_breach"].is_null());
     sites.write(0, &["INSERT INTO {}.t VALUES (4, 'of an administrator')"]);

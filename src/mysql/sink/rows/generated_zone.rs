@@ -14,6 +14,7 @@ use crate::core::row::change::{Change, Row};
 use crate::core::table::definition::{definition_lines, quoted, speaking_of};
 use crate::mysql::error::Error;
 use crate::mysql::sink::rows::literal;
+use crate::mysql::sink::rows::statement::DISJUNCTS_MAX;
 use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits, TableSql};
 use crate::mysql::sink::tables::create::zoned_columns;
 
@@ -146,7 +147,13 @@ impl GeneratedZone {
             forbidden.push(format!("{key} AND NOT ({})", self.equality(sql, row)?));
         }
         let longest = required.iter().chain(&forbidden).map(String::len).max().unwrap_or_default();
-        let at_once = (limits.bytes / (longest + 4)).clamp(1, limits.rows);
+        // Without a key each statement scans the table, so there are as few as possible.
+        let rows_max = if has_key {
+            limits.rows.min(DISJUNCTS_MAX)
+        } else {
+            limits.rows
+        };
+        let at_once = (limits.bytes / (longest + 4)).clamp(1, rows_max);
         let required = required.chunks(at_once).map(|some| sql.require(some, COMPARISON));
         Ok(required
             .chain(forbidden.chunks(at_once).map(|some| sql.forbid(some, COMPARISON)))

@@ -22,6 +22,10 @@ mod in_order;
 /// Rows in one statement: more made a copy no faster when it was measured; ordinary rows reach the limit of bytes first.
 pub const STATEMENT_ROWS_MAX: usize = 5_000;
 
+/// Row conditions that one statement joins with `OR`. The server tests each row that it finds against all of them, so the cost is
+/// quadratic: 5,000 conditions took a second.
+pub(crate) const DISJUNCTS_MAX: usize = 100;
+
 /// Bounds a scan that is repeated for each group (guess: some milliseconds).
 pub(crate) const KEYLESS_ROWS_MAX: usize = 10_000;
 /// Any number of affected rows is right.
@@ -333,6 +337,10 @@ impl TableSql {
         let mut statements = Vec::new();
         let (mut sql, mut in_statement, mut key) = (String::new(), 0, None);
         let mut was_ignored = false;
+        let rows_max = match form.row {
+            RowForm::Whole | RowForm::Key => limits.rows,
+            RowForm::KeyCondition | RowForm::Image => limits.rows.min(DISJUNCTS_MAX),
+        };
         let mut close = |sql: &mut String, in_statement: &mut usize, key: Option<String>| {
             if *in_statement > 0 {
                 sql.push_str(&form.tail);
@@ -355,7 +363,7 @@ impl TableSql {
                 RowForm::Image => format!("({} AND {})", self.key_condition(row)?, self.exactly(row)?),
             };
             let is_ignored = matches!(form.row, RowForm::Whole) && self.has_empty_enum(row)?;
-            let is_full = in_statement >= limits.rows || sql.len() + text.len() + form.tail.len() > limits.bytes;
+            let is_full = in_statement >= rows_max || sql.len() + text.len() + form.tail.len() > limits.bytes;
             if is_full || is_ignored != was_ignored {
                 close(&mut sql, &mut in_statement, key.take());
             }

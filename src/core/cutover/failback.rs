@@ -1,4 +1,4 @@
-//! The way back: the job that keeps the old source up to date after a cut-over, so that applications can return to it.
+//! The failback job keeps the old source up to date after a cut-over, so that applications can return to it.
 
 use std::collections::BTreeMap;
 use std::mem::swap;
@@ -8,8 +8,8 @@ use crate::core::job::spec::{ExistingTable, JobSpec, StartPoint};
 
 const SUFFIX: &str = "-back";
 
-/// The way back of `orders` is `orders-back`, and the other way round.
-pub(crate) fn way_back_name(job: &JobName) -> JobName {
+/// The failback job of `orders` is `orders-back`, and the other way round.
+pub(crate) fn failback_name(job: &JobName) -> JobName {
     JobName(
         job.0
             .strip_suffix(SUFFIX)
@@ -18,9 +18,9 @@ pub(crate) fn way_back_name(job: &JobName) -> JobName {
 }
 
 /// Returns the job with its two ends exchanged, each with its account and its placement.
-pub(crate) fn way_back(spec: &JobSpec, start: StartPoint) -> JobSpec {
+pub(crate) fn failback(spec: &JobSpec, start: StartPoint) -> JobSpec {
     let mut back = JobSpec {
-        name: way_back_name(&spec.name),
+        name: failback_name(&spec.name),
         resyncs: BTreeMap::new(),
         ..spec.clone()
     };
