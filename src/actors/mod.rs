@@ -19,3 +19,4 @@ pub(crate) mod supervisor;
 pub(crate) mod targets;
 pub mod tasks;
 pub(crate) mod timelines;
+pub(crate) mod verify;

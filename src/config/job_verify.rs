@@ -1,6 +1,6 @@
 //! `[verify]` of job.toml: continuous verification.
 //!
-//! Called by `config::job`, and implemented by `actors::requests::continuous_verification`.
+//! Called by `config::job`, and implemented by `actors::verify::continuous`.
 
 use std::time::Duration;
 

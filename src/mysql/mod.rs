@@ -2,6 +2,7 @@
 
 mod address_check;
 mod answer_guard;
+pub(crate) mod canonical;
 pub(crate) mod credentials;
 pub(crate) mod cutover;
 mod driver_login;
@@ -18,6 +19,7 @@ mod packet_socket;
 pub mod preflight;
 pub(crate) mod program_copy;
 pub(crate) mod quote;
+pub mod schema;
 pub(crate) mod server_load;
 mod server_message;
 pub mod session;

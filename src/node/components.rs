@@ -7,8 +7,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::continuous_verification;
 use crate::actors::supervisor::Supervisor;
+use crate::actors::verify::continuous;
 use crate::actors::{binlog_watch, cutover, expiry_watch};
 use crate::alerting::monitor;
 use crate::alerting::notifier::AlertNotifier;
@@ -69,7 +69,7 @@ pub(super) fn watch_jobs(loops: &LoopGroup, peer: &PeerHandle) {
     loops.run("timelines", peer, |peer, stop| {
         peer.timelines().clone().run(peer.me().clone(), peer.jobs().clone(), stop)
     });
-    loops.run("continuous-verification", peer, continuous_verification::run);
+    loops.run("continuous-verification", peer, continuous::run);
     loops.run("cutover", peer, cutover::run);
     loops.run("binlog-watch", peer, binlog_watch::run);
 }

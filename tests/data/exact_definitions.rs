@@ -7,8 +7,8 @@ use crate::support;
 use std::time::Duration;
 
 use peer::core::table::schema::{ColumnKind, TableName};
+use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
-use peer::mysql::source::schema::inspect;
 use support::accounts;
 use support::job_bed::JobBed;
 use support::servers::servers;

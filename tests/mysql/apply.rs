@@ -15,12 +15,12 @@ use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
 use peer::flow::sink::Sink;
 use peer::mysql::error::Error;
+use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::sink::rows::apply_session::ApplySession;
 use peer::mysql::sink::target::Target;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope, replica_uuid, server_id};
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer::mysql::source::schema::inspect;
 
 use support::compare::assert_equal;
 use support::servers::servers;

@@ -6,9 +6,9 @@ use peer::core::json::text;
 use peer::core::json::tree::{self, JsonTree};
 use peer::core::row::key::{KeyOrder, compare, key_of};
 use peer::core::row::layout::RowLayout;
+use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
-use peer::mysql::source::schema::inspect;
 use support::copy_bed::CopyBed;
 use support::servers::servers;
 
@@ -132,7 +132,7 @@ async fn a_generated_invisible_primary_key_is_a_key() {
     bed.write("SET sql_generate_invisible_primary_key = ON").await;
     bed.write("CREATE TABLE {t} (a INT)").await;
     let mut session = peer::mysql::session::Session::connect(&bed.source).await.expect("connects");
-    let tables = peer::mysql::source::schema::inspect::tables(&mut session, &[bed.table.name.clone()])
+    let tables = peer::mysql::schema::inspect::tables(&mut session, &[bed.table.name.clone()])
         .await
         .expect("a table");
     let names: Vec<_> = tables[0].columns.iter().map(|column| column.name.as_str()).collect();

@@ -8,11 +8,11 @@ use peer::core::stream::gtid_set::GtidSet;
 use peer::core::stream::item::Chunk;
 use peer::core::table::schema::{SchemaId, TableName};
 use peer::mysql::error::Error;
+use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::sink::target::Target;
 use peer::mysql::sink::writer::commit_queue::Work;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer::mysql::source::schema::inspect;
 
 use support::compare::assert_equal;
 use support::servers::servers;

@@ -5,7 +5,7 @@ use crate::support;
 use mysql_async::prelude::Queryable;
 use peer::config::job::parse_job;
 use peer::mysql::session::Session;
-use peer::mysql::source::schema::definitions;
+use peer::mysql::source::definitions;
 use support::accounts;
 use support::job::JobFile;
 use support::schema::TestSchema;

@@ -20,12 +20,12 @@ use peer::core::stream::position::is_at_or_after;
 use peer::core::stream::progress::CopyRow;
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
+use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::heartbeat;
 use peer::mysql::source::binlog::positions::binlog_end;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer::mysql::source::schema::inspect;
 use peer::mysql::stages::merger::Merger;
 
 use super::accounts;

@@ -1,15 +1,12 @@
 //! Requests between peers. Each module contains both the client and the server side.
 
 pub(crate) mod check;
-pub(crate) mod continuous_verification;
 pub(crate) mod elections;
 pub(crate) mod health;
 pub(crate) mod job_overlap;
 pub(crate) mod job_report;
 pub(crate) mod privileged;
 pub(crate) mod remote_server;
-mod row_settlement;
 pub(crate) mod table_plan;
 pub(crate) mod target_commands;
 pub(crate) mod target_state;
-pub(crate) mod verification;

@@ -26,7 +26,7 @@ use crate::core::scope::allowed_schemas::AllowedSchemas;
 use crate::core::scope::selection::is_taken_only_by_name;
 use crate::core::stable_hash::hash64;
 use crate::core::table::schema::TableName;
-use crate::mysql::source::schema::tables;
+use crate::mysql::source::tables;
 use crate::node::embedded::EmbeddedPeer;
 
 const HELP: &str = "\

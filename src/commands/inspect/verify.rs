@@ -1,6 +1,6 @@
 //! `verify`: compares the rows on both sides of a job while they are being written.
 //!
-//! The peer that runs the job's sink does the comparison (`actors::requests::verification`); this command starts it or reports
+//! The peer that runs the job's sink does the comparison (`actors::verify::runs`); this command starts it or reports
 //! its progress.
 
 use std::fmt::Write;

@@ -1,7 +1,7 @@
 //! Reconstructs a document from the JSON text of a SELECT and the type of each scalar.
 //!
 //! Text alone does not distinguish DECIMAL from DOUBLE, DATE from STRING, or 5 from UNSIGNED 5, so
-//! `mysql::source::chunks::canonical` also selects one type letter per scalar, in text order. A mismatch between the text and
+//! `mysql::canonical` also selects one type letter per scalar, in text order. A mismatch between the text and
 //! the letters is an error, because it means that the server did not return the types in the expected order.
 
 use crate::core::json::scalar_order::{PARTS_MARK, in_text_order};

@@ -1,7 +1,7 @@
 //! Cascading foreign keys, and the row changes that trigger them.
 //!
 //! MySQL before 9.6 logs only the change to the parent row, and so do later versions with native foreign keys. The target's
-//! storage engine must therefore repeat the cascade. `mysql::source::schema::inspect` reads the keys into the child's
+//! storage engine must therefore repeat the cascade. `mysql::schema::inspect` reads the keys into the child's
 //! definition, `mysql::source::binlog::scope` uses them to mark such changes (`Change::Cascade`), and
 //! `core::copy::copy_state` uses them to copy parents first. This module does not know whether a server logs cascades; the
 //! flags of a rows event show that.

@@ -1,7 +1,7 @@
 //! The target schemas to which no job may write: the server's system schemas and peer's meta schemas.
 //!
 //! All such checks go through this module. It checks a table's final target name, which may come from the job file
-//! (`config`), a pattern's capture groups (`mysql::source::schema::tables`), the stream or a schema change (`mysql::sink`).
+//! (`config`), a pattern's capture groups (`mysql::source::tables`), the stream or a schema change (`mysql::sink`).
 //! For example, the source schema `x_mysql` must not be renamed to `mysql`, because its rows would then change the target's
 //! user accounts.
 

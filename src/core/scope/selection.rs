@@ -1,7 +1,7 @@
 //! Which source tables a job replicates, and how each is mapped to the target.
 //!
 //! `config::job_tables` stores the selection in the job's spec. It is resolved against the source's actual tables when the task
-//! starts (`mysql::source::schema::tables`) and for `peer plan`. This module does no I/O. Columns are mapped by
+//! starts (`mysql::source::tables`) and for `peer plan`. This module does no I/O. Columns are mapped by
 //! `core::scope::table_map`.
 
 use std::borrow::Cow;

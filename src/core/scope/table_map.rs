@@ -1,6 +1,6 @@
 //! Builds a table's `TableMap` from the rule that selected it, and rejects a rule that does not match the table's definition.
 //!
-//! Called by the source task when a job starts (`mysql::source::schema::tables`), and again after each schema change.
+//! Called by the source task when a job starts (`mysql::source::tables`), and again after each schema change.
 
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;

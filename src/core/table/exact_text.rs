@@ -1,6 +1,6 @@
 //! Repairs the output of `SHOW CREATE TABLE` so that it recreates every character when it is sent over a utf8mb4 connection.
 //!
-//! Used by `mysql::source::schema::inspect`. With `character_set_results = binary` the server prints each literal of an expression in the
+//! Used by `mysql::schema::inspect`. With `character_set_results = binary` the server prints each literal of an expression in the
 //! character set of its introducer. In ENUM and SET labels it always prints characters outside utf8mb3 as `?`.
 
 use data_encoding::HEXUPPER;

@@ -1,6 +1,6 @@
 //! The schema of a table: what is needed to read its row images and to write its rows.
 //!
-//! Built by `mysql::source::schema::inspect` from information_schema, stored in `peer_meta.table_definition`, and sent over the
+//! Built by `mysql::schema::inspect` from information_schema, stored in `peer_meta.table_definition`, and sent over the
 //! link as JSON. `ColumnKind` is the logical type, with all parameters that determine the binlog encoding of a value.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Continuous verification of a job: its settings and its results.
 //!
-//! The settings come from `[verify]` in job.toml, and the results from `actors::requests::continuous_verification`. Both are
+//! The settings come from `[verify]` in job.toml, and the results from `actors::verify::continuous`. Both are
 //! stored, so fields may only be added.
 
 use std::collections::BTreeSet;

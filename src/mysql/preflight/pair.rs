@@ -14,9 +14,9 @@ use crate::mysql::flavor::Flavor;
 use crate::mysql::preflight::settings::{global, global_number};
 use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect::current_name;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::system_zone::steady_offset;
-use crate::mysql::source::schema::inspect::current_name;
 
 pub(super) async fn facts(session: &mut Session) -> Result<ServerFacts, Error> {
     // The session was set to UTC for reading definitions, so restore the server's default time zone.

@@ -27,10 +27,10 @@ use crate::mysql::flavor::Flavor;
 use crate::mysql::grants::Grants;
 use crate::mysql::preflight::access::{grant, refused, unseen};
 use crate::mysql::quote;
+use crate::mysql::schema::cascades;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
-use crate::mysql::source::schema::cascades;
-use crate::mysql::source::schema::inspect;
-use crate::mysql::source::schema::tables;
+use crate::mysql::source::tables;
 use crate::mysql::suggested_sql::{ADD_KEY_NOTE, add_key};
 
 /// Maximum number of names searched for a spelling suggestion.

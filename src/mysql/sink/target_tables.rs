@@ -20,12 +20,12 @@ use crate::core::stream::item::TxnPart;
 use crate::core::table::schema::{SchemaId, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
+use crate::mysql::schema::inspect::{self, TABLES_AT_ONCE, UniqueIndexNames};
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::rows::apply_session::ApplySession;
 use crate::mysql::sink::rows::row_events::{RowEvents, is_row_event};
 use crate::mysql::sink::rows::statement::{CheckedStatement, StatementLimits, TableSql};
 use crate::mysql::sink::tables::triggers;
-use crate::mysql::source::schema::inspect::{self, TABLES_AT_ONCE, UniqueIndexNames};
 
 /// Minimum number of rows that a table must have in a group for row events to be used. Fewer rows are sent as SQL, because SQL
 /// can share a packet with the COMMIT and row events cannot.

@@ -2,6 +2,8 @@
 
 pub mod binlog;
 pub mod chunks;
+pub mod definitions;
 pub(crate) mod replica_set;
-pub mod schema;
+pub(crate) mod schema_changes;
 pub mod session;
+pub(crate) mod tables;

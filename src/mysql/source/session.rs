@@ -38,15 +38,6 @@ pub async fn prepare(session: &mut Session) -> Result<(), Error> {
     session.execute(CONSIDERATE).await.map(drop)
 }
 
-/// Whether the binary log omits the row changes made by foreign key cascades. They are omitted before MySQL 9.6, and also when
-/// the server uses InnoDB's native foreign keys.
-pub(crate) async fn has_unlogged_cascades(session: &mut Session) -> Result<bool, Error> {
-    let native = session
-        .first::<(String, String)>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
-        .await?;
-    Ok(native.is_none_or(|(_, value)| value != "OFF"))
-}
-
 /// Checks that a session is connected to the server whose binlog is being streamed. Rows read from another server would be merged
 /// at a binlog position that does not apply to them.
 ///

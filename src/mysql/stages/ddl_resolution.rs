@@ -15,7 +15,8 @@ use crate::core::table::reshape;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
-use crate::mysql::source::schema::{defaults, tables};
+use crate::mysql::schema::defaults;
+use crate::mysql::source::tables;
 use crate::mysql::stages::ddl_item;
 
 /// Fallback default collation of a schema. It is used if the job never saw the schema being created and the schema no longer

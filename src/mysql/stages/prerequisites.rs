@@ -14,10 +14,11 @@ use crate::flow::sink::prerequisites::refuse;
 use crate::mysql::credentials;
 use crate::mysql::error::Error;
 use crate::mysql::preflight;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::source::replica_set::ReplicaSet;
-use crate::mysql::source::schema::{inspect, tables};
 use crate::mysql::source::session;
+use crate::mysql::source::tables;
 
 /// Connects to the source of a job that has no progress yet, and checks it. Runs on a peer that may run the source task.
 ///

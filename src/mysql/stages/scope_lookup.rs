@@ -20,14 +20,14 @@ use crate::core::table::definition::without_counter;
 use crate::core::table::foreign_key;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions;
-use crate::mysql::source::schema::definitions::{DefinitionReader, Definitions, Which};
-use crate::mysql::source::schema::inspect;
-use crate::mysql::source::schema::schema_changes::SchemaChanges;
-use crate::mysql::source::schema::tables;
+use crate::mysql::source::definitions::{DefinitionReader, Definitions, Which};
+use crate::mysql::source::schema_changes::SchemaChanges;
 use crate::mysql::source::session;
 use crate::mysql::source::session::check_server;
+use crate::mysql::source::tables;
 
 /// Maximum time that a finished lookup may wait for the open transaction to end. An older lookup is restarted, because completing
 /// it would mean reading everything logged in the meantime.

@@ -1,6 +1,6 @@
 //! Compares the rows of a job's source and target while both are being written to.
 //!
-//! `actors::requests::verification` runs this on the peer of the job's sink. Both servers digest the same key ranges, so rows are
+//! `actors::verify::runs` runs this on the peer of the job's sink. Both servers digest the same key ranges, so rows are
 //! not transferred. A range whose digests differ is compared again in smaller parts once the target has caught up, and finally
 //! row by row (`core::verify::suspects`). The comparison yields to other users of both databases, and writes only through
 //! `SettleRows`.

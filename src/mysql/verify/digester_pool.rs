@@ -1,7 +1,7 @@
 //! A pool of connections that compute row digests, reused across requests and tables.
 //!
 //! Used by `mysql::verify::comparison` on the target's side. On the source's side, where each request arrives separately, it is
-//! used by `actors::requests::verification`. Connecting takes longer than most requests. The pool is small, because a server's
+//! used by `actors::verify::runs`. Connecting takes longer than most requests. The pool is small, because a server's
 //! limited connections belong to its applications.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

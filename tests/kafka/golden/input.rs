@@ -12,10 +12,10 @@ use peer::core::sql::token::Reading;
 use peer::core::stream::reader_event::ReaderEvent;
 use peer::core::stream::schema_change::DdlKind;
 use peer::core::table::schema::{SchemaId, TableName, TableSchema};
+use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
-use peer::mysql::source::schema::inspect;
 
 use super::file::FOLDER;
 use crate::support::servers::{Server, servers};

@@ -174,7 +174,7 @@ impl Table {
         }
     }
 
-    /// Returns the key that identifies a row. Must agree with `choose_key` in `mysql::source::schema::inspect`.
+    /// Returns the key that identifies a row. Must agree with `choose_key` in `mysql::schema::inspect`.
     fn row_key(&self) -> Option<RowKey> {
         let ordinal = |part: &KeyPart| {
             let at = self.columns.iter().position(|column| column.name == part.text)?;

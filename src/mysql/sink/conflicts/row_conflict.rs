@@ -18,6 +18,7 @@ use crate::core::disposition::Disposition;
 use crate::core::redactable::Redactable;
 use crate::core::row::change::{Change, Row};
 use crate::core::table::schema::{SchemaId, TableName};
+use crate::mysql::canonical::{self, RowEncoder};
 use crate::mysql::error::{Error, MismatchedRow};
 use crate::mysql::quote;
 use crate::mysql::session::Session;
@@ -28,7 +29,6 @@ use crate::mysql::sink::rows::generated_zone::COMPARISON;
 use crate::mysql::sink::rows::row_events::is_row_event;
 use crate::mysql::sink::rows::statement::{CheckedStatement, TableSql};
 use crate::mysql::sink::target_tables::{PREFER_SQL, TargetTable};
-use crate::mysql::source::chunks::canonical::{self, RowEncoder};
 
 /// Maximum number of conflicting rows that are shown. There can be several, because a row can conflict with a different row on
 /// each unique key.

@@ -19,12 +19,12 @@ use crate::core::table::shards::{self, ShardChange};
 use crate::core::table::{difference, fit, reshape};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode, TargetStatement};
 use crate::mysql::sink::ddl::mapped;
 use crate::mysql::sink::ddl::shadow::Shadows;
 use crate::mysql::sink::tables::ddl_session;
-use crate::mysql::source::schema::inspect;
 use mysql_async::prelude::Queryable;
 use tracing::{info, warn};
 

@@ -15,11 +15,11 @@ use crate::core::table::mapping::staging_name;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::{foreign_key, reshape};
 use crate::mysql::error::Error;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::shared::SharedTableWriter;
 use crate::mysql::sink::tables::{ddl_session, shared};
-use crate::mysql::source::schema::inspect;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DdlMode {

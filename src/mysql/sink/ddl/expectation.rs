@@ -15,12 +15,12 @@ use crate::core::table::difference;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::context::{DdlContext, TargetStatement};
 use crate::mysql::sink::ddl::shadow::Shadows;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::ddl_session;
-use crate::mysql::source::schema::inspect;
 
 const MISSING: u16 = 1146;
 /// Maximum characters of a definition shown in an error.

@@ -15,10 +15,10 @@ use crate::core::table::foreign_index::{dispensable, made_for_keys, remade, rena
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::server_message;
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::ddl_session;
-use crate::mysql::source::schema::inspect;
 
 /// Error code for a duplicate index name.
 const DUPLICATE_NAME: u16 = 1061;

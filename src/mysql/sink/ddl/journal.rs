@@ -16,7 +16,7 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::{Meta, job_values, of_job};
-use crate::mysql::source::schema::tables::table_exists;
+use crate::mysql::source::tables::table_exists;
 
 /// Prefix of `after_hash` in the journal entry of a change that waits for an operator. The prefix is followed by the job's
 /// restart count at the time of the pause.

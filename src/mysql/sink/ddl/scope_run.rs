@@ -22,6 +22,7 @@ use crate::core::table::foreign_key;
 use crate::core::table::schema::{TableName, TableSchema, TableState};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::sink::committed_progress::NextProgress;
 use crate::mysql::sink::ddl::pending_indexes::drop_plain_indexes;
 use crate::mysql::sink::ddl::staging;
@@ -31,8 +32,7 @@ use crate::mysql::sink::tables::ddl_session;
 use crate::mysql::sink::tables::shared;
 use crate::mysql::sink::tables::triggers;
 use crate::mysql::sink::writer::TransactionWriter;
-use crate::mysql::source::schema::inspect;
-use crate::mysql::source::schema::tables::table_exists;
+use crate::mysql::source::tables::table_exists;
 
 /// Maximum time that `TRUNCATE` waits for its lock, in seconds, before the table is emptied row by row instead. Readers of the
 /// table are blocked during this wait.

@@ -23,12 +23,12 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::{FENCE_COMMENT, MARK};
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::foreign_indexes;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::create::{create_statement, ensure_schema};
 use crate::mysql::sink::tables::ddl_session;
-use crate::mysql::source::schema::inspect;
 
 /// Longest wait for other jobs to finish with their shadow tables, which normally takes milliseconds.
 const LOCK_WAIT: Duration = Duration::from_secs(60);

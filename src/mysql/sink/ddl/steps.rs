@@ -19,6 +19,7 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::core::table::{definition, foreign_key};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ddl::alteration::Alteration;
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode, TargetStatement};
@@ -28,8 +29,7 @@ use crate::mysql::sink::ddl::shadow::Shadows;
 use crate::mysql::sink::ddl::{alteration, foreign_indexes, mapped, staging};
 use crate::mysql::sink::tables::create::Content;
 use crate::mysql::sink::tables::{create, ddl_session, shared};
-use crate::mysql::source::schema::inspect;
-use crate::mysql::source::schema::tables::table_exists;
+use crate::mysql::source::tables::table_exists;
 use tracing::info;
 use tracing::warn;
 

@@ -18,9 +18,9 @@ use crate::mysql::preflight::other_jobs;
 use crate::mysql::preflight::settings::global;
 use crate::mysql::preflight::source_tables::list;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect::{self, TABLES_AT_ONCE};
 use crate::mysql::session::Session;
 use crate::mysql::sink::tables::create::require_innodb;
-use crate::mysql::source::schema::inspect::{self, TABLES_AT_ONCE};
 use crate::mysql::suggested_sql::move_aside;
 
 /// Maximum table size for an exact row count. Larger tables are not counted, because a check must finish within seconds.

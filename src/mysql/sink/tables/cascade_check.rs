@@ -6,8 +6,8 @@
 use crate::core::row::cascade::beyond_the_server;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
+use crate::mysql::schema::cascades::has_unlogged_cascades;
 use crate::mysql::session::Session;
-use crate::mysql::source::session::has_unlogged_cascades;
 
 /// Fails if a cascade is more than two levels deep and the server handles foreign keys above the storage engine (9.6 and later).
 /// Such a server would not cascade to all rows.

@@ -19,13 +19,13 @@ use crate::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::preflight;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
 use crate::mysql::sink::tables::counters;
 use crate::mysql::sink::tables::ddl_session;
 use crate::mysql::sink::tables::foreign_charsets;
-use crate::mysql::source::schema::inspect;
-use crate::mysql::source::schema::tables::table_exists;
+use crate::mysql::source::tables::table_exists;
 use crate::mysql::storage_engine::other_than_innodb;
 
 /// Error code when the account has no schema-level privilege.

@@ -13,9 +13,9 @@ use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::meta_schema::TARGET_NAME;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::sink::ownership::meta::Meta;
-use crate::mysql::source::schema::inspect;
 
 /// Another source table that is replicated into the same target table.
 #[derive(Debug)]

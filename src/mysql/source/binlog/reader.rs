@@ -22,6 +22,7 @@ use crate::core::stream::reader_event::ReaderEvent;
 use crate::core::stream::schema_change::Ddl;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
+use crate::mysql::schema::cascades::has_unlogged_cascades;
 use crate::mysql::server_message;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::assembler::Assembler;
@@ -35,7 +36,6 @@ pub use crate::mysql::source::binlog::scope::Scope;
 use crate::mysql::source::binlog::system_zone;
 use crate::mysql::source::binlog::{listing, positions};
 use crate::mysql::source::session;
-use crate::mysql::source::session::has_unlogged_cascades;
 
 /// Longest wait for the first event: the server scans a binlog file for the position (0.2 s per 300 MB, measured).
 const FIRST_EVENT_LIMIT: Duration = Duration::from_secs(60);

@@ -12,11 +12,11 @@ use crate::core::row::change::Key;
 use crate::core::row::key::{KeyOrder, compare};
 use crate::core::table::schema::ColumnKind;
 use crate::core::table::schema::{TableName, TableSchema};
+use crate::mysql::canonical;
 use crate::mysql::error::Error;
 use crate::mysql::flavor::Flavor;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
-use crate::mysql::source::chunks::canonical;
 use crate::mysql::source::chunks::key_range::literals;
 use crate::mysql::source::session;
 

@@ -1,6 +1,5 @@
 //! Reading tables in ranges of keys, for the copy.
 
-pub mod canonical;
 pub mod chunk_reader;
 pub mod filter_oracle;
 pub(crate) mod key_literal;

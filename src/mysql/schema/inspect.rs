@@ -14,10 +14,10 @@ use crate::core::table::exact_text;
 use crate::core::table::schema::{Column, ColumnKind, RowKey, TableName, TableSchema, TableState};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::cascades;
+use crate::mysql::schema::defaults;
+use crate::mysql::schema::labels;
 use crate::mysql::session::Session;
-use crate::mysql::source::schema::cascades;
-use crate::mysql::source::schema::defaults;
-use crate::mysql::source::schema::labels;
 
 /// Session settings that make the output of SHOW CREATE TABLE predictable. Some SQL modes omit the engine and character set, and
 /// quoting depends on session settings. The time zone is UTC, because a TIMESTAMP default is shown in the session's time zone.

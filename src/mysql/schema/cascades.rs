@@ -10,7 +10,6 @@ use crate::core::table::mapping::TableMap;
 use crate::core::table::schema::{Cascade, TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
-use crate::mysql::source::session::has_unlogged_cascades;
 
 /// The foreign keys of a table with CASCADE or SET NULL.
 pub(crate) async fn read(session: &mut Session, name: &TableName, create_sql: &str) -> Result<Vec<Cascade>, Error> {
@@ -114,4 +113,13 @@ fn refused(child: &TableSchema, cascade: &Cascade, why: &str) -> Error {
             cascade.parent, child.name
         ),
     }
+}
+
+/// Whether the binary log omits the row changes made by foreign key cascades. They are omitted before MySQL 9.6, and also when
+/// the server uses InnoDB's native foreign keys.
+pub(crate) async fn has_unlogged_cascades(session: &mut Session) -> Result<bool, Error> {
+    let native = session
+        .first::<(String, String)>("SHOW GLOBAL VARIABLES LIKE 'innodb_native_foreign_keys'")
+        .await?;
+    Ok(native.is_none_or(|(_, value)| value != "OFF"))
 }

@@ -17,9 +17,9 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::row_settlement::name_rows;
-use crate::actors::requests::verification::{Verifications, applied, begin, copies, sink_status, spec_of};
 use crate::actors::supervisor::spawn_for_job;
+use crate::actors::verify::repair::name_rows;
+use crate::actors::verify::runs::{Verifications, applied, begin, copies, sink_status, spec_of};
 use crate::core::ids::JobId;
 use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::SinkPhase;

@@ -1,6 +1,6 @@
 //! Handles rows that differ: identifies the differing columns, and writes the source's rows to the target.
 //!
-//! `verification` passes the handlers to `mysql::verify::comparison`. A few hundred rows are written per transaction, and are
+//! `runs` passes the handlers to `mysql::verify::comparison`. A few hundred rows are written per transaction, and are
 //! read from the source again before the commit. If a transaction fails, its rows are split in half and retried until the
 //! offending row is isolated.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
-use crate::actors::requests::verification::{NOT_HERE, sink_status};
+use crate::actors::verify::runs::{NOT_HERE, sink_status};
 use crate::core::disposition::Disposition;
 use crate::core::ids::JobId;
 use crate::core::job::spec::MysqlSink;

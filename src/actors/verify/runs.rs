@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use crate::actors::handle::PeerHandle;
 use crate::actors::requests::job_overlap::writers_of_cluster;
-use crate::actors::requests::row_settlement::settle_rows;
+use crate::actors::verify::repair::settle_rows;
 use crate::core::alert::verdict::VerifyVerdict;
 use crate::core::check::overlap::Own;
 use crate::core::disposition::Disposition;
@@ -38,8 +38,8 @@ use crate::mysql::error::Error;
 use crate::mysql::preflight;
 use crate::mysql::sink::ownership::store::{Ownership, ReportKind};
 use crate::mysql::source::binlog::positions;
-use crate::mysql::source::schema::tables;
 use crate::mysql::source::session;
+use crate::mysql::source::tables;
 use crate::mysql::verify::comparison::{self, AppliedNow, AskSource, IsCopiedAgain, VerifyArgs};
 use crate::mysql::verify::digester_pool::DigesterPool;
 use crate::wire::json::Json;

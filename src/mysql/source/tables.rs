@@ -21,9 +21,9 @@ use crate::mysql::error::Error;
 use crate::mysql::grants::Grants;
 use crate::mysql::meta_schema::own_schemas;
 use crate::mysql::quote;
+use crate::mysql::schema::cascades;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
-use crate::mysql::source::schema::cascades;
-use crate::mysql::source::schema::inspect;
 
 /// Returns the tables that a job names explicitly or matches by pattern. The server is queried only if the job does not name all
 /// its tables explicitly.

@@ -20,11 +20,11 @@ use crate::core::stream::gtid_set::PositionForm;
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::quote;
+use crate::mysql::schema::inspect;
 use crate::mysql::session::Session;
 use crate::mysql::source::binlog::positions;
-use crate::mysql::source::schema::inspect;
-use crate::mysql::source::schema::schema_changes::SchemaChanges;
-use crate::mysql::source::schema::tables;
+use crate::mysql::source::schema_changes::SchemaChanges;
+use crate::mysql::source::tables;
 
 /// Maximum time to wait for the tables to stop changing, or for a running schema change to release them. After that, the job
 /// gives up and retries later.

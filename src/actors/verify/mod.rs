@@ -1,0 +1,5 @@
+//! Runs `peer verify` and continuous verification on the peer of a job's sink.
+
+pub(crate) mod continuous;
+mod repair;
+pub(crate) mod runs;

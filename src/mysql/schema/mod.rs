@@ -1,0 +1,6 @@
+//! Reads table definitions from any server.
+
+pub(crate) mod cascades;
+pub(crate) mod defaults;
+pub mod inspect;
+mod labels;
