@@ -135,8 +135,8 @@ impl Mirror {
 
     async fn cut(&mut self, statements: &[&str]) -> Group {
         let mut parts = self.changes(statements).await;
-        self.target.writer().find_row_event_tables().await.expect("looked");
-        let minimal = self.target.writer().tables().minimal_change().expect("just looked");
+        self.target.table_manager().find_row_event_tables().await.expect("looked");
+        let minimal = self.target.tables().minimal_change().expect("just looked");
         for change in parts.iter_mut().flat_map(|part| &mut part.changes) {
             let id = change.table();
             if minimal.contains(&id) {
@@ -157,7 +157,7 @@ impl Mirror {
     }
 
     fn nothing_was_refused(&mut self) {
-        let change = self.target.writer().tables().minimal_change();
+        let change = self.target.tables().minimal_change();
         assert!(
             change.as_ref().is_none_or(|tables| !tables.is_empty()),
             "row events were given up"
@@ -166,7 +166,7 @@ impl Mirror {
 
     async fn apply_large(&mut self, statements: [&str; 2]) {
         let parts = self.changes(&statements).await;
-        self.target.writer().find_row_event_tables().await.expect("looked");
+        self.target.table_manager().find_row_event_tables().await.expect("looked");
         self.target.large().begin().await.expect("begun");
         for part in &parts[..parts.len() - 1] {
             let part = fold(&self.tables, vec![part.clone()]);
@@ -571,7 +571,7 @@ async fn a_row_that_a_minimal_image_misses_is_a_conflict_and_nothing_of_its_tran
     let group = mirror.cut(&["UPDATE S.t SET v = 1"]).await;
     mirror.target.apply_group(&group).await.expect_err("a row is missing");
     assert!(
-        mirror.target.writer().tables().needs_whole_images() && mirror.target.conflicts() == 0,
+        mirror.target.tables().needs_whole_images() && mirror.target.conflicts() == 0,
         "people see whole rows"
     );
     mirror.executed = before;
@@ -598,7 +598,7 @@ async fn row_events_that_the_target_refuses_while_their_rows_fit_go_as_sql() {
     let sum = format!("SELECT SUM(v) FROM {}.t", mirror.bed.schema.base);
     assert_eq!(servers().target.number(&sum).await, 820);
     assert_eq!(
-        mirror.target.writer().tables().minimal_change(),
+        mirror.target.tables().minimal_change(),
         Some(vec![]),
         "no more events, so whole rows"
     );
@@ -742,7 +742,7 @@ async fn a_copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
     };
     target.apply_chunk(&last).await.expect("applied");
     assert!(target.progress().copy[0].is_done);
-    target.writer().reset(SchemaId(0)).await.expect("emptied");
+    target.table_manager().reset(SchemaId(0)).await.expect("emptied");
     assert!(bed.rows().await.is_empty());
     target.close().await;
     let copy = bed.acquire("c").await.progress().copy[0].clone();

@@ -92,7 +92,7 @@ fn cases() -> Vec<Case> {
 async fn each_kind_is_told_and_nothing_of_its_transaction_is_there_when_the_job_pauses() {
     for (change, check, kind, _) in cases() {
         let (bed, mut target) = altered("pause").await;
-        target.writer().tables().set_policy(policy(OnConflict::Pause, check));
+        target.tables().set_policy(policy(OnConflict::Pause, check));
         let before = bed.rows().await;
         let error = target
             .apply_group(&bed.group(12, vec![update(1, 1, 8), change]))
@@ -123,7 +123,7 @@ async fn each_kind_ends_as_the_source_or_the_target_has_it_and_is_recorded_with_
     for wins in [OnConflict::SourceWins, OnConflict::TargetWins] {
         for (change, check, kind, rows) in cases() {
             let (bed, mut target) = altered("wins").await;
-            target.writer().tables().set_policy(policy(wins, check));
+            target.tables().set_policy(policy(wins, check));
             let seq = target
                 .apply_group(&bed.group(12, vec![update(1, 1, 8), change]))
                 .await
@@ -148,10 +148,7 @@ async fn each_kind_ends_as_the_source_or_the_target_has_it_and_is_recorded_with_
 #[tokio::test]
 async fn both_images_are_kept_with_their_columns_in_order() {
     let (bed, mut target) = altered("images").await;
-    target
-        .writer()
-        .tables()
-        .set_policy(policy(OnConflict::SourceWins, RowCheck::Image));
+    target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Image));
     target
         .apply_group(&bed.group(12, vec![update(2, 2, 9)]))
         .await
@@ -176,10 +173,7 @@ async fn the_row_is_found_inside_a_group_of_a_thousand_transactions_and_those_be
     assert_eq!(target.progress().executed, gtids("1-711"));
     let rows = bed.rows().await;
     assert!(rows.contains_key(&799) && !rows.contains_key(&800), "{} rows", rows.len());
-    target
-        .writer()
-        .tables()
-        .set_policy(policy(OnConflict::TargetWins, RowCheck::Key));
+    target.tables().set_policy(policy(OnConflict::TargetWins, RowCheck::Key));
     let rest = self::group(&tables, 712, transactions[700..].to_vec());
     target.apply_group(&rest).await.expect("decided");
     assert_eq!(target.progress().executed, gtids("1-1011"));
@@ -250,7 +244,7 @@ async fn a_skipped_transaction_is_recorded_with_who_and_why() {
     let skips: Skips = [12, 14]
         .map(|number| (format!("{SOURCE_UUID}:{number}"), skip.clone()))
         .into();
-    target.writer().set_skips(skips);
+    target.committer().set_skips(skips);
     assert!(!target.may_submit_groups(), "the commits of both write a record");
     let empty = group(&[bed.table()], 12, vec![vec![], vec![insert(4, 4)], vec![]]);
     target.apply_group(&empty).await.expect("applied");
@@ -283,10 +277,7 @@ async fn a_row_gives_way_on_every_unique_key_when_the_source_wins() {
     .await;
     run(&bed, "INSERT INTO S.t VALUES (1, 100), (2, 700), (9, 900)").await;
     let mut target = bed.acquire("b").await;
-    target
-        .writer()
-        .tables()
-        .set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
+    target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
     let changes = vec![insert(3, 703), insert(4, 100), update(9, 900, 703)];
     let error = target.apply_group(&bed.group(12, changes.clone())).await.map(drop);
     error.expect("decided");
@@ -323,10 +314,7 @@ async fn a_large_transaction_that_does_not_fit_is_gone_as_a_whole_or_decided_as_
     assert!(mismatch(&error).0.contains("duplicate"), "{error}");
     assert_eq!(bed.rows().await, before);
     assert_eq!(records(&bed).await.total, 1);
-    target
-        .writer()
-        .tables()
-        .set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
+    target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
     submit_large(&bed, &mut target).await;
     target.large().complete().await.expect("decided");
     target
@@ -360,10 +348,7 @@ async fn a_row_that_is_in_the_way_of_the_copy_is_a_conflict_too() {
     let error = target.apply_chunk(&chunk).await.expect_err("a conflict");
     assert!(error.to_string().ends_with("in the copy"), "{error}");
     assert_eq!(bed.rows().await, [(2, 9)].into());
-    target
-        .writer()
-        .tables()
-        .set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
+    target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
     target.apply_chunk(&chunk).await.expect("decided");
     assert_eq!(bed.rows().await, [(1, 1), (2, 2), (3, 3)].into());
     assert!(target.progress().is_copied());
@@ -387,10 +372,7 @@ async fn a_row_of_a_table_without_a_key_is_missing_when_none_is_like_it() {
         .await
         .expect_err("missing");
     assert!(mismatch(&error).0.contains("missing"), "{error}");
-    target
-        .writer()
-        .tables()
-        .set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
+    target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
     target
         .apply_group(&group(11, vec![delete(1, 1), delete(1, 2), update(4, 4, 5)]))
         .await
@@ -402,10 +384,7 @@ async fn a_row_of_a_table_without_a_key_is_missing_when_none_is_like_it() {
 #[tokio::test]
 async fn a_missing_row_that_came_with_some_of_its_columns_pauses_even_when_the_source_wins() {
     let (bed, mut target) = altered("partial").await;
-    target
-        .writer()
-        .tables()
-        .set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
+    target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
     let image = |id, v, present: u8| peer::core::row::image::PartialRow {
         row: row(id, v),
         present: vec![present].into(),
@@ -431,10 +410,7 @@ async fn a_missing_row_that_came_with_some_of_its_columns_pauses_even_when_the_s
 #[tokio::test]
 async fn only_the_newest_records_are_kept_and_the_others_are_counted() {
     let (bed, mut target) = altered("many").await;
-    target
-        .writer()
-        .tables()
-        .set_policy(policy(OnConflict::TargetWins, RowCheck::Key));
+    target.tables().set_policy(policy(OnConflict::TargetWins, RowCheck::Key));
     let changes = (1000..1250).map(|id| delete(id, 1)).collect();
     target.apply_group(&bed.group(12, changes)).await.expect("decided");
     target

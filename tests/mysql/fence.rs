@@ -400,13 +400,13 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
 async fn a_released_job_has_no_owner_and_keeps_its_epoch() {
     let bed = Bed::new("release").await;
     let mut target = bed.started("a").await;
-    target.writer().owner().send_heartbeat().await.expect("beats");
+    target.committer().owner().send_heartbeat().await.expect("beats");
     for number in 1..=3 {
         let source = target.record_source(&NodeId("far".into())).await;
         assert_eq!(source.expect("recorded"), SourceEpoch(number));
     }
     target.ping().await.expect("pings");
-    let row = target.writer().owner().fence().await.expect("read").expect("a row");
+    let row = target.committer().owner().fence().await.expect("read").expect("a row");
     assert_eq!((row.owner, row.owner_name.as_str()), (Some(NodeId("a".into())), "a.example"));
     assert_eq!((row.src_epoch, row.source), (SourceEpoch(3), Some(NodeId("far".into()))));
     assert!(row.quiet.expect("a time") < Duration::from_secs(30));

@@ -1,6 +1,6 @@
 //! Isolates the conflicting changes of a transaction with few attempts.
 //!
-//! Pure. Used by `mysql::sink::writer::replay`. The batch size halves after a failure and doubles after a success, so one
+//! Pure. Used by `mysql::sink::conflicts::resolver`. The batch size halves after a failure and doubles after a success, so one
 //! conflict among n changes costs O(log n) attempts, and a run of conflicts costs one attempt each.
 
 use std::ops::Range;

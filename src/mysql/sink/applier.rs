@@ -37,7 +37,6 @@ use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
 use crate::mysql::error::Error;
 use crate::mysql::sink::ddl::context::DdlMode;
 use crate::mysql::sink::ddl::run::{DdlRequest, DdlRun};
-use crate::mysql::sink::ddl::scope_run;
 use crate::mysql::sink::ddl::staging;
 use crate::mysql::sink::maintenance::Maintenance;
 use crate::mysql::sink::target::{Target, TargetEvent};
@@ -71,8 +70,8 @@ impl<'a> Applier<'a> {
         target
             .queue_mut()
             .set_limits(&job.limits.apply(), job.limits.in_flight_bytes());
-        target.writer().set_skips(job.skips.clone());
-        target.writer().set_conflict_order(job.conflict_order.clone());
+        target.committer().set_skips(job.skips.clone());
+        target.conflict_state().set_conflict_order(job.conflict_order.clone());
         Self {
             first_tables: target.progress().is_fresh().then(Vec::new),
             target,
@@ -87,10 +86,10 @@ impl<'a> Applier<'a> {
 
     /// Applies items until the stream ends, the target fails or `stop` is cancelled. A commit in progress is completed.
     pub(crate) async fn run(mut self, mut items: ItemReceiver, stop: &CancellationToken) -> Result<StreamEnd, FlowError> {
-        self.target.writer().tables().set_policy(self.job.limits.conflict_policy());
+        self.target.tables().set_policy(self.job.limits.conflict_policy());
         self.report_scope();
         // An earlier stream or a crashed owner may not have finished emptying or recreating tables.
-        scope_run::clear_tables(self.target.writer(), stop).await?;
+        self.target.clear_tables(stop).await?;
         self.find_row_event_tables().await?;
         self.swap_staged_tables().await?;
         loop {
@@ -169,7 +168,7 @@ impl<'a> Applier<'a> {
             self.target.close_spare_connections().await?;
         }
         match item {
-            Item::Table { id, table } => self.name_table(id, table).await?,
+            Item::Table { id, table } => self.register_table(id, table).await?,
             Item::Start {
                 executed,
                 fingerprint,
@@ -195,7 +194,7 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    async fn name_table(&mut self, id: SchemaId, mut table: TableSchema) -> Result<(), FlowError> {
+    async fn register_table(&mut self, id: SchemaId, mut table: TableSchema) -> Result<(), FlowError> {
         if let Some(first) = &mut self.first_tables {
             self.grouper.set_table(id, table.on_target().into_owned());
             match id.0 as usize {
@@ -220,10 +219,10 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         if let Some(next) = known.and_then(|known| row_counter::moved(known, &table)) {
-            return Ok(self.target.writer().raise_counter(&table, next).await?);
+            return Ok(self.target.table_manager().raise_counter(&table, next).await?);
         }
         self.grouper.set_table(id, table.on_target().into_owned());
-        self.target.writer().name_table(id, &table).await?;
+        self.target.table_manager().register_table(id, &table).await?;
         self.find_row_event_tables().await
     }
 
@@ -231,7 +230,7 @@ impl<'a> Applier<'a> {
         let Some(tables) = self.first_tables.take() else {
             return Err(FlowError::out_of_order("a start", "no start: the target has progress"));
         };
-        let (made, of, meter) = (self.target.writer().tables_made(), tables.len(), self.report.meter());
+        let (made, of, meter) = (self.target.tables_created(), tables.len(), self.report.meter());
         // Report progress while creating the tables. A job may have thousands of tables, and would otherwise look stalled during
         // this step.
         let seq = {
@@ -247,7 +246,7 @@ impl<'a> Applier<'a> {
         };
         meter.works_on(None);
         let seq = seq?;
-        scope_run::clear_tables(self.target.writer(), stop).await?;
+        self.target.clear_tables(stop).await?;
         self.find_row_event_tables().await?;
         let (first, meter) = (self.target.progress(), self.report.meter());
         meter.began_at(&first.source_uuid);
@@ -259,21 +258,21 @@ impl<'a> Applier<'a> {
 
     async fn reset(&mut self, id: SchemaId) -> Result<(), FlowError> {
         self.commit_empty().await?;
-        let seq = self.target.writer().reset(id).await?;
+        let seq = self.target.table_manager().reset(id).await?;
         self.report_copy(id);
         self.report_commit(seq, &GtidSet::default(), 0, 0, None);
         Ok(())
     }
 
     async fn find_row_event_tables(&mut self) -> Result<(), FlowError> {
-        self.target.writer().find_row_event_tables().await?;
+        self.target.table_manager().find_row_event_tables().await?;
         self.accept_minimal_images();
         Ok(())
     }
 
     /// Tells the source task which tables need only minimal row images, whenever that set of tables changes.
     fn accept_minimal_images(&mut self) {
-        if let Some(minimal) = self.target.writer().tables().minimal_change() {
+        if let Some(minimal) = self.target.tables().minimal_change() {
             self.grouper.set_folded(&minimal);
             self.report.accept_minimal_images(minimal);
         }
@@ -281,9 +280,9 @@ impl<'a> Applier<'a> {
 
     /// Adopts the job's current conflict policy.
     async fn follow_policy(&mut self) -> Result<(), FlowError> {
-        let were_needed = self.target.writer().tables().needs_whole_images();
-        self.target.writer().tables().set_policy(self.job.limits.conflict_policy());
-        if self.target.writer().tables().needs_whole_images() && !were_needed {
+        let were_needed = self.target.tables().needs_whole_images();
+        self.target.tables().set_policy(self.job.limits.conflict_policy());
+        if self.target.tables().needs_whole_images() && !were_needed {
             self.complete_all().await?;
             return Err(FlowError::Ended {
                 while_: "rows were arriving with minimal images, but the new conflict policy needs full images",
@@ -305,7 +304,7 @@ impl<'a> Applier<'a> {
         self.grouper.set_limits(self.job.limits.now());
         self.follow_policy().await?;
         if let Some(acknowledged) = &first.acknowledged {
-            Box::pin(self.target.writer().follow_local_writes(self.job, acknowledged)).await?;
+            Box::pin(self.target.resolver().follow_local_writes(self.job, acknowledged)).await?;
         }
         let is_whole = first.is_first && first.is_last;
         if self.target.queue().has_chunks() {
@@ -352,7 +351,7 @@ impl<'a> Applier<'a> {
             let found = format!("part of {} (first: {})", part.gtid, part.is_first);
             return Err(FlowError::out_of_order(found, "consecutive parts of one transaction"));
         }
-        if self.target.writer().committed().is_skipped(&part.gtid) {
+        if self.target.committer().committed().is_skipped(&part.gtid) {
             // The skipped transaction still becomes part of progress, and its skip is recorded.
             part.changes.clear();
         }
@@ -493,7 +492,7 @@ impl<'a> Applier<'a> {
     /// Waits until the target's local writes have been read from its binlog. The commit must catch up with that binlog again
     /// while it holds row locks, and reading ahead here keeps that second wait short.
     async fn read_local_writes(&mut self) -> Result<(), FlowError> {
-        if let Some(reading) = self.target.writer().reading_local_writes().await? {
+        if let Some(reading) = self.target.resolver().local_writes_caught_up().await? {
             self.beside(reading).await?;
         }
         Ok(())
@@ -564,7 +563,7 @@ impl<'a> Applier<'a> {
         }
         self.credit += credit;
         self.follow_policy().await?;
-        let ends_staging = chunk.is_last && self.target.writer().committed().table(chunk.table)?.state.is_staged;
+        let ends_staging = chunk.is_last && self.target.committer().committed().table(chunk.table)?.state.is_staged;
         if !ends_staging && self.target.may_submit_chunk(&chunk, self.empty.group()) {
             let work = Work::Chunk(chunk, self.empty.take());
             return self.submit_work(work).await;
@@ -598,14 +597,14 @@ impl<'a> Applier<'a> {
             table.state.is_staged = false;
             edit.tables.set(&progress.tables, Some(at), table);
             self.target.close_spare_connections().await?;
-            let owner = self.target.writer().owner();
+            let owner = self.target.committer().owner();
             let (meta, mut session) = (owner.meta().clone(), owner.connect_for_schema_change().await?);
             self.beside(Box::pin(staging::swap(&mut session, &meta, &live))).await??;
-            let writer = self.target.writer();
-            let mut next = writer.committed().next();
+            let committer = self.target.committer();
+            let mut next = committer.committed().next();
             next.edit = Some(Box::new(edit));
-            writer.commit(&[], next, 0).await?;
-            writer.owner().close_session(session).await?;
+            committer.commit(&[], next, 0).await?;
+            committer.owner().close_session(session).await?;
             self.refresh_tables(&[at]).await?;
             info!(table = %live, "the new copy has replaced the table");
         }
@@ -622,8 +621,8 @@ impl<'a> Applier<'a> {
         {
             self.grouper.set_table(id, table.on_target().into_owned());
         }
-        self.target.writer().end_local_writes();
-        self.target.writer().refresh_tables(changed).await?;
+        self.target.conflict_state().stop_following_local_writes();
+        self.target.table_manager().refresh_tables(changed).await?;
         self.accept_minimal_images();
         Ok(())
     }
@@ -649,8 +648,8 @@ impl<'a> Applier<'a> {
             sink.on_ddl.action(ddl.kind)
         };
         let (seq, tables) = match action {
-            _ if self.target.writer().is_returning(&ddl.origin) => self.run_schema_change(ddl, DdlMode::Returning, false).await?,
-            _ if self.target.writer().committed().is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
+            _ if self.target.is_returning(&ddl.origin) => self.run_schema_change(ddl, DdlMode::Returning, false).await?,
+            _ if self.target.committer().committed().is_skipped(&ddl.gtid) => self.skip_schema_change(ddl).await?,
             DdlAction::Skip => self.run_schema_change(ddl, DdlMode::Skip, false).await?,
             DdlAction::Apply | DdlAction::Pause => {
                 self.run_schema_change(ddl, DdlMode::Apply, action == DdlAction::Pause)
@@ -658,7 +657,7 @@ impl<'a> Applier<'a> {
             }
         };
         info!(gtid = %ddl.gtid, seq = seq.0, "schema changed");
-        scope_run::clear_tables(self.target.writer(), stop).await?;
+        self.target.clear_tables(stop).await?;
         self.refresh_tables(&Vec::from_iter(tables.changed().map(|(at, _)| at)))
             .await?;
         self.report.meter().works_on(None);
@@ -688,7 +687,7 @@ impl<'a> Applier<'a> {
         // copied again gets its indexes after the new copy, unless the index build is already due.
         let is_needed = |row: &CopyRow| change.leaving.contains(&row.table) || row.is_done && change.concerns(&row.table);
         self.build_indexes(&is_needed).await?;
-        let seq = scope_run::run(change, self.target.writer()).await?;
+        let seq = self.target.change_scope(change).await?;
         self.report.meter().started(&GtidSet::default(), &self.target.progress().copy);
         self.report_scope();
         self.report_commit(seq, &GtidSet::default(), 0, 0, None);
@@ -703,7 +702,7 @@ impl<'a> Applier<'a> {
     async fn build_indexes(&mut self, is_needed: &(dyn Fn(&CopyRow) -> bool + Sync)) -> Result<(), FlowError> {
         while let Some(mut build) = self.target.build_before(is_needed).await? {
             self.beside(build.ended()).await?;
-            let indexed = build.commit(self.target.writer()).await?;
+            let indexed = build.commit(self.target.committer()).await?;
             self.report_indexed(indexed);
         }
         Ok(())
@@ -749,19 +748,20 @@ impl<'a> Applier<'a> {
             ddl,
             request,
             self.job.spec.scope().wanted(),
-            self.target.writer(),
+            self.target.tables().protected().clone(),
+            self.target.committer(),
         ))
         .await?;
         let mut outcome = self.beside(run.plan()).await?;
         if outcome.is_ok() {
-            run.record_intent(self.target.writer()).await?;
+            run.record_intent(self.target.committer()).await?;
             outcome = self.beside(run.run()).await?;
         }
         if let Err(error) = outcome {
-            run.record_failure(&error, self.target.writer()).await?;
+            run.record_failure(&error, self.target.committer()).await?;
             return Err(error.into());
         }
-        Ok(run.commit(self.target.writer()).await?)
+        Ok(run.commit(self.target.committer()).await?)
     }
 
     /// Waits for `work`, which runs on a separate session and may take hours. Meanwhile, keeps the owner's other sessions alive

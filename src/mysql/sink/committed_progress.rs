@@ -1,6 +1,6 @@
 //! The committed state of a job: its progress, its recorded conflicts, and the transactions that an operator skipped.
 //!
-//! `writer` holds this state. It mirrors the rows on the target, and changes only when a commit is confirmed. It also supplies
+//! `committer` holds this state. It mirrors the rows on the target, and changes only when a commit is confirmed. It also supplies
 //! any statements that a commit must run in addition to the progress update. For example, committing a skipped transaction also
 //! writes a record of the skip.
 

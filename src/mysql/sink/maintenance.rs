@@ -62,11 +62,11 @@ impl Maintenance {
             self.pinged_at = now;
         }
         if is_between && now - self.triggers_at >= TRIGGERS_EVERY {
-            target.writer().check_triggers().await?;
+            target.table_manager().check_triggers().await?;
             self.triggers_at = now;
         }
         if now - self.heartbeat_at >= HEARTBEAT_EVERY && meter.is_source_healthy() {
-            target.writer().owner().send_heartbeat().await?;
+            target.committer().owner().send_heartbeat().await?;
             self.heartbeat_at = now;
         }
         Ok(())

@@ -1,11 +1,12 @@
 //! The MySQL sink, which owns a job on a target and applies the job's changes there.
 //!
-//! Start reading at `target`. It holds `owner` (fence and sessions), `writer` (one transaction at a time) and `commit_queue`
-//! (several in parallel). The other modules build the data to be written: statements, row events, schema changes, indexes and
-//! conflict records.
+//! Start reading at `applier`, which feeds `target`. The target consists of `committer` (fence, connection and progress),
+//! `table_manager`, `conflicts::resolver` and `writer` (serial and parallel transactions). The other modules build the data to be
+//! written: statements, row events, schema changes, indexes and conflict records.
 
 mod applier;
 mod committed_progress;
+mod committer;
 pub(crate) mod conflicts;
 pub(crate) mod ddl;
 mod lock_waits;
@@ -14,6 +15,7 @@ mod owner;
 pub mod ownership;
 pub mod preflight;
 pub mod rows;
+mod table_manager;
 pub(crate) mod tables;
 pub mod target;
 mod target_reachability;

@@ -6,6 +6,8 @@
 //! progress shows what was committed.
 
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use tokio_util::sync::CancellationToken;
 
@@ -15,7 +17,9 @@ use crate::core::ids::{Epoch, JobId, NodeId, Seq, SourceEpoch};
 use crate::core::job::spec::{JobSpec, MysqlSink};
 use crate::core::ownership::fence::AcquireRequest;
 use crate::core::stream::item::{Chunk, CopyPlan};
+use crate::core::stream::origin::Origin;
 use crate::core::stream::progress::{CopyRow, Progress};
+use crate::core::stream::scope_change::ScopeChange;
 use crate::core::table::schema::TableName;
 use crate::flow::error::FlowError;
 use crate::flow::sink::meter::SinkMeter;
@@ -23,22 +27,32 @@ use crate::flow::sink::{ApplyJob, ItemReceiver, Sink, SinkReporter, StreamEnd};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
 use crate::mysql::sink::applier::Applier;
+use crate::mysql::sink::committed_progress::CommittedProgress;
+use crate::mysql::sink::committer::Committer;
+use crate::mysql::sink::conflicts::resolver::{ConflictResolver, ConflictState};
 use crate::mysql::sink::ddl::pending_indexes::{IndexBuild, PendingIndexes, drop_plain_indexes};
+use crate::mysql::sink::ddl::scope_run;
 use crate::mysql::sink::lock_waits;
+use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::ownership::store::Ownership;
 use crate::mysql::sink::preflight;
+use crate::mysql::sink::table_manager::TableManager;
 use crate::mysql::sink::tables::zoned_checks;
 use crate::mysql::sink::target_reachability;
+use crate::mysql::sink::target_tables::TargetTables;
 use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::sink::writer::commit_queue::{CommitQueue, CompletedWork, Work};
 use crate::mysql::sink::writer::multipart_transaction::{MultipartState, MultipartTransaction};
 
 #[derive(Debug)]
 pub struct Target {
-    writer: TransactionWriter,
+    committer: Committer,
+    tables: TargetTables,
+    conflicts: ConflictState,
     queue: CommitQueue,
     large: MultipartState,
     indexes: PendingIndexes,
+    tables_created: Arc<AtomicUsize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,17 +66,78 @@ pub enum TargetEvent {
 impl Target {
     /// Takes the job over: issues a new epoch, kills older sessions, and reads progress.
     pub async fn acquire(spec: &MysqlSink, request: AcquireRequest) -> Result<Self, Error> {
-        Ok(Self {
-            writer: TransactionWriter::acquire(spec, &request).await?,
-            queue: CommitQueue::default(),
-            large: MultipartState::default(),
-            indexes: PendingIndexes::default(),
-        })
+        let mut owner = Owner::acquire(spec, &request).await?;
+        let opening = async {
+            let progress = CommittedProgress::read(&mut owner).await?;
+            owner.set_source(&progress.get().source_uuid);
+            let session = owner.connect().await?;
+            let meta = owner.meta().clone();
+            let mut tables = TargetTables::new(meta.protected(owner.control()).await?, spec);
+            tables.name_all(&mut owner, &progress.get().tables).await?;
+            Ok((progress, session, tables))
+        };
+        match opening.await {
+            Ok((progress, session, tables)) => Ok(Self {
+                committer: Committer::new(owner, session, progress),
+                tables,
+                conflicts: ConflictState::new(spec.reverse_job.is_some()),
+                queue: CommitQueue::default(),
+                large: MultipartState::default(),
+                indexes: PendingIndexes::default(),
+                tables_created: Arc::default(),
+            }),
+            Err(error) => {
+                // Release the fence, or the next owner would conclude that this owner crashed.
+                drop(owner.release(None).await);
+                Err(error)
+            }
+        }
     }
 
-    /// The connection that commits one transaction at a time. It may write only while the queue is empty.
-    pub fn writer(&mut self) -> &mut TransactionWriter {
-        &mut self.writer
+    /// The committer may write only while the queue is empty.
+    pub fn committer(&mut self) -> &mut Committer {
+        &mut self.committer
+    }
+
+    pub fn tables(&mut self) -> &mut TargetTables {
+        &mut self.tables
+    }
+
+    pub fn table_manager(&mut self) -> TableManager<'_> {
+        TableManager::new(&mut self.committer, &mut self.tables)
+    }
+
+    pub(super) fn resolver(&mut self) -> ConflictResolver<'_> {
+        ConflictResolver::new(&mut self.committer, &mut self.tables, &mut self.conflicts)
+    }
+
+    pub(super) fn conflict_state(&mut self) -> &mut ConflictState {
+        &mut self.conflicts
+    }
+
+    fn writer(&mut self) -> TransactionWriter<'_> {
+        TransactionWriter::new(&mut self.committer, &mut self.tables, &mut self.conflicts)
+    }
+
+    /// Returns the number of tables of a new job that exist so far.
+    pub(crate) fn tables_created(&self) -> Arc<AtomicUsize> {
+        Arc::clone(&self.tables_created)
+    }
+
+    /// Returns whether the job has a loop guard and a change with this origin has already passed through the target.
+    pub(crate) fn is_returning(&self, origin: &Origin) -> bool {
+        let owner = self.committer.owner_ref();
+        owner.has_loop_guard() && origin.contains(owner.server_uuid())
+    }
+
+    /// Empties or recreates the tables whose copy requires it. Nothing may be in flight.
+    pub(super) async fn clear_tables(&mut self, stop: &CancellationToken) -> Result<(), Error> {
+        scope_run::clear_tables(&mut self.committer, &mut self.tables, stop).await
+    }
+
+    /// Commits a change to the set of replicated tables. Nothing may be in flight.
+    pub(super) async fn change_scope(&mut self, change: &ScopeChange) -> Result<Seq, Error> {
+        scope_run::run(change, &mut self.committer, &mut self.tables).await
     }
 
     pub fn queue(&self) -> &CommitQueue {
@@ -75,33 +150,35 @@ impl Target {
 
     /// Returns the handle for applying a source transaction that is too large for one group.
     pub fn large(&mut self) -> MultipartTransaction<'_> {
-        MultipartTransaction::new(&mut self.large, &mut self.writer, &mut self.queue)
+        let writer = TransactionWriter::new(&mut self.committer, &mut self.tables, &mut self.conflicts);
+        MultipartTransaction::new(&mut self.large, writer, &mut self.queue)
     }
 
     /// Creates the tables, then commits `first`, the job's first progress, with a copy row for each table of `copy`.
     pub async fn start(&mut self, first: Progress, copy: &[CopyPlan]) -> Result<Seq, Error> {
         let names: Vec<TableName> = first.tables.iter().map(|table| table.name.clone()).collect();
-        let seq = self.writer.start(first, copy).await?;
-        drop_plain_indexes(&names, &mut self.writer).await?;
+        let created = self.tables_created();
+        let seq = self.table_manager().start(first, copy, &created).await?;
+        drop_plain_indexes(&names, &mut self.committer).await?;
         Ok(seq)
     }
 
     /// Commits a group of whole transactions. Nothing may be in flight.
     pub async fn apply_group(&mut self, group: &Group) -> Result<Seq, Error> {
         self.queue.group_went_alone();
-        self.writer.apply_group(group).await
+        self.writer().apply_group(group).await
     }
 
     /// Commits a chunk of the copy. Nothing may be in flight.
     pub async fn apply_chunk(&mut self, chunk: &Chunk) -> Result<Seq, Error> {
         self.queue.chunk_went_alone();
-        self.writer.apply_chunk(chunk).await
+        self.writer().apply_chunk(chunk).await
     }
 
     /// Returns whether groups may run in parallel. They may not after recent parallel commits failed, while an upcoming commit
     /// must write skip or conflict records, or if the job has a `reverse_job`.
     pub fn may_submit_groups(&self) -> bool {
-        !self.queue.is_cautious() && !self.writer.committed().has_notes() && !self.writer.is_paired()
+        !self.queue.is_cautious() && !self.committer.committed().has_notes() && !self.conflicts.is_paired()
     }
 
     /// Returns whether a chunk may run in parallel, together with the empty transactions `before` it. False after recent
@@ -109,27 +186,28 @@ impl Target {
     /// rows, because two such chunks would wait for each other's locks.
     pub fn may_submit_chunk(&self, chunk: &Chunk, before: Option<&Group>) -> bool {
         !self.queue.is_cautious_with_chunks()
-            && !self.writer.committed().old_rows(chunk).are_met()
-            && !before.is_some_and(|before| self.writer.committed().has_notes_on(&before.added))
+            && !self.committer.committed().old_rows(chunk).are_met()
+            && !before.is_some_and(|before| self.committer.committed().has_notes_on(&before.added))
     }
 
     /// Starts executing a non-empty group or a chunk concurrently with the work in flight. It commits after that work.
     pub async fn submit(&mut self, work: Work) -> Result<(), Error> {
-        self.queue.submit(work, &mut self.writer).await
+        let mut writer = TransactionWriter::new(&mut self.committer, &mut self.tables, &mut self.conflicts);
+        self.queue.submit(work, &mut writer).await
     }
 
     /// See [`CommitQueue::reserve_connection`].
     pub(super) async fn reserve_connection(&mut self) -> Result<bool, Error> {
-        self.queue.reserve_connection(self.writer.owner()).await
+        self.queue.reserve_connection(self.committer.owner()).await
     }
 
     pub(super) async fn close_spare_connections(&mut self) -> Result<(), Error> {
-        self.queue.close_spare(self.writer.owner()).await
+        self.queue.close_spare(self.committer.owner()).await
     }
 
     /// Waits for the next event. Never returns if nothing is in flight and no index build is due. Cancel-safe.
     pub async fn event(&mut self) -> TargetEvent {
-        let is_index_due = self.writer.committed().is_index_due();
+        let is_index_due = self.committer.committed().is_index_due();
         tokio::select! {
             () = self.queue.ended() => TargetEvent::Completed,
             () = self.indexes.due(is_index_due) => TargetEvent::IndexDue,
@@ -139,7 +217,8 @@ impl Target {
     /// Returns the work that has been committed, in order. After a failure, all work in flight is reapplied serially and
     /// returned.
     pub async fn completed(&mut self) -> Result<Vec<CompletedWork>, Error> {
-        self.queue.completed(&mut self.writer).await
+        let mut writer = TransactionWriter::new(&mut self.committer, &mut self.tables, &mut self.conflicts);
+        self.queue.completed(&mut writer).await
     }
 
     /// Returns whether the next item must wait, either because the queue is full of chunks or because an index build requires
@@ -150,7 +229,7 @@ impl Target {
 
     /// Commits a finished index build and returns its table's copy row, or starts the next build. Nothing may be in flight.
     pub async fn build_pending_indexes(&mut self) -> Result<Option<CopyRow>, Error> {
-        self.indexes.proceed(&mut self.writer).await
+        self.indexes.proceed(&mut self.committer).await
     }
 
     /// Returns the next index build for these tables; `None` if they have all their indexes.
@@ -158,16 +237,16 @@ impl Target {
         &mut self,
         is_needed: &(dyn Fn(&CopyRow) -> bool + Sync),
     ) -> Result<Option<IndexBuild>, Error> {
-        self.indexes.build_before(is_needed, &mut self.writer).await
+        self.indexes.build_before(is_needed, &mut self.committer).await
     }
 
     /// Keeps the connections alive. Call it at least every 10 s, even while a large transaction is open. Connections with work in
     /// flight need no ping, and connections that have been idle for a while are closed.
     pub async fn ping(&mut self) -> Result<(), Error> {
         self.large().ping().await?;
-        self.writer.owner().control().ping().await?;
-        self.writer.session().session().ping().await?;
-        self.queue.close_idle(self.writer.owner()).await
+        self.committer.owner().control().ping().await?;
+        self.committer.session().session().ping().await?;
+        self.queue.close_idle(self.committer.owner()).await
     }
 }
 
@@ -199,27 +278,27 @@ impl Sink for Target {
     }
 
     fn epoch(&self) -> Epoch {
-        self.writer.epoch()
+        self.committer.owner_ref().epoch()
     }
 
     fn server_id(&self) -> &str {
-        self.writer.server_uuid()
+        self.committer.owner_ref().server_uuid()
     }
 
     fn progress(&self) -> &Progress {
-        self.writer.committed().get()
+        self.committer.committed().get()
     }
 
     fn conflicts(&self) -> u64 {
-        self.writer.committed().conflicts().last
+        self.committer.committed().conflicts().last
     }
 
     fn deaths_before(&self) -> u32 {
-        self.writer.deaths_before()
+        self.committer.owner_ref().deaths_before()
     }
 
     async fn record_source(&mut self, source: &NodeId) -> Result<SourceEpoch, FlowError> {
-        Ok(self.writer.owner().record_source(source).await?)
+        Ok(self.committer.owner().record_source(source).await?)
     }
 
     async fn apply(
@@ -229,17 +308,17 @@ impl Sink for Target {
         report: &SinkReporter,
         stop: &CancellationToken,
     ) -> Result<StreamEnd, FlowError> {
-        let were_needed = self.writer.tables().needs_whole_images();
+        let were_needed = self.tables.needs_whole_images();
         let ended = Applier::new(self, job, report).run(items, stop).await;
-        self.writer.end_local_writes();
+        self.conflicts.stop_following_local_writes();
         let error = ended.as_ref().err().and_then(FlowError::database_error);
         if let Some(remedy) = error.and_then(|error| zoned_checks::remedy(error, &self.progress().tables)) {
-            zoned_checks::disable(self.writer.owner(), &remedy).await?;
+            zoned_checks::disable(self.committer.owner(), &remedy).await?;
             report.meter().large(None);
             return Ok(StreamEnd::SchemaChanged);
         }
         match ended {
-            Err(error) if self.writer.tables().needs_whole_images() && !were_needed => {
+            Err(error) if self.tables.needs_whole_images() && !were_needed => {
                 report.meter().large(None);
                 Ok(StreamEnd::WholeImagesNeeded(error))
             }
@@ -257,13 +336,13 @@ impl Sink for Target {
     }
 
     async fn release(mut self) -> Result<(), FlowError> {
-        let ending = self.indexes.end(self.writer.owner()).await;
+        let ending = self.indexes.end(self.committer.owner()).await;
         self.queue.close().await;
-        Ok(self.writer.close().await.release(ending).await?)
+        Ok(self.committer.close().await.release(ending).await?)
     }
 
     async fn close(self) {
         self.queue.close().await;
-        self.writer.close().await.close().await;
+        self.committer.close().await.close().await;
     }
 }

@@ -1,6 +1,6 @@
 //! The job's tables on the target: how the rows of each table are written and checked.
 //!
-//! `writer` holds this, and rebuilds it after a takeover and after each schema change. Rows are sent as row events if the target
+//! `target` holds this, and rebuilds it after a takeover and after each schema change. Rows are sent as row events if the target
 //! table has the source's columns, and otherwise as SQL. The columns are checked only once per stream. If somebody alters a
 //! target table while the stream runs, events write to the wrong columns, as on a native replica. If the server rejects events
 //! but accepts the same rows as SQL, the rest of the stream uses SQL wherever that has the same result (`rows::row_events`).
@@ -13,6 +13,7 @@ use tracing::warn;
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::core::apply::group::{Group, GroupLimits, GroupTables, Grouper};
 use crate::core::apply::net_effect::{NetEffect, TableEffect};
+use crate::core::job::spec::{ExistingTable, MysqlSink};
 use crate::core::row::change::{Change, Row};
 use crate::core::row::minimal_image::MinimalImages;
 use crate::core::scope::protected_schemas::ProtectedSchemas;
@@ -128,6 +129,7 @@ pub struct TargetTables {
     policy: ConflictPolicy,
     protected: ProtectedSchemas,
     drops_triggers: bool,
+    existing_table: ExistingTable,
     /// Whether the source task has been told which tables need only minimal images.
     is_minimal_known: bool,
     /// Some images in transit may be minimal.
@@ -136,17 +138,23 @@ pub struct TargetTables {
 }
 
 impl TargetTables {
-    pub(crate) fn new(protected: ProtectedSchemas, drops_triggers: bool) -> Self {
+    pub(crate) fn new(protected: ProtectedSchemas, spec: &MysqlSink) -> Self {
         Self {
             tables: Vec::new(),
             folding: GroupTables::default(),
             policy: ConflictPolicy::default(),
             protected,
-            drops_triggers,
+            drops_triggers: spec.drop_triggers,
+            existing_table: spec.existing_table,
             is_minimal_known: true,
             may_be_minimal: false,
             needs_whole_images: false,
         }
+    }
+
+    /// Returns how tables that already have rows before their copy are handled.
+    pub(crate) fn existing_table(&self) -> ExistingTable {
+        self.existing_table
     }
 
     pub(crate) fn protected(&self) -> &ProtectedSchemas {

@@ -1,6 +1,6 @@
 //! Tracks local writes on the target that the source has not received yet (docs/algorithms/two-way.md#concurrent-changes).
 //!
-//! If the job has a `reverse_job`, `writer` keeps one tracker per stream. A task follows the target's binary log from the
+//! If the job has a `reverse_job`, `resolver` keeps one tracker per stream. A task follows the target's binary log from the
 //! position that the source has acknowledged. Nothing is stored durably: the next stream reads that part of the log again.
 
 use std::collections::BTreeMap;

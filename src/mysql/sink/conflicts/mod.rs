@@ -1,6 +1,7 @@
 //! Detects and resolves conflicts between a change and the row in the target (docs/conflicts.md).
 
 pub(crate) mod local_writes;
+pub(crate) mod resolver;
 pub(crate) mod row_conflict;
 pub(crate) mod row_display;
 pub(crate) mod row_versions;

@@ -20,10 +20,10 @@ use crate::flow::join::joined;
 use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::session::Session;
+use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::tables::create::of_table;
 use crate::mysql::sink::tables::ddl_session;
-use crate::mysql::sink::writer::TransactionWriter;
 
 /// Pause before retrying after a lock wait timeout. Each attempt waits up to a minute for another session's lock on the table.
 const LOCK_PAUSE: Duration = Duration::from_secs(10);
@@ -44,9 +44,9 @@ pub(crate) struct IndexBuild {
 }
 
 impl IndexBuild {
-    async fn begin(table: TableName, is_exclusive: bool, writer: &mut TransactionWriter) -> Result<Self, Error> {
-        let on_target = writer.committed().on_target(&table)?;
-        let session = writer.owner().connect_for_ddl().await?;
+    async fn begin(table: TableName, is_exclusive: bool, committer: &mut Committer) -> Result<Self, Error> {
+        let on_target = committer.committed().on_target(&table)?;
+        let session = committer.owner().connect_for_ddl().await?;
         Ok(Self {
             table,
             is_exclusive,
@@ -65,9 +65,9 @@ impl IndexBuild {
 
     /// Records in the job's progress that the table now has its indexes, and returns the table's copy row. Returns `None` if the
     /// server cannot build the indexes online, or if the table no longer has a copy row.
-    pub(crate) async fn commit(mut self, writer: &mut TransactionWriter) -> Result<Option<CopyRow>, Error> {
+    pub(crate) async fn commit(mut self, committer: &mut Committer) -> Result<Option<CopyRow>, Error> {
         self.ended().await;
-        writer.owner().forget(self.conn_id).await?;
+        committer.owner().forget(self.conn_id).await?;
         match self.outcome {
             Some(Err(error)) if !self.is_exclusive && is_refused_beside_changes(&error) => {
                 warn!(table = %self.table, %error, "the indexes cannot be built online, so the job will suspend its writes to \
@@ -77,7 +77,7 @@ impl IndexBuild {
             Some(Err(error)) => return Err(error),
             _ => {}
         }
-        let copy = &writer.committed().get().copy;
+        let copy = &committer.committed().get().copy;
         let Some(at) = copy.iter().position(|row| row.table == self.table) else {
             return Ok(None);
         };
@@ -85,9 +85,9 @@ impl IndexBuild {
             lacks_indexes: false,
             ..copy[at].clone()
         };
-        let mut next = writer.committed().next();
+        let mut next = committer.committed().next();
         next.copied = Some((at, row.clone()));
-        writer.commit(&[], next, 0).await?;
+        committer.commit(&[], next, 0).await?;
         info!(table = %row.table, "indexes built");
         Ok(Some(row))
     }
@@ -116,24 +116,24 @@ impl PendingIndexes {
 
     /// Commits a finished index build and returns its table, or starts the next build. Does not wait for a build. Call this only
     /// while no group is in flight.
-    pub(crate) async fn proceed(&mut self, writer: &mut TransactionWriter) -> Result<Option<CopyRow>, Error> {
+    pub(crate) async fn proceed(&mut self, committer: &mut Committer) -> Result<Option<CopyRow>, Error> {
         let (mut next, mut is_exclusive) = (None, false);
         if let Some(build) = self.build.take_if(|build| build.task.is_finished()) {
             let table = build.table.clone();
-            match build.commit(writer).await? {
+            match build.commit(committer).await? {
                 Some(row) => return Ok(Some(row)),
                 None => (next, is_exclusive) = (Some(table), true),
             }
         }
         if self.build.is_none() {
-            let mut due = writer
+            let mut due = committer
                 .committed()
                 .get()
                 .copy
                 .iter()
                 .filter(|row| row.is_done && row.lacks_indexes);
             if let Some(table) = next.or_else(|| due.next().map(|row| row.table.clone())) {
-                self.build = Some(IndexBuild::begin(table, is_exclusive, writer).await?);
+                self.build = Some(IndexBuild::begin(table, is_exclusive, committer).await?);
             }
         }
         Ok(None)
@@ -144,15 +144,15 @@ impl PendingIndexes {
     pub(crate) async fn build_before(
         &mut self,
         is_needed: &(dyn Fn(&CopyRow) -> bool + Sync),
-        writer: &mut TransactionWriter,
+        committer: &mut Committer,
     ) -> Result<Option<IndexBuild>, Error> {
-        let mut lacking = writer.committed().get().copy.iter().filter(|row| row.lacks_indexes);
+        let mut lacking = committer.committed().get().copy.iter().filter(|row| row.lacks_indexes);
         let Some(table) = lacking.find(|row| is_needed(row)).map(|row| row.table.clone()) else {
             return Ok(None);
         };
         match self.build.take_if(|build| build.table == table) {
             Some(build) => Ok(Some(build)),
-            None => IndexBuild::begin(table, true, writer).await.map(Some),
+            None => IndexBuild::begin(table, true, committer).await.map(Some),
         }
     }
 
@@ -168,17 +168,17 @@ impl PendingIndexes {
 
 /// Drops the plain indexes of newly created tables, but only if the job's progress already marks the table's indexes as deferred.
 /// Indexes that the server refuses to drop are kept.
-pub(crate) async fn drop_plain_indexes(made: &[TableName], writer: &mut TransactionWriter) -> Result<(), Error> {
+pub(crate) async fn drop_plain_indexes(made: &[TableName], committer: &mut Committer) -> Result<(), Error> {
     let is_lacking = |row: &&CopyRow| row.lacks_indexes && made.contains(&row.table);
-    let lacking = writer.committed().get().copy.iter().filter(is_lacking);
+    let lacking = committer.committed().get().copy.iter().filter(is_lacking);
     for row in lacking.cloned().collect::<Vec<_>>() {
-        let table = writer.committed().on_target(&row.table)?;
+        let table = committer.committed().on_target(&row.table)?;
         let drops: Vec<String> = late(&table, row.rows_estimate)
             .iter()
             .map(|index| format!("DROP KEY {}", quote::identifier(&index.name)))
             .collect();
         let sql = format!("ALTER TABLE {} {}", quote::table(&table.name), drops.join(", "));
-        let session = writer.session().session();
+        let session = committer.session().session();
         // With `foreign_key_checks` off, older servers would drop an index even if a foreign key needs it.
         session.execute("SET SESSION foreign_key_checks = 1").await?;
         match session.execute(sql).await {

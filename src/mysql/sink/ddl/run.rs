@@ -12,6 +12,7 @@ use crate::core::ddl::takeover::{Attempt, TakeoverDecision};
 use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
 use crate::core::redactable::redactable;
+use crate::core::scope::protected_schemas::ProtectedSchemas;
 use crate::core::scope::wanted::Wanted;
 use crate::core::stream::catalog::{Catalog, CatalogChange};
 use crate::core::stream::progress_edit::ListEdit;
@@ -19,6 +20,7 @@ use crate::core::stream::schema_change::{Ddl, DdlKind, DdlStep, RowEffect};
 use crate::core::table::schema::{TableName, TableSchema};
 use crate::mysql::error::Error;
 use crate::mysql::session::Session;
+use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::ddl::alteration;
 use crate::mysql::sink::ddl::alteration::EarlierAttempts;
 use crate::mysql::sink::ddl::context::{DdlContext, DdlMode};
@@ -26,7 +28,6 @@ use crate::mysql::sink::ddl::expectation::{self, DdlExpectation};
 use crate::mysql::sink::ddl::journal::{self, Intent, Marker};
 use crate::mysql::sink::ddl::steps::{StepPlan, Steps};
 use crate::mysql::sink::tables::shared;
-use crate::mysql::sink::writer::TransactionWriter;
 
 /// The job's settings for one schema change.
 #[derive(Clone, Copy, Debug)]
@@ -60,16 +61,17 @@ impl DdlRun {
         ddl: &Ddl,
         request: DdlRequest,
         wanted: Wanted,
-        writer: &mut TransactionWriter,
+        protected: ProtectedSchemas,
+        committer: &mut Committer,
     ) -> Result<Self, Error> {
-        let (meta, job) = (writer.owner().meta().clone(), writer.owner().job().clone());
-        let mut session = writer.owner().connect_for_schema_change().await?;
-        let has_loop_guard = writer.owner().has_loop_guard();
+        let (meta, job) = (committer.owner().meta().clone(), committer.owner().job().clone());
+        let mut session = committer.owner().connect_for_schema_change().await?;
+        let has_loop_guard = committer.owner().has_loop_guard();
         if has_loop_guard {
-            let origin = ddl.origin.through(&writer.committed().get().source_uuid);
-            session.set_origin(origin.signed(writer.owner().origin().key()));
+            let origin = ddl.origin.through(&committer.committed().get().source_uuid);
+            session.set_origin(origin.signed(committer.owner().origin().key()));
         }
-        let (protected, progress) = (writer.tables().protected().clone(), writer.committed().get());
+        let progress = committer.committed().get();
         let (seq, attempt) = match journal::pending(&mut session, &meta, &job).await? {
             Some(intent) if intent.gtid == ddl.gtid.to_string() => (intent.seq, intent.attempt),
             // Ignore an unfinished journal entry if progress already includes its transaction. This happens when the affected
@@ -111,7 +113,7 @@ impl DdlRun {
         }
         run.require_sole_writer().await?;
         if request.needs_approval && matches!(run.attempt, Attempt::None | Attempt::Asked { .. }) && !run.is_approved() {
-            run.record_pause(writer).await?;
+            run.record_pause(committer).await?;
             return Err(waits(ddl));
         }
         Ok(run)
@@ -144,7 +146,7 @@ impl DdlRun {
     }
 
     /// Records in the journal that the job is waiting for an operator at this change, unless that is already recorded.
-    async fn record_pause(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
+    async fn record_pause(&mut self, committer: &mut Committer) -> Result<(), Error> {
         if !matches!(self.attempt, Attempt::Asked { .. }) {
             let before = expectation::hash_now(&mut self.session, &self.at).await?;
             write_intent(
@@ -153,7 +155,7 @@ impl DdlRun {
                     restarts: self.restarts,
                     before,
                 },
-                writer,
+                committer,
             )
             .await?;
         }
@@ -213,7 +215,7 @@ impl DdlRun {
 
     /// Commits a journal entry for the change before it runs. Does nothing if the entry already exists or if every step is safe
     /// to repeat.
-    pub(crate) async fn record_intent(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
+    pub(crate) async fn record_intent(&mut self, committer: &mut Committer) -> Result<(), Error> {
         let is_needed = self.renames() || (self.expectation.is_some() && !self.plan.is_executed);
         if !is_needed || self.attempt.is_begun() {
             return Ok(());
@@ -226,7 +228,7 @@ impl DdlRun {
             after: None,
         };
         self.attempt = self.expectation.as_ref().map_or(repeatable, DdlExpectation::attempt);
-        self.seq = write_intent(&self.at.ddl, &self.attempt, writer).await?;
+        self.seq = write_intent(&self.at.ddl, &self.attempt, committer).await?;
         Ok(())
     }
 
@@ -244,20 +246,20 @@ impl DdlRun {
 
     /// Records a failure in the journal for the next attempt. The entry says either that the statement definitely did not run, or
     /// that the job is waiting for an operator.
-    pub(crate) async fn record_failure(&mut self, error: &Error, writer: &mut TransactionWriter) -> Result<(), Error> {
+    pub(crate) async fn record_failure(&mut self, error: &Error, committer: &mut Committer) -> Result<(), Error> {
         if matches!(error, Error::ShardsDisagree { .. }) {
-            return self.record_pause(writer).await;
+            return self.record_pause(committer).await;
         }
         if !self.is_refused {
             return Ok(());
         }
         let refused = journal::refused_statement(&self.at.meta, &self.at.job, self.seq);
-        let next = writer.committed().next();
-        writer.commit(&[refused], next, 0).await.map(drop)
+        let next = committer.committed().next();
+        committer.commit(&[refused], next, 0).await.map(drop)
     }
 
     /// Commits the new definitions and the GTID. Returns the number of the commit, and the changes to the list of tables.
-    pub(crate) async fn commit(mut self, writer: &mut TransactionWriter) -> Result<(Seq, ListEdit<TableSchema>), Error> {
+    pub(crate) async fn commit(mut self, committer: &mut Committer) -> Result<(Seq, ListEdit<TableSchema>), Error> {
         let renames = self.renames();
         let DdlContext {
             ddl,
@@ -268,7 +270,7 @@ impl DdlRun {
             protected,
             ..
         } = self.at;
-        let edit = outcome.finish(writer.committed().get());
+        let edit = outcome.finish(committer.committed().get());
         if let Some((_, table)) = edit
             .tables
             .changed()
@@ -280,7 +282,7 @@ impl DdlRun {
             protected.allow(table.target_name()).map_err(Error::unsuitable)?;
         }
         let tables = edit.tables.clone();
-        let mut next = writer.committed().next();
+        let mut next = committer.committed().next();
         next.edit = Some(Box::new(edit));
         if !ddl.has_rows() {
             next.executed.add(&ddl.gtid);
@@ -288,13 +290,13 @@ impl DdlRun {
             next.position.clone_from(&ddl.position);
         }
         let done = journal::done_statements(&meta, &job, self.seq, &ddl.gtid);
-        let seq = writer
+        let seq = committer
             .commit(if self.seq == Seq(0) { &[] } else { &done }, next, ddl.commit_us)
             .await?;
         if renames {
             self.marker.remove(&mut self.session).await?;
         }
-        writer.owner().close_session(self.session).await?;
+        committer.owner().close_session(self.session).await?;
         Ok((seq, tables))
     }
 }
@@ -369,11 +371,11 @@ async fn can_exchange(session: &mut Session, at: &DdlContext, names: [&TableName
     Ok(is_possible)
 }
 
-async fn write_intent(ddl: &Ddl, attempt: &Attempt, writer: &mut TransactionWriter) -> Result<Seq, Error> {
-    let next = writer.committed().next();
-    let owner = writer.owner();
+async fn write_intent(ddl: &Ddl, attempt: &Attempt, committer: &mut Committer) -> Result<Seq, Error> {
+    let next = committer.committed().next();
+    let owner = committer.owner();
     let intent = journal::intent_statements(owner.meta(), owner.job(), next.seq, ddl, attempt);
-    writer.commit(&intent, next, 0).await
+    committer.commit(&intent, next, 0).await
 }
 
 /// Converts the target's refusal of a statement into an error that includes both the statement and the server's message.

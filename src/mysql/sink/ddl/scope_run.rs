@@ -24,14 +24,16 @@ use crate::mysql::error::Error;
 use crate::mysql::quote;
 use crate::mysql::schema::inspect;
 use crate::mysql::sink::committed_progress::NextProgress;
+use crate::mysql::sink::committer::Committer;
 use crate::mysql::sink::ddl::pending_indexes::drop_plain_indexes;
 use crate::mysql::sink::ddl::staging;
 use crate::mysql::sink::rows::apply_session::STRICT;
+use crate::mysql::sink::table_manager::TableManager;
 use crate::mysql::sink::tables::create;
 use crate::mysql::sink::tables::ddl_session;
 use crate::mysql::sink::tables::shared;
 use crate::mysql::sink::tables::triggers;
-use crate::mysql::sink::writer::TransactionWriter;
+use crate::mysql::sink::target_tables::TargetTables;
 use crate::mysql::source::tables::table_exists;
 
 /// Maximum time that `TRUNCATE` waits for its lock, in seconds, before the table is emptied row by row instead. Readers of the
@@ -58,9 +60,9 @@ impl KeptAlive {
     }
 
     /// Sends a heartbeat if one is due. Call it between steps, while no row is being written.
-    async fn ping_if_due(&mut self, writer: &mut TransactionWriter) -> Result<(), Error> {
+    async fn ping_if_due(&mut self, committer: &mut Committer) -> Result<(), Error> {
         if self.at.elapsed() >= ALIVE_EVERY {
-            writer.owner().send_heartbeat().await?;
+            committer.owner().send_heartbeat().await?;
             self.at = Instant::now();
         }
         Ok(())
@@ -68,19 +70,19 @@ impl KeptAlive {
 }
 
 /// Creates the missing tables, then commits the scope change. The scope change is the last item of the current stream.
-pub(crate) async fn run(change: &ScopeChange, writer: &mut TransactionWriter) -> Result<Seq, Error> {
-    let before = writer.committed().get().clone();
+pub(crate) async fn run(change: &ScopeChange, committer: &mut Committer, registry: &mut TargetTables) -> Result<Seq, Error> {
+    let before = committer.committed().get().clone();
     let mut after: Vec<TableSchema> = before.tables.clone();
     after.retain(|table| !change.concerns(&table.name));
     let mut there: Vec<TableSchema> = after.iter().map(|table| table.on_target().into_owned()).collect();
     after.extend(change.copied.iter().map(|by| by.table.clone()));
     let names: Vec<TableName> = change.copied.iter().map(|by| by.table.target_name().clone()).collect();
     for name in &names {
-        writer.tables().protected().allow(name).map_err(Error::unsuitable)?;
+        registry.protected().allow(name).map_err(Error::unsuitable)?;
     }
-    triggers::require_right(writer.owner(), &names).await?;
+    triggers::require_right(committer.owner(), &names).await?;
     let (mut copy, mut change) = (Vec::new(), change.clone());
-    ddl_session::take_all_definitions(writer.session().session()).await?;
+    ddl_session::take_all_definitions(committer.session().session()).await?;
     let mut alive = KeptAlive::new();
     let is_kept = |table: &TableSchema| {
         change
@@ -96,26 +98,26 @@ pub(crate) async fn run(change: &ScopeChange, writer: &mut TransactionWriter) ->
             has_other_engine: by.table.state.has_other_engine,
             ..TableState::default()
         };
-        alive.ping_if_due(writer).await?;
+        alive.ping_if_due(committer).await?;
         let known = before.tables.iter().find(|table| table.name == by.table.name);
         let row = match known.filter(|known| known.target_name() == by.table.target_name()) {
-            Some(known) => copied_again(by, known, &after, writer).await,
-            None => begun(by, &after, &mut there, writer).await,
+            Some(known) => copied_again(by, known, &after, committer).await,
+            None => begun(by, &after, &mut there, committer, registry).await,
         };
         copy.push(row?);
     }
-    writer.session().session().execute(STRICT).await?;
+    committer.session().session().execute(STRICT).await?;
     let made = copy.iter().filter(|row: &&CopyRow| row.old_rows.is_none());
     let made: Vec<TableName> = made.map(|row| row.table.clone()).collect();
     let mut progress = change.progress_after(before, copy);
     progress.seq = progress.seq.next();
-    let seq = writer.commit(&[], NextProgress::replace(progress), 0).await?;
+    let seq = committer.commit(&[], NextProgress::replace(progress), 0).await?;
     for table in &given_up {
-        let meta = writer.owner().meta().clone();
-        staging::give_up(writer.session().session(), &meta, table).await?;
+        let meta = committer.owner().meta().clone();
+        staging::give_up(committer.session().session(), &meta, table).await?;
     }
-    writer.name_tables().await?;
-    drop_plain_indexes(&made, writer).await?;
+    TableManager::new(committer, registry).register_tables().await?;
+    drop_plain_indexes(&made, committer).await?;
     info!(
         copied = change.copied.len(),
         leaving = change.leaving.len(),
@@ -136,9 +138,12 @@ async fn begun(
     by: &Replacement,
     tables: &[TableSchema],
     there: &mut Vec<TableSchema>,
-    writer: &mut TransactionWriter,
+    committer: &mut Committer,
+    registry: &mut TargetTables,
 ) -> Result<CopyRow, Error> {
-    let made = writer.make_table(tables, &by.table, true, there).await?;
+    let made = TableManager::new(committer, registry)
+        .create_table(tables, &by.table, true, there)
+        .await?;
     Ok(CopyRow {
         old_rows: made.old_rows,
         lacks_indexes: made.is_new && !late(&by.table.on_target(), by.rows_estimate).is_empty(),
@@ -152,19 +157,19 @@ async fn copied_again(
     by: &mut Replacement,
     known: &TableSchema,
     tables: &[TableSchema],
-    writer: &mut TransactionWriter,
+    committer: &mut Committer,
 ) -> Result<CopyRow, Error> {
-    let (meta, job) = (writer.owner().meta().clone(), writer.owner().job().clone());
-    if writer.owner().has_loop_guard() {
+    let (meta, job) = (committer.owner().meta().clone(), committer.owner().job().clone());
+    if committer.owner().has_loop_guard() {
         return Err(shared::no_copy_over_own_site(known));
     }
     // The table counts as shared if the old or the new spec says that others write to it.
     let asked = if shared::is_merged(known) { known } else { &by.table };
-    if let Some(other) = shared::other_owner(writer.owner().control(), &meta, &job, tables, asked).await? {
+    if let Some(other) = shared::other_owner(committer.owner().control(), &meta, &job, tables, asked).await? {
         return Err(shared::no_reset(asked, &other));
     }
     let table = by.table.on_target().into_owned();
-    let session = writer.owner().control();
+    let session = committer.owner().control();
     let is_fit = table_exists(session, &table.name).await? && create::differences(session, &table).await?.is_empty();
     // If a user has extended the target table, the table keeps its definition. If it is unchanged since the job created it, it
     // gets the job's current definition.
@@ -183,7 +188,7 @@ async fn copied_again(
         () => OldRows::Emptied,
     };
     // Missing indexes are built once all rows are copied, unless the table is recreated first.
-    let copy = &writer.committed().get().copy;
+    let copy = &committer.committed().get().copy;
     let lacks_indexes = copy.iter().any(|row| row.table == known.name && row.lacks_indexes);
     let is_complete = copy.iter().all(|row| row.table != known.name || row.is_done);
     by.table.state.is_staged = old_rows.is_due() && (is_complete || known.state.is_staged);
@@ -209,30 +214,34 @@ fn endangered_archive(table: &TableSchema) -> Error {
 
 /// Prepares tables for their copy by emptying them, recreating them or creating their staging tables, as needed. If `stop`
 /// interrupts this, the job's progress still records the remaining work.
-pub(crate) async fn clear_tables(writer: &mut TransactionWriter, stop: &CancellationToken) -> Result<(), Error> {
+pub(crate) async fn clear_tables(
+    committer: &mut Committer,
+    registry: &mut TargetTables,
+    stop: &CancellationToken,
+) -> Result<(), Error> {
     let is_due = |(_, row): &(usize, &CopyRow)| row.old_rows.is_due();
-    let copy = writer.committed().get().copy.iter().enumerate();
+    let copy = committer.committed().get().copy.iter().enumerate();
     let due: Vec<(usize, CopyRow)> = copy.filter(is_due).map(|(at, row)| (at, row.clone())).collect();
     let (mut cleared, mut alive) = (Vec::new(), KeptAlive::new());
     for (at, row) in &due {
-        alive.ping_if_due(writer).await?;
-        let table = writer.committed().on_target(&row.table)?;
-        let is_staged = writer.committed().named(&row.table)?.1.state.is_staged;
-        writer.tables().protected().allow(&table.name).map_err(Error::unsuitable)?;
+        alive.ping_if_due(committer).await?;
+        let table = committer.committed().on_target(&row.table)?;
+        let is_staged = committer.committed().named(&row.table)?.1.state.is_staged;
+        registry.protected().allow(&table.name).map_err(Error::unsuitable)?;
         let lacks_indexes = match row.old_rows {
             _ if stop.is_cancelled() => break,
-            _ if is_staged && (row.old_rows == OldRows::Dropped || !is_usable(&table, writer).await?) => {
-                remake(row, writer).await?;
+            _ if is_staged && (row.old_rows == OldRows::Dropped || !is_usable(&table, committer).await?) => {
+                remake(row, committer).await?;
                 false
             }
             OldRows::Dropped => {
-                remake(row, writer).await?;
+                remake(row, committer).await?;
                 !late(&table, row.rows_estimate).is_empty()
             }
-            _ if empty(&table.name, writer, stop).await? => row.lacks_indexes,
+            _ if empty(&table.name, committer, stop).await? => row.lacks_indexes,
             _ => break,
         };
-        let mut next = writer.committed().next();
+        let mut next = committer.committed().next();
         next.copied = Some((
             *at,
             CopyRow {
@@ -241,36 +250,36 @@ pub(crate) async fn clear_tables(writer: &mut TransactionWriter, stop: &Cancella
                 ..row.clone()
             },
         ));
-        writer.commit_emptied(next).await?;
+        committer.commit_emptied(next).await?;
         info!(table = %row.table, how = ?row.old_rows, "the target table is ready for the copy");
         cleared.push(row);
     }
     if !cleared.is_empty() {
         let changed = cleared
             .iter()
-            .map(|row| Ok(writer.committed().named(&row.table)?.0))
+            .map(|row| Ok(committer.committed().named(&row.table)?.0))
             .collect::<Result<Vec<_>, Error>>()?;
-        writer.refresh_tables(&changed).await?;
+        TableManager::new(committer, registry).refresh_tables(&changed).await?;
         let remade = cleared.into_iter().filter(|row| row.old_rows == OldRows::Dropped);
         let remade: Vec<TableName> = remade.map(|row| row.table.clone()).collect();
-        drop_plain_indexes(&remade, writer).await?;
+        drop_plain_indexes(&remade, committer).await?;
     }
     Ok(())
 }
 
 /// Whether the staging table exists and has a definition that is compatible with the copied rows.
-async fn is_usable(staging: &TableSchema, writer: &mut TransactionWriter) -> Result<bool, Error> {
-    let session = writer.owner().control();
+async fn is_usable(staging: &TableSchema, committer: &mut Committer) -> Result<bool, Error> {
+    let session = committer.owner().control();
     Ok(table_exists(session, &staging.name).await? && create::differences(session, staging).await?.is_empty())
 }
 
 /// Creates the empty table or staging table that a copy fills.
-async fn remake(row: &CopyRow, writer: &mut TransactionWriter) -> Result<(), Error> {
-    let meta = writer.owner().meta().clone();
-    let table = writer.committed().named(&row.table)?.1.clone();
+async fn remake(row: &CopyRow, committer: &mut Committer) -> Result<(), Error> {
+    let meta = committer.owner().meta().clone();
+    let table = committer.committed().named(&row.table)?.1.clone();
     let parents = foreign_key::parents(&table);
     let is_related = |other: &&TableSchema| parents.contains(&other.name) || foreign_key::parents(other).contains(&table.name);
-    let there: Vec<TableSchema> = writer
+    let there: Vec<TableSchema> = committer
         .committed()
         .get()
         .tables
@@ -278,7 +287,7 @@ async fn remake(row: &CopyRow, writer: &mut TransactionWriter) -> Result<(), Err
         .filter(is_related)
         .map(|table| table.on_target().into_owned())
         .collect();
-    let session = writer.session().session();
+    let session = committer.session().session();
     ddl_session::take_all_definitions(session).await?;
     if table.state.is_staged {
         staging::create(session, &meta, &table, row.old_rows == OldRows::Emptied, &there).await?;
@@ -291,30 +300,30 @@ async fn remake(row: &CopyRow, writer: &mut TransactionWriter) -> Result<(), Err
 
 /// Empties a table. If another session is reading the table, the rows are deleted in batches. Each batch is committed together
 /// with the job's progress, except for the last batch, which the caller commits. Returns false if interrupted by `stop`.
-async fn empty(name: &TableName, writer: &mut TransactionWriter, stop: &CancellationToken) -> Result<bool, Error> {
+async fn empty(name: &TableName, committer: &mut Committer, stop: &CancellationToken) -> Result<bool, Error> {
     let table = quote::table(name);
     let delete = format!("DELETE FROM {table} LIMIT {EMPTIED_ROWS}");
     let (mut alive, mut truncate_at) = (KeptAlive::new(), Instant::now());
     while !stop.is_cancelled() {
-        alive.ping_if_due(writer).await?;
+        alive.ping_if_due(committer).await?;
         if Instant::now() >= truncate_at {
-            match truncate(&table, writer).await {
+            match truncate(&table, committer).await {
                 Err(error) if error.is_lock_conflict() => truncate_at = Instant::now() + TRUNCATE_EVERY,
                 outcome => return outcome.map(|()| true),
             }
         }
-        let next = writer.committed().next();
-        writer.mark_front(&next).await?;
-        if writer.session().session().execute(&delete).await? < EMPTIED_ROWS {
+        let next = committer.committed().next();
+        committer.write_origin_mark(&next).await?;
+        if committer.session().session().execute(&delete).await? < EMPTIED_ROWS {
             return Ok(true);
         }
-        writer.commit(&[], next, 0).await?;
+        committer.commit(&[], next, 0).await?;
     }
     Ok(false)
 }
 
-async fn truncate(quoted_table: &str, writer: &mut TransactionWriter) -> Result<(), Error> {
-    let session = writer.session().session();
+async fn truncate(quoted_table: &str, committer: &mut Committer) -> Result<(), Error> {
+    let session = committer.session().session();
     session
         .execute(format!("SET SESSION lock_wait_timeout = {TRUNCATE_WAIT_S}"))
         .await?;

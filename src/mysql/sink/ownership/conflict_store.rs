@@ -1,6 +1,6 @@
 //! The `conflict` table of the meta schema: conflicting rows, how they were resolved, and skipped transactions.
 //!
-//! `writer` inserts a record in the transaction that applies the resolution, and `committed_progress` updates the record when its
+//! `resolver` inserts a record in the transaction that applies the resolution, and `committed_progress` updates the record when its
 //! source transaction is committed. Any peer that can reach the target may call `read`. Only a job's newest records are kept.
 //! Records are numbered consecutively, so the highest number is the total count.
 

@@ -1,6 +1,6 @@
 //! Creates the target's tables from the source's definitions, or checks that the existing tables are suitable.
 //!
-//! Called by `writer` before the first group, and by `try_out`, which test-creates the same tables before the job exists. An
+//! Called by `table_manager` before the first group, and by `try_out`, which test-creates the same tables before the job exists. An
 //! existing table is compared only by its columns and key, because whoever created it may have omitted features that this server
 //! does not support.
 

@@ -1,7 +1,7 @@
 //! Detects target tables that several source tables are replicated into. Those source tables may belong to one job, or to several
 //! jobs with the same meta schema.
 //!
-//! `writer` runs this check when a job starts, and before anything that would remove all rows of a table. The answer relies on
+//! `table_manager` runs this check when a job starts, and before anything that would remove all rows of a table. The answer relies on
 //! `peer_meta.table_definition`. Applications do not appear in that table, nor do jobs that use a different meta schema, so the
 //! job must declare them with `merge = true`.
 

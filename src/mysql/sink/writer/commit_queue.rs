@@ -32,13 +32,14 @@ use crate::core::table::schema::SchemaId;
 use crate::flow::join::joined;
 use crate::mysql::error::Error;
 use crate::mysql::server_load::ServerLoad;
-use crate::mysql::sink::committed_progress::{NextProgress, copied};
+use crate::mysql::sink::committed_progress::{CommittedProgress, NextProgress, copied};
+use crate::mysql::sink::committer::CommitFrame;
 use crate::mysql::sink::owner::Owner;
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::chunk_rows::{self, LoadOutcome};
 use crate::mysql::sink::rows::statement::CheckedStatement;
-use crate::mysql::sink::target_tables::{GROUP_ROWS_MIN, TargetTable};
-use crate::mysql::sink::writer::{CommitFrame, TransactionWriter};
+use crate::mysql::sink::target_tables::{GROUP_ROWS_MIN, TargetTable, TargetTables};
+use crate::mysql::sink::writer::TransactionWriter;
 
 /// Time between two samples of the target's load.
 const LOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -216,15 +217,15 @@ impl CommitQueue {
     }
 
     /// Starts executing a transaction, which commits after all that were submitted before it.
-    pub(crate) async fn submit(&mut self, work: Work, writer: &mut TransactionWriter) -> Result<(), Error> {
+    pub(crate) async fn submit(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<(), Error> {
         if let Work::Group(group) = &work {
-            writer.check_cascades(group).await?;
+            writer.table_manager().check_cascades(group).await?;
         }
-        self.sample_load(writer.owner()).await?;
-        let session = self.connection(writer.owner()).await?;
+        self.sample_load(writer.committer.owner()).await?;
+        let session = self.connection(writer.committer.owner()).await?;
         let mut next = match self.newest() {
             Some(newest) => newest.next.following(),
-            None => writer.committed().next(),
+            None => writer.committer.committed().next(),
         };
         let (mut schedule, mut writes, mut commit_us) = (Schedule::default(), WriteSet::default(), 0);
         match &work {
@@ -232,7 +233,7 @@ impl CommitQueue {
                 next.add(group);
                 commit_us = group.commit_us;
                 let in_flight = Vec::from_iter(self.in_flight.iter().map(|in_flight| &in_flight.ticket.writes));
-                (schedule, writes) = dependencies::schedule(&group.tables, writer.tables().folding(), &in_flight)
+                (schedule, writes) = dependencies::schedule(&group.tables, writer.tables.folding(), &in_flight)
                     .map_err(|error| Error::bad_row("a table of a group", error))?;
             }
             Work::Chunk(chunk, before) => {
@@ -240,15 +241,15 @@ impl CommitQueue {
                     next.add(before);
                     commit_us = before.commit_us;
                 }
-                next.copied = Some(self.copy_row(chunk, writer)?);
+                next.copied = Some(self.copy_row(chunk, writer.committer.committed())?);
             }
         }
         let (committed, is_committed) = watch::channel(false);
         let transaction = QueuedTransaction {
-            tables: tables_of(&work, writer)?,
+            tables: tables_of(&work, writer.tables)?,
             schedule,
-            check: writer.tables().policy().check,
-            frame: writer.commit_frame(&next, commit_us),
+            check: writer.tables.policy().check,
+            frame: writer.committer.commit_frame(&next, commit_us),
             predecessor: self.in_flight.back().map(|in_flight| in_flight.is_committed.clone()),
             committed,
         };
@@ -301,13 +302,13 @@ impl CommitQueue {
     }
 
     /// Returns the copy row of a chunk's table as it will be after this chunk and the table's chunks in flight are committed.
-    fn copy_row(&self, chunk: &Chunk, writer: &TransactionWriter) -> Result<(usize, CopyRow), Error> {
-        let at = writer.committed().copy_at(chunk.table)?;
+    fn copy_row(&self, chunk: &Chunk, progress: &CommittedProgress) -> Result<(usize, CopyRow), Error> {
+        let at = progress.copy_at(chunk.table)?;
         let ended = self.ended.iter().map(|(ticket, _)| ticket);
         let ahead = ended.chain(self.in_flight.iter().map(|in_flight| &in_flight.ticket));
         let mut copied_ahead = ahead.filter_map(|ticket| ticket.next.copied.as_ref()).rev();
         let before = copied_ahead.find(|(other, _)| *other == at).map(|(_, row)| row);
-        let before = before.unwrap_or_else(|| &writer.committed().get().copy[at]);
+        let before = before.unwrap_or_else(|| &progress.get().copy[at]);
         Ok((at, copied(before, chunk)))
     }
 
@@ -325,7 +326,7 @@ impl CommitQueue {
 
     /// Processes the result that `ended` waited for, and returns the newly committed work in order. After a failure, all work in
     /// flight is reapplied serially and returned.
-    pub(crate) async fn completed(&mut self, writer: &mut TransactionWriter) -> Result<Vec<CompletedWork>, Error> {
+    pub(crate) async fn completed(&mut self, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
         let Some((ticket, Ended { session, work, outcome })) = self.ended.take() else {
             return Ok(Vec::new());
         };
@@ -340,10 +341,10 @@ impl CommitQueue {
         self.give_back(session);
         match &work {
             Work::Group(_) => self.groups.failures = 0,
-            Work::Chunk(chunk, _) if load_outcome == LoadOutcome::Refused => writer.tables().avoid_load(chunk.table),
+            Work::Chunk(chunk, _) if load_outcome == LoadOutcome::Refused => writer.tables.avoid_load(chunk.table),
             Work::Chunk(..) => {}
         }
-        let seq = writer.confirm(ticket.next);
+        let seq = writer.committer.confirm(ticket.next);
         let completion = Completion {
             weight: ticket.weight,
             commit_time,
@@ -354,8 +355,8 @@ impl CommitQueue {
     }
 
     /// Reapplies the rolled-back transactions serially, in order.
-    async fn apply_one_by_one(&mut self, work: Work, writer: &mut TransactionWriter) -> Result<Vec<CompletedWork>, Error> {
-        debug!(job = %writer.owner().job().name, "the transactions in flight were rolled back, and are applied one by one");
+    async fn apply_one_by_one(&mut self, work: Work, writer: &mut TransactionWriter<'_>) -> Result<Vec<CompletedWork>, Error> {
+        debug!(job = %writer.committer.owner().job().name, "the transactions in flight were rolled back, and are applied one by one");
         self.concurrency.reduce_to(self.concurrency.limit() / 2);
         match &work {
             Work::Group(_) => self.groups.failed(GROUP_FAILURES_MAX, GROUPS_ONE_BY_ONE),
@@ -430,8 +431,7 @@ async fn close_all(sessions: Vec<ApplySession>, owner: &mut Owner) -> Result<(),
     Ok(())
 }
 
-fn tables_of(work: &Work, writer: &mut TransactionWriter) -> Result<HashMap<SchemaId, TargetTable>, Error> {
-    let tables = writer.tables();
+fn tables_of(work: &Work, tables: &TargetTables) -> Result<HashMap<SchemaId, TargetTable>, Error> {
     let entry = |id| Ok((id, tables.get(id)?.clone()));
     match work {
         Work::Group(group) => group.tables.iter().map(|effect| entry(effect.table)).collect(),

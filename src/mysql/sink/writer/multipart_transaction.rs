@@ -2,7 +2,7 @@
 //!
 //! `target` holds it and `applier` feeds it. At most one part is in flight, and the next is prepared while the server executes
 //! it. Rows are sent as row events if the server accepts them. A part that fails is rolled back to its start and resent as SQL.
-//! If that fails too, `replay` isolates the conflicts. Earlier parts are kept.
+//! If that fails too, the resolver isolates the conflicts. Earlier parts are kept.
 
 use std::sync::Arc;
 
@@ -13,19 +13,20 @@ use crate::core::apply::group::Group;
 use crate::core::ids::Seq;
 use crate::flow::join::joined;
 use crate::mysql::error::Error;
+use crate::mysql::sink::committer::HEARTBEAT_EVERY;
+use crate::mysql::sink::conflicts::resolver::{ReplayedRows, RowConflicts, SourceTransaction, is_of_a_row};
 use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
 use crate::mysql::sink::rows::row_events::is_row_event;
 use crate::mysql::sink::target_tables::PREFER_SQL;
+use crate::mysql::sink::writer::TransactionWriter;
 use crate::mysql::sink::writer::commit_queue::CommitQueue;
-use crate::mysql::sink::writer::replay::{ReplayedRows, RowConflicts, SourceTransaction, is_of_a_row};
-use crate::mysql::sink::writer::{HEARTBEAT_EVERY, TransactionWriter};
 
 /// A large transaction on the writer's connection. While a part is executing on that connection, the writer uses a spare
 /// connection from the commit queue.
 #[derive(Debug)]
 pub struct MultipartTransaction<'a> {
     state: &'a mut MultipartState,
-    writer: &'a mut TransactionWriter,
+    writer: TransactionWriter<'a>,
     queue: &'a mut CommitQueue,
 }
 
@@ -48,7 +49,7 @@ struct PartInFlight {
 }
 
 impl<'a> MultipartTransaction<'a> {
-    pub(crate) fn new(state: &'a mut MultipartState, writer: &'a mut TransactionWriter, queue: &'a mut CommitQueue) -> Self {
+    pub(crate) fn new(state: &'a mut MultipartState, writer: TransactionWriter<'a>, queue: &'a mut CommitQueue) -> Self {
         Self { state, writer, queue }
     }
 
@@ -56,23 +57,23 @@ impl<'a> MultipartTransaction<'a> {
     pub async fn begin(&mut self) -> Result<(), Error> {
         self.state.conflicts = RowConflicts::default();
         self.state.is_begun = false;
-        self.writer.prepare_row_events().await
+        self.writer.table_manager().prepare_row_events().await
     }
 
     /// Sends a part to the server once the previous part has completed. An error rolls back the whole transaction.
     pub async fn submit(&mut self, part: Arc<Group>) -> Result<(), Error> {
-        let limits = self.writer.session().limits();
-        let statements = self.writer.tables().statements(&part, 1, limits)?;
+        let limits = self.writer.committer.session().limits();
+        let statements = self.writer.tables.statements(&part, 1, limits)?;
         self.complete().await?;
-        if let Err(error) = self.writer.check_cascades(&part).await {
-            return Err(self.writer.undo(GroupFailure::Other(error)).await);
+        if let Err(error) = self.writer.table_manager().check_cascades(&part).await {
+            return Err(self.writer.committer.abort(GroupFailure::Other(error)).await);
         }
         if !std::mem::replace(&mut self.state.is_begun, true) {
-            let next = self.writer.committed().after(&part);
-            self.writer.mark_front(&next).await?;
+            let next = self.writer.committer.committed().after(&part);
+            self.writer.committer.write_origin_mark(&next).await?;
         }
-        let spare = self.queue.connection(self.writer.owner()).await?;
-        let mut session = self.writer.replace_session(spare);
+        let spare = self.queue.connection(self.writer.committer.owner()).await?;
+        let mut session = self.writer.committer.replace_session(spare);
         let has_events = statements.iter().any(is_row_event);
         let task = tokio::spawn(async move {
             let outcome = match session.session().execute("SAVEPOINT part").await {
@@ -95,15 +96,15 @@ impl<'a> MultipartTransaction<'a> {
             return Ok(());
         };
         let outcome = match self.join(task).await? {
-            Ok(()) => self.writer.check_local_writes(&part).await,
+            Ok(()) => self.writer.resolver().check_local_writes(&part).await,
             failed => failed,
         };
         match outcome {
             Ok(()) => Ok(()),
-            Err(failure) if !is_of_a_row(&failure) || self.writer.tables().ask_for_whole_images(&part) => {
-                Err(self.writer.undo(failure).await)
+            Err(failure) if !is_of_a_row(&failure) || self.writer.tables.ask_for_whole_images(&part) => {
+                Err(self.writer.committer.abort(failure).await)
             }
-            Err(_) if has_events && !self.writer.is_paired() => self.apply_as_sql(&part).await,
+            Err(_) if has_events && !self.writer.conflicts.is_paired() => self.apply_as_sql(&part).await,
             Err(_) => self.apply_row_by_row(&part).await,
         }
     }
@@ -112,17 +113,21 @@ impl<'a> MultipartTransaction<'a> {
     pub async fn commit(&mut self, last: Arc<Group>) -> Result<Seq, Error> {
         self.submit(Arc::clone(&last)).await?;
         self.complete().await?;
-        let next = self.writer.committed().after(&last);
+        let next = self.writer.committer.committed().after(&last);
         let conflicts = std::mem::take(&mut self.state.conflicts);
         let gtid = gtid_of(&last);
         let transaction = SourceTransaction {
             gtid: &gtid,
             position: &last.position,
         };
-        let committed = self.writer.commit_decided(conflicts, transaction, next, last.commit_us).await;
+        let committed = self
+            .writer
+            .resolver()
+            .commit_decided(conflicts, transaction, next, last.commit_us)
+            .await;
         match committed {
             Ok(seq) => Ok(seq),
-            Err(error) => Err(self.writer.undo(GroupFailure::Other(error)).await),
+            Err(error) => Err(self.writer.committer.abort(GroupFailure::Other(error)).await),
         }
     }
 
@@ -130,7 +135,7 @@ impl<'a> MultipartTransaction<'a> {
         if let Some(PartInFlight { task, .. }) = self.state.in_flight.take() {
             drop(self.join(task).await?);
         }
-        self.writer.session().rollback().await
+        self.writer.committer.session().rollback().await
     }
 
     /// Collects the result of a part that has finished executing, so that its connection returns to the writer instead of sitting
@@ -147,36 +152,55 @@ impl<'a> MultipartTransaction<'a> {
         let (session, outcome) = loop {
             tokio::select! {
                 ended = &mut task => break joined(ended),
-                () = sleep(HEARTBEAT_EVERY) => self.writer.keep_alive().await?,
+                () = sleep(HEARTBEAT_EVERY) => self.writer.committer.keep_alive().await?,
             }
         };
-        self.queue.give_back(self.writer.replace_session(session));
+        self.queue.give_back(self.writer.committer.replace_session(session));
         Ok(outcome)
     }
 
     /// Applies a part as SQL after the server rejected its row events, so that the server reports what is wrong with the rows.
     async fn apply_as_sql(&mut self, part: &Group) -> Result<(), Error> {
-        self.writer.session().session().execute("ROLLBACK TO SAVEPOINT part").await?;
-        let limits = self.writer.session().limits();
-        let statements = self.writer.tables().statements(part, PREFER_SQL, limits)?;
-        match self.writer.session().execute(&statements).await {
+        self.writer
+            .committer
+            .session()
+            .session()
+            .execute("ROLLBACK TO SAVEPOINT part")
+            .await?;
+        let limits = self.writer.committer.session().limits();
+        let statements = self.writer.tables.statements(part, PREFER_SQL, limits)?;
+        match self.writer.committer.session().execute(&statements).await {
             Ok(()) => {
-                self.writer.row_events_were_refused();
+                self.writer.tables.row_events_were_refused(self.writer.committer.owner());
                 Ok(())
             }
             Err(failure) if is_of_a_row(&failure) => self.apply_row_by_row(part).await,
-            Err(failure) => Err(self.writer.undo(failure).await),
+            Err(failure) => Err(self.writer.committer.abort(failure).await),
         }
     }
 
     async fn apply_row_by_row(&mut self, part: &Group) -> Result<(), Error> {
-        self.writer.session().session().execute("ROLLBACK TO SAVEPOINT part").await?;
+        self.writer
+            .committer
+            .session()
+            .session()
+            .execute("ROLLBACK TO SAVEPOINT part")
+            .await?;
         let gtid = gtid_of(part);
         let mut conflicts = std::mem::take(&mut self.state.conflicts);
-        let outcome = self.writer.write_rows(ReplayedRows::OfStream(part), &mut conflicts).await;
+        let outcome = self
+            .writer
+            .resolver()
+            .write_rows(ReplayedRows::OfStream(part), &mut conflicts)
+            .await;
         let outcome = match outcome {
             Err(error) if conflicts.is_empty() => {
-                return Err(self.writer.undo(GroupFailure::Other(error)).await.in_transaction(&gtid));
+                return Err(self
+                    .writer
+                    .committer
+                    .abort(GroupFailure::Other(error))
+                    .await
+                    .in_transaction(&gtid));
             }
             other => other,
         };
@@ -184,13 +208,18 @@ impl<'a> MultipartTransaction<'a> {
             gtid: &gtid,
             position: &part.position,
         };
-        match self.writer.decide(conflicts, transaction, outcome).await {
+        match self.writer.resolver().decide(conflicts, transaction, outcome).await {
             Ok(decided) => {
                 self.state.conflicts = decided;
                 Ok(())
             }
             Err(error @ Error::RowMismatch { .. }) => Err(error),
-            Err(error) => Err(self.writer.undo(GroupFailure::Other(error)).await.in_transaction(&gtid)),
+            Err(error) => Err(self
+                .writer
+                .committer
+                .abort(GroupFailure::Other(error))
+                .await
+                .in_transaction(&gtid)),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Applies a group with conflicts one transaction at a time, in ever smaller batches until the conflicting rows are isolated.
+//! Resolves conflicts by applying a transaction in ever smaller batches until the conflicting rows are isolated.
 //!
-//! This part of `writer` runs after a wrong row count or a rejected row, when the failed attempt has been rolled back. Each
+//! `writer` calls this after a wrong row count or a rejected row, when the failed attempt has been rolled back. Each
 //! source transaction is committed separately, and the policy resolves its conflicts. The resolution, its record and progress are
 //! committed together. If the policy is to pause, only the record is committed, and the job pauses with the conflict as its
 //! error.
@@ -15,18 +15,20 @@ use crate::core::disposition::Disposition;
 use crate::core::ids::Seq;
 use crate::core::job::conflict_order::ConflictOrder;
 use crate::core::row::change::Change;
+use crate::core::stream::gtid_set::GtidSet;
 use crate::core::stream::item::TxnPart;
 use crate::core::stream::position::BinlogPosition;
 use crate::core::table::schema::SchemaId;
+use crate::flow::sink::ApplyJob;
 use crate::mysql::error::Error;
 use crate::mysql::sink::committed_progress::NextProgress;
-use crate::mysql::sink::conflicts::local_writes::{key_changes, lock_keys};
+use crate::mysql::sink::committer::{Committer, LOCK_TRIES};
+use crate::mysql::sink::conflicts::local_writes::{LocalWrites, key_changes, lock_keys, lock_statements};
 use crate::mysql::sink::conflicts::row_conflict::{RowConflict, RowWriter};
 use crate::mysql::sink::ownership::conflict_store::{self, RecordedConflicts};
 use crate::mysql::sink::rows::apply_session::GroupFailure;
 use crate::mysql::sink::rows::statement::CheckedStatement;
-use crate::mysql::sink::target_tables::PREFER_SQL;
-use crate::mysql::sink::writer::{LOCK_TRIES, TransactionWriter};
+use crate::mysql::sink::target_tables::TargetTables;
 
 /// The conflicts of one transaction. All are counted, but only the latest are kept.
 #[derive(Debug, Default)]
@@ -82,7 +84,7 @@ pub(crate) struct SourceTransaction<'a> {
 
 impl SourceTransaction<'_> {
     /// Returns a placeholder for rows of the copy, which belong to no transaction.
-    pub(super) fn of_the_copy() -> Self {
+    pub(crate) fn of_the_copy() -> Self {
         const NOWHERE: &BinlogPosition = &BinlogPosition {
             file: String::new(),
             offset: 0,
@@ -95,7 +97,7 @@ impl SourceTransaction<'_> {
 }
 
 /// Returns whether a single row may have caused the failure: a wrong count, or a row that the server rejected.
-pub(super) fn is_of_a_row(failure: &GroupFailure) -> bool {
+pub(crate) fn is_of_a_row(failure: &GroupFailure) -> bool {
     match failure {
         GroupFailure::Statement { error: None, .. } => true,
         GroupFailure::Statement { error: Some(error), .. } => error.disposition() == Disposition::Fatal,
@@ -103,49 +105,132 @@ pub(super) fn is_of_a_row(failure: &GroupFailure) -> bool {
     }
 }
 
-impl TransactionWriter {
-    /// Commits the transactions of a failed group separately.
-    pub(crate) async fn replay(&mut self, group: &Group) -> Result<Seq, Error> {
-        let transactions: Vec<&[TxnPart]> = group.parts.chunk_by(|a, b| a.gtid == b.gtid).collect();
-        let empty = group.empty_transactions();
-        for parts in &transactions {
-            let mut one = self.tables.fold(parts)?;
-            one.added.union(&empty);
-            self.replay_one(&one, transactions.len() == 1).await?;
+/// What the resolver keeps between transactions.
+#[derive(Debug, Default)]
+pub(crate) struct ConflictState {
+    /// The job has a `reverse_job`.
+    is_paired: bool,
+    /// The tracker of the target's local writes. `None` unless the job has a `reverse_job` and the stream has reported which of
+    /// the target's transactions the source has received.
+    local_writes: Option<LocalWrites>,
+    conflict_order: Option<ConflictOrder>,
+    /// The transaction that is being applied row by row; empty for rows of the copy.
+    replayed_gtid: String,
+}
+
+impl ConflictState {
+    pub(crate) fn new(is_paired: bool) -> Self {
+        Self {
+            is_paired,
+            ..Self::default()
         }
-        Ok(self.progress.get().seq)
     }
 
-    async fn replay_one(&mut self, one: &Group, is_known_to_fail: bool) -> Result<(), Error> {
-        if !is_known_to_fail {
-            let statements = self.tables.statements(one, PREFER_SQL, self.session.limits())?;
-            let next = self.progress.after(one);
-            match self.try_commit_group(one, &statements, next).await {
-                Ok(_) => return Ok(()),
-                Err(failure) if is_of_a_row(&failure) => {}
-                Err(failure) => return Err(self.owner.explain(failure, &statements).await),
-            }
+    /// Whether the job has a `reverse_job`. Its groups are then committed one after the other.
+    pub(crate) fn is_paired(&self) -> bool {
+        self.is_paired
+    }
+
+    pub(crate) fn set_conflict_order(&mut self, order: Option<ConflictOrder>) {
+        self.conflict_order = order;
+    }
+
+    /// Stops following the target's own changes. The next stream may have other tables.
+    pub(crate) fn stop_following_local_writes(&mut self) {
+        self.local_writes = None;
+    }
+}
+
+/// Borrowed from `Target` for one operation.
+#[derive(Debug)]
+pub(crate) struct ConflictResolver<'a> {
+    committer: &'a mut Committer,
+    tables: &'a mut TargetTables,
+    state: &'a mut ConflictState,
+}
+
+impl<'a> ConflictResolver<'a> {
+    pub(crate) fn new(committer: &'a mut Committer, tables: &'a mut TargetTables, state: &'a mut ConflictState) -> Self {
+        Self {
+            committer,
+            tables,
+            state,
         }
-        let Some(last) = one.parts.last() else {
-            return Err(self
-                .owner
-                .control()
-                .unexpected("a group that fails without a transaction", "a group with rows"));
+    }
+
+    /// Starts following the target's own changes after `acknowledged`, unless they are already being followed.
+    pub(crate) async fn follow_local_writes(&mut self, job: &ApplyJob, acknowledged: &GtidSet) -> Result<(), Error> {
+        let (owner, _, progress) = self.committer.split();
+        let progress = progress.get();
+        match (&self.state.local_writes, &progress.acknowledged) {
+            (None, _) => {
+                let local = LocalWrites::follow(job, owner, self.tables.folding(), acknowledged, &progress.source_uuid).await?;
+                self.state.local_writes = Some(local);
+            }
+            (Some(local), Some(committed)) => local.forget(committed).await,
+            (Some(_), None) => {}
+        }
+        Ok(())
+    }
+
+    /// Returns a future that completes when the target's own changes up to now have been read; `None` if they are not followed.
+    pub(crate) async fn local_writes_caught_up(&mut self) -> Result<Option<impl Future<Output = bool> + use<>>, Error> {
+        let Some(local) = &self.state.local_writes else {
+            return Ok(None);
         };
-        let gtid = last.gtid.to_string();
-        let transaction = SourceTransaction {
-            gtid: &gtid,
-            position: &last.position,
+        local.reading(self.committer.owner().control()).await.map(Some)
+    }
+
+    /// Fails if a row in this group also has a local change on the target that the source had not yet received when it changed
+    /// the row. Call it after the group's statements have run in the open transaction.
+    pub(crate) async fn check_local_writes(&mut self, group: &Group) -> Result<(), GroupFailure> {
+        let Some(local) = &mut self.state.local_writes else {
+            return Ok(());
         };
-        let next = self.progress.after(one);
-        let seq = self
-            .apply_row_by_row(ReplayedRows::OfStream(one), transaction, next, one.commit_us)
-            .await;
-        seq.map(drop).map_err(|error| error.in_transaction(&gtid))
+        let locks = lock_statements(group, &self.tables, self.committer.session().limits()).map_err(GroupFailure::Other)?;
+        self.committer.session().execute(&locks).await?;
+        local
+            .catch_up(self.committer.owner().control())
+            .await
+            .map_err(GroupFailure::Other)?;
+        match local.collides(group).await.map_err(GroupFailure::Other)? {
+            true => Err(GroupFailure::NEEDS_REPLAY),
+            false => Ok(()),
+        }
+    }
+
+    /// Like `Committer::try_commit`, but checks the target's own changes before the COMMIT.
+    pub(crate) async fn try_commit_group(
+        &mut self,
+        group: &Group,
+        statements: &[CheckedStatement],
+        next: NextProgress,
+    ) -> Result<Seq, GroupFailure> {
+        let Some(local) = self.state.local_writes.as_ref().filter(|_| group.changes > 0) else {
+            return self.committer.try_commit(statements, &[], next, group.commit_us).await;
+        };
+        if local.collides(group).await.map_err(GroupFailure::Other)? {
+            return Err(GroupFailure::NEEDS_REPLAY);
+        }
+        let mark = self.committer.committed().front_mark(self.committer.owner_ref(), &next);
+        let outcome = async {
+            self.committer.session().execute_marked(mark.as_deref(), statements).await?;
+            self.check_local_writes(group).await?;
+            self.committer
+                .commit_open(self.committer.committed().conflicts().clone(), next, group.commit_us)
+                .await
+        };
+        let outcome = outcome.await;
+        match self.committer.session().settle(outcome).await {
+            // Retry one source transaction at a time, because smaller transactions hold fewer locks that could block applications
+            // on the target.
+            Err(failure) if failure.error().is_some_and(Error::is_lock_conflict) => Err(GroupFailure::NEEDS_REPLAY),
+            outcome => outcome,
+        }
     }
 
     /// Commits changes row by row, and retries after a lock conflict.
-    pub(super) async fn apply_row_by_row(
+    pub(crate) async fn apply_row_by_row(
         &mut self,
         rows: ReplayedRows<'_>,
         transaction: SourceTransaction<'_>,
@@ -156,7 +241,7 @@ impl TransactionWriter {
         loop {
             tries += 1;
             let mut conflicts = RowConflicts::default();
-            let mut outcome = match self.mark_front(&next).await {
+            let mut outcome = match self.committer.write_origin_mark(&next).await {
                 Ok(()) => self.write_rows(rows, &mut conflicts).await,
                 Err(error) => Err(error),
             };
@@ -170,10 +255,10 @@ impl TransactionWriter {
                 };
             }
             match outcome {
-                Ok(()) => return Ok(self.progress.get().seq),
+                Ok(()) => return Ok(self.committer.committed().get().seq),
                 Err(error) => {
                     if !error.is_connection_gone() {
-                        self.session.rollback().await?;
+                        self.committer.session().rollback().await?;
                     }
                     if tries >= LOCK_TRIES || !error.is_lock_conflict() {
                         return Err(error);
@@ -184,21 +269,22 @@ impl TransactionWriter {
     }
 
     /// Writes changes inside the open transaction. Conflicting changes are written individually, and the others in batches.
-    pub(super) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
-        self.replayed_gtid.clear();
+    pub(crate) async fn write_rows(&mut self, rows: ReplayedRows<'_>, conflicts: &mut RowConflicts) -> Result<(), Error> {
+        self.state.replayed_gtid.clear();
         let group = match rows {
             ReplayedRows::OfCopy(changes) => return self.write_batches(&changes.iter().collect::<Vec<_>>(), conflicts).await,
             ReplayedRows::OfStream(group) => group,
         };
-        self.replayed_gtid
+        self.state
+            .replayed_gtid
             .extend(group.parts.last().map(|part| part.gtid.to_string()));
         self.lock_rows(group).await?;
         let mut run = Vec::new();
         for (part, change) in group.changes_in_order() {
-            match &self.local_writes {
+            match &self.state.local_writes {
                 Some(local) if local.is_concurrent(part, change).await? => {
                     self.write_batches(&std::mem::take(&mut run), conflicts).await?;
-                    self.keep_alive().await?;
+                    self.committer.keep_alive().await?;
                     self.resolve_row(part, change, conflicts).await?;
                 }
                 _ => run.push(change),
@@ -210,11 +296,13 @@ impl TransactionWriter {
     async fn write_batches(&mut self, changes: &[&Change], conflicts: &mut RowConflicts) -> Result<(), Error> {
         let mut stride = Stride::over(0..changes.len());
         while let Some(batch) = stride.batch() {
-            self.keep_alive().await?;
+            self.committer.keep_alive().await?;
             let is_clean = match &changes[batch] {
                 [change] => self.write_row(change, conflicts).await?,
                 batch => {
-                    let statements = self.tables.batch_statements(batch.iter().copied(), self.session.limits())?;
+                    let statements = self
+                        .tables
+                        .batch_statements(batch.iter().copied(), self.committer.session().limits())?;
                     self.try_batch(&statements).await?
                 }
             };
@@ -225,13 +313,22 @@ impl TransactionWriter {
 
     /// Runs statements under a savepoint. If a row makes them fail, rolls back to the savepoint and returns false.
     async fn try_batch(&mut self, statements: &[CheckedStatement]) -> Result<bool, Error> {
-        match self.session.execute_marked(Some("SAVEPOINT batch"), statements).await {
+        match self
+            .committer
+            .session()
+            .execute_marked(Some("SAVEPOINT batch"), statements)
+            .await
+        {
             Ok(()) => Ok(true),
             Err(failure) if is_of_a_row(&failure) => {
-                self.session.session().execute("ROLLBACK TO SAVEPOINT batch").await?;
+                self.committer
+                    .session()
+                    .session()
+                    .execute("ROLLBACK TO SAVEPOINT batch")
+                    .await?;
                 Ok(false)
             }
-            Err(failure) => Err(self.owner.explain(failure, statements).await),
+            Err(failure) => Err(self.committer.owner().explain(failure, statements).await),
         }
     }
 
@@ -239,7 +336,7 @@ impl TransactionWriter {
     /// target's local writes up to this point.
     async fn lock_rows(&mut self, group: &Group) -> Result<(), Error> {
         let mut first_changes = BTreeMap::new();
-        for (_, change) in group.changes_in_order().filter(|_| self.is_paired) {
+        for (_, change) in group.changes_in_order().filter(|_| self.state.is_paired) {
             for touched in key_changes(self.tables.folding(), change)? {
                 first_changes.entry((change.table(), touched.key.clone())).or_insert(touched);
             }
@@ -247,18 +344,20 @@ impl TransactionWriter {
         let keys: Vec<(SchemaId, KeyChange)> = first_changes.into_iter().map(|((table, _), first)| (table, first)).collect();
         let mut stride = Stride::over(0..keys.len());
         while let Some(batch) = stride.batch() {
-            self.keep_alive().await?;
+            self.committer.keep_alive().await?;
             let is_as_expected = match &keys[batch] {
                 [(table, first)] => self.row_writer(*table)?.lock(*table, first).await?,
                 batch => {
-                    let statements = lock_keys(batch, &self.tables, self.session.limits())?;
+                    let statements = lock_keys(batch, &self.tables, self.committer.session().limits())?;
                     self.try_batch(&statements).await?
                 }
             };
             if is_as_expected { stride.succeeded() } else { stride.failed() }
         }
-        let Some(local) = &mut self.local_writes else { return Ok(()) };
-        local.catch_up(self.owner.control()).await
+        let Some(local) = &mut self.state.local_writes else {
+            return Ok(());
+        };
+        local.catch_up(self.committer.owner().control()).await
     }
 
     /// Writes a change, or the conflicting local version if that version wins. If the row's key changes, the old key and the new
@@ -266,7 +365,7 @@ impl TransactionWriter {
     async fn resolve_row(&mut self, part: &TxnPart, change: &Change, conflicts: &mut RowConflicts) -> Result<(), Error> {
         let (table, mut keys) = (change.table(), Vec::new());
 
-        if let Some(local) = &self.local_writes {
+        if let Some(local) = &self.state.local_writes {
             for touched in key_changes(self.tables.folding(), change)? {
                 keys.push((
                     local.resolve(self.tables.policy().on_conflict, part, table, &touched).await?,
@@ -300,7 +399,11 @@ impl TransactionWriter {
             position: &part.position,
         };
         let recorded = self
-            .write_records(std::mem::take(conflicts), transaction, self.progress.get().seq.next())
+            .write_records(
+                std::mem::take(conflicts),
+                transaction,
+                self.committer.committed().get().seq.next(),
+            )
             .await?;
         conflicts.recorded = Some(recorded);
         Ok(())
@@ -317,9 +420,10 @@ impl TransactionWriter {
 
     /// Returns what an operator has decided about the transaction that is being applied.
     fn order(&self) -> Option<&ConflictOrder> {
-        self.conflict_order
+        self.state
+            .conflict_order
             .as_ref()
-            .filter(|order| order.gtid.to_string() == self.replayed_gtid)
+            .filter(|order| order.gtid.to_string() == self.state.replayed_gtid)
     }
 
     fn row_writer(&mut self, table: SchemaId) -> Result<RowWriter<'_>, Error> {
@@ -328,18 +432,20 @@ impl TransactionWriter {
         // automatically, the other site would not know about it, and the sites would diverge.
         let on_conflict = match self.order() {
             Some(order) => order.policy,
-            None if self.is_paired => OnConflict::Pause,
+            None if self.state.is_paired => OnConflict::Pause,
             None => policy.on_conflict,
         };
         let has_paused = self
-            .progress
+            .committer
+            .committed()
             .conflicts()
             .paused
             .iter()
-            .any(|(gtid, _)| *gtid == self.replayed_gtid);
+            .any(|(gtid, _)| *gtid == self.state.replayed_gtid);
+        let (owner, session, _) = self.committer.split();
         Ok(RowWriter {
-            apply: &mut self.session,
-            control: self.owner.control(),
+            apply: session,
+            control: owner.control(),
             table: self.tables.get(table)?,
             sql: &self.tables.get(table)?.sql,
             tables: self.tables.folding(),
@@ -368,14 +474,14 @@ impl TransactionWriter {
         {
             return Err(error);
         }
-        self.session.rollback().await?;
-        let next = self.progress.next();
+        self.committer.session().rollback().await?;
+        let next = self.committer.committed().next();
         self.commit_decided(conflicts, transaction, next, 0).await?;
         Err(reported)
     }
 
     /// Writes the records of the resolved conflicts, and commits. After an error the transaction may be open.
-    pub(super) async fn commit_decided(
+    pub(crate) async fn commit_decided(
         &mut self,
         conflicts: RowConflicts,
         transaction: SourceTransaction<'_>,
@@ -383,9 +489,9 @@ impl TransactionWriter {
         commit_us: u64,
     ) -> Result<Seq, Error> {
         let recorded = self.write_records(conflicts, transaction, next.seq).await?;
-        match self.commit_open(recorded, next, commit_us).await {
+        match self.committer.commit_open(recorded, next, commit_us).await {
             Ok(seq) => Ok(seq),
-            Err(failure) => Err(self.owner.explain(failure, &[]).await),
+            Err(failure) => Err(self.committer.owner().explain(failure, &[]).await),
         }
     }
 
@@ -395,13 +501,16 @@ impl TransactionWriter {
         transaction: SourceTransaction<'_>,
         seq: Seq,
     ) -> Result<RecordedConflicts, Error> {
-        let mut recorded = conflicts.recorded.unwrap_or_else(|| self.progress.conflicts().clone());
+        let mut recorded = conflicts
+            .recorded
+            .unwrap_or_else(|| self.committer.committed().conflicts().clone());
         if conflicts.count == 0 {
             return Ok(recorded);
         }
         let author = self.order().map(|order| order.author.clone()).unwrap_or_default();
-        let (meta, job) = (self.owner.meta(), self.owner.job());
-        let session = self.session.session();
+        let (owner, session, _) = self.committer.split();
+        let (meta, job) = (owner.meta(), owner.job());
+        let session = session.session();
         if let Some(at) = recorded.paused.iter().position(|(gtid, _)| gtid == transaction.gtid) {
             let sql = conflict_store::forget_paused_statement(meta, job, transaction.gtid);
             session.execute(sql).await?;
@@ -423,7 +532,11 @@ impl TransactionWriter {
             let sql = conflict_store::record_statement(meta, job, seq, &record);
             session.execute(sql).await?;
         }
-        let kept = if self.is_paired { PAIR_CONFLICTS_KEPT } else { CONFLICTS_KEPT };
+        let kept = if self.state.is_paired {
+            PAIR_CONFLICTS_KEPT
+        } else {
+            CONFLICTS_KEPT
+        };
         // Pruning reads all of the job's records, so prune only after every `kept / 100` new records.
         if recorded.last % (kept / 100) < conflicts.count {
             session

@@ -1,0 +1,194 @@
+//! Commits rows and progress atomically on the job's main connection to the target.
+//!
+//! After an error with `is_connection_gone`, or a cancelled call, the committer must not be used again. The job is then acquired
+//! again, and progress shows what was committed.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::core::ids::Seq;
+use crate::core::job::skip::Skips;
+use crate::mysql::error::Error;
+use crate::mysql::sink::committed_progress::{CommittedProgress, NextProgress};
+use crate::mysql::sink::owner::Owner;
+use crate::mysql::sink::ownership::conflict_store::RecordedConflicts;
+use crate::mysql::sink::rows::apply_session::{ApplySession, GroupFailure};
+use crate::mysql::sink::rows::statement::CheckedStatement;
+
+/// Number of attempts for a transaction that is blocked by locks. Each attempt waits 2 s. A longer block is assumed to need an
+/// operator's attention.
+pub(super) const LOCK_TRIES: u32 = 5;
+/// Interval between heartbeats during long work. Other peers may take over the job after 3 s without a heartbeat.
+pub(super) const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
+
+/// What a transaction writes to peer's own tables.
+#[derive(Debug)]
+pub(crate) struct CommitFrame {
+    /// The origin mark, which runs before the transaction's rows; `None` if the job has no loop guard.
+    pub front_mark: Option<String>,
+    /// The statements that run after the transaction's rows.
+    pub inside: Vec<String>,
+    /// The last statement before the COMMIT.
+    pub progress: String,
+}
+
+/// Holds the fence, the main connection and the job's committed progress.
+#[derive(Debug)]
+pub struct Committer {
+    owner: Owner,
+    session: ApplySession,
+    progress: CommittedProgress,
+    /// When `keep_alive` last sent a heartbeat.
+    heartbeat_at: Instant,
+}
+
+impl Committer {
+    pub(super) fn new(owner: Owner, session: ApplySession, progress: CommittedProgress) -> Self {
+        Self {
+            owner,
+            session,
+            progress,
+            heartbeat_at: Instant::now(),
+        }
+    }
+
+    /// Borrows the owner, the main connection and the progress at the same time.
+    pub(super) fn split(&mut self) -> (&mut Owner, &mut ApplySession, &CommittedProgress) {
+        (&mut self.owner, &mut self.session, &self.progress)
+    }
+
+    pub(super) fn owner_ref(&self) -> &Owner {
+        &self.owner
+    }
+
+    pub fn owner(&mut self) -> &mut Owner {
+        &mut self.owner
+    }
+
+    pub(crate) fn session(&mut self) -> &mut ApplySession {
+        &mut self.session
+    }
+
+    /// Switches to another connection, and returns the previous one.
+    pub(crate) fn replace_session(&mut self, session: ApplySession) -> ApplySession {
+        std::mem::replace(&mut self.session, session)
+    }
+
+    pub(crate) fn committed(&self) -> &CommittedProgress {
+        &self.progress
+    }
+
+    pub fn set_skips(&mut self, skips: Skips) {
+        self.progress.set_skips(skips);
+    }
+
+    /// Sends a heartbeat if one is due. Called during long-running work, when the applier cannot run its periodic maintenance.
+    pub(super) async fn keep_alive(&mut self) -> Result<(), Error> {
+        if self.heartbeat_at.elapsed() >= HEARTBEAT_EVERY {
+            self.heartbeat_at = Instant::now();
+            self.owner.send_heartbeat().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the meta table statements that another connection must run for this commit.
+    pub(crate) fn commit_frame(&self, next: &NextProgress, commit_us: u64) -> CommitFrame {
+        let (inside, _) = self.progress.statements(&self.owner, self.progress.conflicts().clone(), next);
+        CommitFrame {
+            front_mark: self.progress.front_mark(&self.owner, next),
+            inside,
+            progress: self.owner.progress_statement(&self.progress.row(next, commit_us)),
+        }
+    }
+
+    /// Records a commit that another connection made and that changed no conflict records.
+    pub(crate) fn confirm(&mut self, next: NextProgress) -> Seq {
+        let conflicts = self.progress.conflicts().clone();
+        self.progress.commit(next, conflicts)
+    }
+
+    /// If the job has a loop guard, writes the origin mark at the start of the transaction.
+    pub(crate) async fn write_origin_mark(&mut self, next: &NextProgress) -> Result<(), Error> {
+        match self.progress.front_mark(&self.owner, next) {
+            Some(mark) => self.session.session().execute(mark).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    /// Commits progress together with the meta table statements `inside`, without user rows.
+    pub(crate) async fn commit(&mut self, inside: &[String], next: NextProgress, commit_us: u64) -> Result<Seq, Error> {
+        match self.try_commit(&[], inside, next, commit_us).await {
+            Ok(seq) => Ok(seq),
+            Err(failure) => Err(self.owner.explain(failure, &[]).await),
+        }
+    }
+
+    /// Commits, and retries after a lock conflict.
+    pub(super) async fn try_commit(
+        &mut self,
+        statements: &[CheckedStatement],
+        inside: &[String],
+        next: NextProgress,
+        commit_us: u64,
+    ) -> Result<Seq, GroupFailure> {
+        let (records, conflicts) = self
+            .progress
+            .statements(&self.owner, self.progress.conflicts().clone(), &next);
+        let inside = [inside, records.as_slice()].concat();
+        let progress = self.owner.progress_statement(&self.progress.row(&next, commit_us));
+        let mut tries = 0;
+        loop {
+            tries += 1;
+            if !statements.is_empty() {
+                self.write_origin_mark(&next).await.map_err(GroupFailure::Other)?;
+            }
+            match self.session.commit(statements, &inside, &progress).await {
+                Ok(()) => return Ok(self.progress.commit(next, conflicts)),
+                Err(failure) if tries < LOCK_TRIES && failure.error().is_some_and(Error::is_lock_conflict) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    /// Commits the open transaction with its progress.
+    pub(super) async fn commit_open(
+        &mut self,
+        recorded: RecordedConflicts,
+        next: NextProgress,
+        commit_us: u64,
+    ) -> Result<Seq, GroupFailure> {
+        let (inside, recorded) = self.progress.statements(&self.owner, recorded, &next);
+        let progress = self.owner.progress_statement(&self.progress.row(&next, commit_us));
+        self.session.commit_open(&inside, &progress).await?;
+        Ok(self.progress.commit(next, recorded))
+    }
+
+    /// Commits progress after a table was emptied. If the transaction that deleted the rows is still open, both are committed
+    /// together.
+    pub(crate) async fn commit_emptied(&mut self, next: NextProgress) -> Result<Seq, Error> {
+        match self.commit_open(self.progress.conflicts().clone(), next, 0).await {
+            Ok(seq) => Ok(seq),
+            Err(failure) => {
+                let error = self.owner.explain(failure, &[]).await;
+                Err(self.abort(GroupFailure::Other(error)).await)
+            }
+        }
+    }
+
+    /// Rolls back a transaction that spans several calls, and returns the cause of its failure.
+    pub(crate) async fn abort(&mut self, failure: GroupFailure) -> Error {
+        if !failure.error().is_some_and(Error::is_connection_gone)
+            && let Err(error) = self.session.rollback().await
+        {
+            return error;
+        }
+        self.owner.explain(failure, &[]).await
+    }
+
+    /// Closes the connection that writes rows. The caller must still release or close the owner.
+    pub(crate) async fn close(self) -> Owner {
+        self.session.close().await;
+        self.owner
+    }
+}

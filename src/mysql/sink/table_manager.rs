@@ -1,0 +1,240 @@
+//! Creates, empties and checks the job's tables on the target, and keeps `TargetTables` in step with their definitions.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use crate::core::apply::group::Group;
+use crate::core::copy::late_index::late;
+use crate::core::ids::Seq;
+use crate::core::job::spec::ExistingTable;
+use crate::core::stream::item::CopyPlan;
+use crate::core::stream::progress::{CopyRow, OldRows, Progress};
+use crate::core::table::schema::{SchemaId, TableName, TableSchema};
+use crate::mysql::error::Error;
+use crate::mysql::quote;
+use crate::mysql::session::Session;
+use crate::mysql::sink::committed_progress::NextProgress;
+use crate::mysql::sink::committer::Committer;
+use crate::mysql::sink::rows::apply_session::{GroupFailure, STRICT};
+use crate::mysql::sink::tables::create::{self, Content};
+use crate::mysql::sink::tables::{cascade_check, counters, ddl_session, shared, triggers};
+use crate::mysql::sink::target_tables::{TargetTables, unknown_table};
+
+/// A table of the target before its copy.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct PreparedTable {
+    /// The table was just created, and will be copied.
+    pub is_new: bool,
+    /// How existing rows are handled.
+    pub old_rows: OldRows,
+}
+
+/// Borrowed from `Target` for one operation. Operations that write require that nothing is in flight.
+#[derive(Debug)]
+pub struct TableManager<'a> {
+    committer: &'a mut Committer,
+    tables: &'a mut TargetTables,
+}
+
+impl<'a> TableManager<'a> {
+    pub(super) fn new(committer: &'a mut Committer, tables: &'a mut TargetTables) -> Self {
+        Self { committer, tables }
+    }
+
+    /// Registers the tables in the committed progress again.
+    pub(crate) async fn register_tables(&mut self) -> Result<(), Error> {
+        let (owner, _, progress) = self.committer.split();
+        self.tables.name_all(owner, &progress.get().tables).await
+    }
+
+    /// Rereads the target's definitions of the tables with these numbers, after they changed.
+    pub(crate) async fn refresh_tables(&mut self, changed: &[usize]) -> Result<(), Error> {
+        let (owner, session, progress) = self.committer.split();
+        self.tables.refresh(owner, session, &progress.get().tables, changed).await
+    }
+
+    /// Registers a table for the groups that follow. Only `start` stores its definition on the target.
+    pub(crate) async fn register_table(&mut self, id: SchemaId, table: &TableSchema) -> Result<(), Error> {
+        self.tables.name(self.committer.owner(), id, table).await
+    }
+
+    /// Checks for triggers that were created on the job's tables. Depending on the job's settings, either drops them or fails.
+    pub(crate) async fn check_triggers(&mut self) -> Result<(), Error> {
+        self.tables.check_triggers(self.committer.owner()).await
+    }
+
+    pub async fn find_row_event_tables(&mut self) -> Result<(), Error> {
+        let (owner, session, _) = self.committer.split();
+        self.tables.find_row_event_tables(owner, session).await
+    }
+
+    /// Sets the connection up for row events if any table uses them. Call it between transactions.
+    pub(crate) async fn prepare_row_events(&mut self) -> Result<(), Error> {
+        if self.tables.has_row_events() && !self.committer.session().takes_row_events().await? {
+            self.tables.give_up_row_events();
+        }
+        Ok(())
+    }
+
+    /// Fails if this group has a cascading change that must be sent as SQL and the target would not perform the whole cascade.
+    pub(crate) async fn check_cascades(&mut self, group: &Group) -> Result<(), Error> {
+        if !self.tables.has_sql_cascade(group)? {
+            return Ok(());
+        }
+        let (owner, _, progress) = self.committer.split();
+        cascade_check::check(owner.control(), &progress.get().tables).await
+    }
+
+    /// Creates the tables, then makes the first commit, which stores the start position, the definitions and the tables to copy.
+    /// `created` counts the tables that exist so far.
+    pub(crate) async fn start(&mut self, first: Progress, copy: &[CopyPlan], created: &AtomicUsize) -> Result<Seq, Error> {
+        let (source_uuid, tables) = (&first.source_uuid, &first.tables);
+        let (owner, session, _) = self.committer.split();
+        create::check_pair(source_uuid, owner.server_uuid())?;
+        owner.set_source(source_uuid);
+        session.session().set_origin(owner.origin().clone());
+        let names: Vec<TableName> = tables.iter().map(|table| table.on_target().name.clone()).collect();
+        for name in &names {
+            self.tables.protected().allow(name).map_err(Error::unsuitable)?;
+        }
+        triggers::require_right(owner, &names).await?;
+        ddl_session::take_all_definitions(session.session()).await?;
+        let prepared = self.create_tables(tables, copy, created).await;
+        self.committer.session().session().execute(STRICT).await?;
+        let prepared = prepared?;
+        self.check_triggers().await?;
+        let copy_row = |plan: &CopyPlan| {
+            let at = plan.table.0 as usize;
+            let table = tables.get(at).ok_or_else(|| unknown_table(plan.table))?;
+            Ok(CopyRow {
+                lacks_indexes: prepared[at].is_new && !late(&table.on_target(), plan.rows_estimate).is_empty(),
+                old_rows: prepared[at].old_rows,
+                ..CopyRow::begun(table.name.clone(), plan.rows_estimate)
+            })
+        };
+        let copy = copy.iter().map(copy_row).collect::<Result<Vec<_>, Error>>()?;
+        let next = NextProgress::replace(Progress {
+            seq: self.committer.committed().get().seq.next(),
+            copy,
+            ..first
+        });
+        self.committer.commit(&[], next, 0).await
+    }
+
+    /// Creates the tables that the target lacks.
+    async fn create_tables(
+        &mut self,
+        tables: &[TableSchema],
+        copy: &[CopyPlan],
+        created: &AtomicUsize,
+    ) -> Result<Vec<PreparedTable>, Error> {
+        let (mut prepared, mut existing_tables) = (Vec::new(), Vec::new());
+        for (id, source) in (0..).map(SchemaId).zip(tables) {
+            let is_copied = copy.iter().any(|plan| plan.table == id);
+            prepared.push(self.create_table(tables, source, is_copied, &mut existing_tables).await?);
+            self.register_table(id, source).await?;
+            created.store(prepared.len(), Ordering::Relaxed);
+        }
+        Ok(prepared)
+    }
+
+    /// Creates a table unless it already exists on the target. `tables` lists all tables of the job. `existing_tables` lists the target
+    /// tables that the new table's foreign keys may reference; the new table is appended to it.
+    pub(crate) async fn create_table(
+        &mut self,
+        tables: &[TableSchema],
+        source: &TableSchema,
+        is_copied: bool,
+        existing_tables: &mut Vec<TableSchema>,
+    ) -> Result<PreparedTable, Error> {
+        let (owner, session, progress) = self.committer.split();
+        let (meta, job) = (owner.meta().clone(), owner.job().clone());
+        let others = shared::others(owner.control(), &meta, &job, tables, source).await?;
+        shared::check(source, &others)?;
+        // Keep existing rows if they may come from another source table, because this table's copy would not restore them.
+        let known = &progress.get().tables;
+        let has_other_rows = shared::is_merged(source) || others.iter().any(|other| other.may_have_rows(known));
+        let content = if is_copied && !has_other_rows {
+            Content::Empty
+        } else {
+            Content::Any
+        };
+        let table = source.on_target().into_owned();
+        let existing = if content == Content::Empty {
+            self.tables.existing_table()
+        } else {
+            ExistingTable::Empty
+        };
+        let prepared = create_if_missing(session.session(), &table, existing_tables, content, existing).await;
+        existing_tables.push(table);
+        // Roll back, because inspecting a table locks it until the transaction ends.
+        let unlocked = session.rollback().await;
+        let prepared = prepared.map_err(|mut error| {
+            if let Error::Unsuitable { fix, .. } = &mut error
+                && owner.has_loop_guard()
+            {
+                fix.insert_str(
+                    0,
+                    "save these rows first, because they may have been written at the target's site. Run SET sql_log_bin = 0 so \
+                     that your fix is not replicated to the source, and then: ",
+                );
+            }
+            error
+        })?;
+        unlocked.map(|()| prepared)
+    }
+
+    /// Empties a table and resets its copy row in one transaction, so that its copy restarts.
+    pub async fn reset(&mut self, id: SchemaId) -> Result<Seq, Error> {
+        let (owner, _, progress) = self.committer.split();
+        let (meta, job) = (owner.meta().clone(), owner.job().clone());
+        let source = progress.table(id)?.clone();
+        let other = shared::other_owner(owner.control(), &meta, &job, &progress.get().tables, &source).await?;
+        if let Some(other) = other {
+            return Err(shared::no_reset(&source, &other));
+        }
+        let (mut next, at) = (progress.next(), progress.copy_at(id)?);
+        let row = CopyRow {
+            cursor: None,
+            rows: 0,
+            is_done: false,
+            ..progress.get().copy[at].clone()
+        };
+        next.copied = Some((at, row));
+        let written = quote::table(self.tables.get(id)?.sql.name());
+        let emptied = match self.committer.write_origin_mark(&next).await {
+            Ok(()) => self.committer.session().empty(&written).await,
+            Err(error) => Err(error),
+        };
+        if let Err(error) = emptied {
+            return Err(self.committer.abort(GroupFailure::Other(error)).await);
+        }
+        self.committer.commit_emptied(next).await
+    }
+
+    /// Raises the auto-increment counter of a table to `next`, the source's value. Nothing may be in flight.
+    pub(crate) async fn raise_counter(&mut self, table: &TableSchema, next: u64) -> Result<(), Error> {
+        let outcome = counters::raise(self.committer.session().session(), &table.on_target().name, next).await;
+        // Roll back, because inspecting a table locks it until the transaction ends.
+        self.committer.session().rollback().await?;
+        outcome
+    }
+}
+
+async fn create_if_missing(
+    session: &mut Session,
+    table: &TableSchema,
+    existing_tables: &[TableSchema],
+    content: Content,
+    existing: ExistingTable,
+) -> Result<PreparedTable, Error> {
+    let old_rows = create::old_rows(session, table, existing).await?;
+    if old_rows == OldRows::Dropped {
+        return Ok(PreparedTable { is_new: false, old_rows });
+    }
+    let wanted = if old_rows.is_none() { content } else { Content::Any };
+    let is_created = create::ensure(session, table, existing_tables, wanted).await?;
+    Ok(PreparedTable {
+        is_new: is_created && content == Content::Empty,
+        old_rows,
+    })
+}
