@@ -1,6 +1,6 @@
 //! The library behind the `peer` binary, which replicates MySQL changes between sites.
 //!
-//! Each folder is a layer. `docs/ARCHITECTURE.md` describes the layers, and `tests/pure/tidy.rs` enforces which may import which.
+//! Each folder is a layer. `docs/ARCHITECTURE.md` describes the layers, and `tests/project/tidy.rs` enforces which may import which.
 //! A module is `pub` only if tests or benchmarks use it, so that the compiler can detect dead code in all others.
 
 #![warn(unreachable_pub)]

@@ -1,7 +1,5 @@
 //! P10: bad input of any kind is refused with all its faults named, and changes nothing. Real processes, real servers.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::fs;

@@ -1,7 +1,5 @@
 //! `peer plan` of a job on two real peers: what it would do, where it would run, and that it does nothing.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::fs;

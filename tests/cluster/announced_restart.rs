@@ -3,8 +3,6 @@
 //! The fence counts: one more epoch, won by the same peer, means that nobody else owned the sink in between. That the
 //! wait ends after 90 s is a test of `core::ownership::nomination`.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::{Duration, Instant};

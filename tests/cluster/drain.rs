@@ -1,7 +1,5 @@
 //! Planned moves under writes: drain of the sink's and of the source's peer, SIGTERM, and leave. `scripts/bench pauses` measures them.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

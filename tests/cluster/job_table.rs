@@ -1,5 +1,4 @@
 //! The exchange of the job table over real endpoints: pushed at once, repaired after an absence, many at a time.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use crate::support::gossip_node;
 

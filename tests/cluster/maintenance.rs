@@ -1,8 +1,6 @@
 //! What is done to a cluster while its jobs run: the key is rotated, peers are upgraded one after another, strangers flood a port. No job
 //! may notice.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::net::{SocketAddr, UdpSocket};

@@ -2,8 +2,6 @@
 //!
 //! `scripts/faults thousand-jobs` measures how soon they are known and how much processor time they cost.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,5 +1,4 @@
 //! Gossip over real endpoints: who is there, who is gone, and what the others know.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use crate::support::gossip_node;
 

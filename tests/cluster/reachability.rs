@@ -2,8 +2,6 @@
 //!
 //! All peers of the test are on one machine; what one of them lacks is the password, which it takes from its environment.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

@@ -1,5 +1,4 @@
 //! The local store keeps what it was given, and refuses what it cannot trust.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,5 @@
 //! Where a transaction was before, as peer notes it on a target and reads it there.
 
-#![allow(clippy::unwrap_used)]
-
 use std::time::Duration;
 
 use peer::core::row::change::Change;

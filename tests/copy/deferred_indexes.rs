@@ -1,7 +1,5 @@
 //! Tables that are copied without their plain indexes, between real peers: whatever happens meanwhile, they end with those of the source.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

@@ -2,8 +2,6 @@
 //!
 //! The server enforces the limit of promise P12: a statement fails if it waits for a lock longer than its session's timeout.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::sync::Arc;

@@ -1,8 +1,6 @@
 //! What a target must have beside equal rows to take the source's place: counters, indexes, documents to the last bit, definitions that a server
 //! takes only by the way on which the source's came about.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use crate::support::servers::RestoreWritable;
 use crate::support::servers::{self, Role, Server, servers};
 use crate::support::sites::Sites;
 use crate::support::wait::until;
-use crate::whole_servers::RestoreWritable;
 
 /// Sites 0 and 1, and a read-only replica of site 0 as number 2, which ends with them.
 struct WithReplica(Sites);

@@ -13,10 +13,10 @@ use serde_json::Value;
 use crate::support::accounts;
 use crate::support::guard;
 use crate::support::job_bed::{JobBed, Locked};
+use crate::support::servers::RestoreWritable;
 use crate::support::servers::{self, Dialect, Server};
 use crate::support::sites::Sites;
 use crate::support::wait::until;
-use crate::whole_servers::RestoreWritable;
 
 const READ_ONLY: u16 = 1290;
 

@@ -1,7 +1,5 @@
 //! Kills of the sink's peer around schema changes: each is carried out once, nothing is lost.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

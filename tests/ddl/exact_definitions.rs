@@ -1,7 +1,5 @@
 //! Definitions that are read from a server keep every character (R5).
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

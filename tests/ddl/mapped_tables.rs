@@ -1,7 +1,5 @@
 //! Schema changes of tables that are not on the target as on the source: other names, columns, rows, kinds.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::{Duration, Instant};

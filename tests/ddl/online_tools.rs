@@ -1,7 +1,5 @@
 //! The real pt-online-schema-change, and the exact statements of both tools, during the stream and during the copy.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::process::Command;

@@ -2,8 +2,6 @@
 //!
 //! The two servers differ in version, time zone, `explicit_defaults_for_timestamp` and `sql_mode`, as real ones do.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! Schema changes that only the source's version or the client's character set makes readable.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::{Duration, Instant};

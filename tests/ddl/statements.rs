@@ -2,8 +2,6 @@
 //!
 //! One peer runs both tasks here; the kills are in `ddl_kills`.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! What the generator knows about the source's tables: a rough parse of SHOW CREATE TABLE.
 
-use crate::trial::Trial;
+use crate::differential::trial::Trial;
 
 #[derive(Clone, Debug)]
 pub struct Column {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use crate::session::Session;
+use crate::differential::session::Session;
 
 #[derive(Debug)]
 struct Row {

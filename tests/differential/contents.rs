@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::session::{Session, TextRow};
+use crate::differential::session::{Session, TextRow};
 use crate::support::compare::outline;
 use crate::support::servers::Dialect;
 

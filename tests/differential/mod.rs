@@ -2,11 +2,6 @@
 //!
 //! `scripts/differential` lists the environment variables, and `script` describes the format of the files in `cases/`.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
-#[allow(dead_code, reason = "the Kafka tests use the rest")]
-#[path = "../kafka/broker.rs"]
-mod broker;
 mod catalog;
 mod consumer;
 mod contents;
@@ -15,8 +10,6 @@ mod replica;
 mod script;
 mod session;
 mod shrink;
-#[path = "../support/mod.rs"]
-mod support;
 mod trial;
 
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::{LazyLock, Mutex};
 
-use crate::session::{self, SOURCE, Session, TARGET};
+use crate::differential::session::{self, SOURCE, Session, TARGET};
 use crate::support::guard;
 use crate::support::servers::{Dialect, Role, Server};
 

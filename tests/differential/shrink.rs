@@ -1,7 +1,7 @@
 //! Reduces a failing script by delta debugging, within a budget of runs.
 
-use crate::script::{Event, Script, Step};
-use crate::trial::{Verdict, Worker};
+use crate::differential::script::{Event, Script, Step};
+use crate::differential::trial::{Verdict, Worker};
 
 struct Shrinker<'a> {
     worker: &'a mut Worker,

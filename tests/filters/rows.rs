@@ -2,8 +2,6 @@
 //!
 //! The walk-through "one source split over two targets" of docs/walk-throughs.md is a story here.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use mysql_async::prelude::Queryable;

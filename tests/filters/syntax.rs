@@ -1,7 +1,5 @@
 //! What docs/filters.md says a `where` may say: each example there is taken or refused as it says, and each function is named there.
 
-#![allow(clippy::unwrap_used)]
-
 use peer::core::filter::row_filter::RowFilter;
 use peer::core::filter::type_check::FUNCTIONS;
 use peer::core::table::schema::{Column, ColumnKind, TableName, TableSchema};

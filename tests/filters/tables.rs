@@ -2,8 +2,6 @@
 //!
 //! Every story looks at rows that were there before, rows written while it streams, and rows written around a kill.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

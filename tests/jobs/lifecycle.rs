@@ -1,7 +1,6 @@
 //! The life of a job across a partition: operations on both sides, then the merge, then what every peer makes of it.
 //!
 //! One test per row of the table of scenarios that people come with; the laws themselves are in `core::job::merge`.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use peer::commands::inspect::history::{ConcurrentView, JobHistoryView};
 use peer::config::job_set::parse_settings;

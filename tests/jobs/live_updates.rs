@@ -1,8 +1,6 @@
 //! What changes of a job while it runs: taken up by its tasks where they are, moved by plan where they may not stay, refused
 //! where the target does not fit it.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,7 +1,5 @@
 //! P3, P5 to P9 with real peers and real servers: placement, holds, memory, rate, lag, and errors that stop a job.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::net::UdpSocket;

@@ -1,8 +1,6 @@
 //! `[restart]` and `[reschedule]` with real peers and a database that fails: what is tried again says how often, when next, where
 //! and why, whichever peer is asked; what is given up says which version failed and what to do.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::net::TcpListener;

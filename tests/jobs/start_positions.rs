@@ -2,8 +2,6 @@
 //!
 //! Two of the walk-throughs of docs/walk-throughs.md are stories here: two sources into one table, and purge and submit again.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! A job that runs gets other tables: those that come or change are copied, all others stream on, and both sides end equal.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::path::PathBuf;

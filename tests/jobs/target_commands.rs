@@ -1,8 +1,6 @@
 //! What people ask of a job's target, with real peers: shut it while the owner is frozen, adopt what another cluster left,
 //! forget it.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::path::PathBuf;

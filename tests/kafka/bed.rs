@@ -8,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use peer::core::stream::gtid_set::GtidSet;
 use serde_json::Value;
 
-use crate::broker::{Broker, Consumed};
+use crate::support::broker::{Broker, Consumed};
 use crate::support::job_bed::JobBed;
 use crate::support::servers::{Server, servers};
 use crate::support::wait::until;

@@ -11,8 +11,8 @@ use peer::kafka::client::producer::{KafkaProducer, ProducerSettings};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-use crate::bed::{KafkaBed, LIMIT};
-use crate::broker::Broker;
+use crate::kafka::bed::{KafkaBed, LIMIT};
+use crate::support::broker::Broker;
 use crate::support::peers::TestCluster;
 use crate::support::servers::servers;
 use crate::support::wait::until;

@@ -1,6 +1,6 @@
 //! What an operator does with a job that writes to Kafka: topics, logins, rights, updates.
 
-use crate::bed::{KafkaBed, LIMIT};
+use crate::kafka::bed::{KafkaBed, LIMIT};
 use crate::support::peers::TestCluster;
 use crate::support::wait::until;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use crate::bed::{KafkaBed, story};
-use crate::broker::Broker;
+use crate::kafka::bed::{KafkaBed, story};
+use crate::support::broker::Broker;
 use crate::support::servers;
 
 #[test]

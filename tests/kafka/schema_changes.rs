@@ -1,7 +1,7 @@
 //! Each row is written with the definition that its table had then, although no server interprets the statements.
 
-use crate::bed::{KafkaBed, story};
-use crate::broker::Broker;
+use crate::kafka::bed::{KafkaBed, story};
+use crate::support::broker::Broker;
 use crate::support::servers::servers;
 
 #[test]

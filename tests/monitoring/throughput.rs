@@ -1,7 +1,5 @@
 //! What `peer status` says about the speed of a job, with real peers: how large its commits are, and what slows them.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::support::job_bed::JobBed;
-use super::support::peers::{TestCluster, TestPeer};
-use super::support::servers::servers;
-use super::support::wait::until;
-use super::support::{accounts, guard};
+use crate::support::job_bed::JobBed;
+use crate::support::peers::{TestCluster, TestPeer};
+use crate::support::servers::servers;
+use crate::support::wait::until;
+use crate::support::{accounts, guard};
 
 /// The checks of a number, from `peer check --json`.
 fn of_id<'a>(view: &'a Value, id: &str) -> Vec<&'a Value> {
@@ -265,7 +265,7 @@ fn a_database_that_nobody_reaches_fails_the_check_and_is_waited_for_by_a_job() {
     let text = std::fs::read_to_string(&file).unwrap();
     let sink = text.find("[sink]").unwrap();
     let closed = text[sink..].replacen(
-        &format!("port = {}", super::support::servers::servers().target.port),
+        &format!("port = {}", crate::support::servers::servers().target.port),
         "port = 1",
         1,
     );

@@ -4,8 +4,8 @@
 use peer::core::job::spec::{JobSpec, Secret};
 use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
 
-use super::bed::{Bed, On, Seed, seed};
-use super::support::servers::servers;
+use super::fixture::{Bed, On, Seed, seed};
+use crate::support::servers::servers;
 
 /// For a source of version 8.0 and a target from 9.6 on, as the tests have them unless told otherwise.
 pub fn seeds(bed: &Bed) -> Vec<Seed> {

@@ -8,9 +8,9 @@ use peer::core::job::spec::JobSpec;
 use peer::mysql::preflight::check_source;
 use peer::mysql::sink::preflight::check_target;
 
-use super::bed::{Bed, now_us};
-use super::support::job_bed::JobBed;
-use super::support::servers::servers;
+use super::fixture::{Bed, now_us};
+use crate::support::job_bed::JobBed;
+use crate::support::servers::servers;
 
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -8,8 +8,8 @@ use peer::core::job::spec::JobSpec;
 use peer::mysql::preflight::check_source;
 use peer::mysql::sink::preflight::check_target;
 
-use super::support::schema::TestSchema;
-use super::support::servers::{Server, servers};
+use crate::support::schema::TestSchema;
+use crate::support::servers::{Server, servers};
 
 pub fn now_us() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();

@@ -3,20 +3,18 @@
 //! Every seed is undone before its verdict counts, so that one that fails leaves the servers as they were. The table of all seeds
 //! is printed: number, severity, what was seeded, what was told.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
-mod bed;
-mod other_servers;
-mod seeds_definitions;
-mod seeds_source;
-mod seeds_target;
+mod command;
+mod definition_cases;
+mod dry_run;
+mod fixture;
 mod sessions;
-mod try_out;
-mod with_peers;
+mod source_cases;
+mod target_cases;
+mod unsupported_servers;
 
-use bed::{Bed, Seed, seed};
+use fixture::{Bed, Seed, seed};
 use peer::core::check::cluster;
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::check::report::{CheckQuestion, ClockReading, Part};
@@ -46,9 +44,9 @@ async fn servers_that_will_do_have_more_than_25_checks_and_none_that_is_bad() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_seeded_misconfiguration_is_found_and_its_statement_fixes_it() {
     let bed = Bed::new("seeds").await;
-    let mut seeds = seeds_source::seeds(&bed);
-    seeds.extend(seeds_target::seeds(&bed));
-    seeds.extend(seeds_definitions::seeds(&bed));
+    let mut seeds = source_cases::seeds(&bed);
+    seeds.extend(target_cases::seeds(&bed));
+    seeds.extend(definition_cases::seeds(&bed));
     let mut faults = Vec::new();
     println!("{:<9} {:<5} {:<46} found", "id", "", "seeded");
     for one in &seeds {
@@ -106,7 +104,7 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
     spec.source.endpoint.port = odd.port;
     // A relay log needs GTIDs.
     spec.source.relay_bytes = Some(1 << 30);
-    let findings = check_source(&CheckQuestion::of(Part::Source, &spec), &bed::now_us)
+    let findings = check_source(&CheckQuestion::of(Part::Source, &spec), &fixture::now_us)
         .await
         .unwrap()
         .findings;
@@ -129,8 +127,9 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
         );
     }
     let bad = findings.iter().find(|finding| finding.id == "PEER1354").unwrap();
-    odd.run(&bed::statements(bad.fix.reveal().split(" --").next().unwrap())).await;
-    let findings = check_source(&CheckQuestion::of(Part::Source, &spec), &bed::now_us)
+    odd.run(&fixture::statements(bad.fix.reveal().split(" --").next().unwrap()))
+        .await;
+    let findings = check_source(&CheckQuestion::of(Part::Source, &spec), &fixture::now_us)
         .await
         .unwrap()
         .findings;
@@ -155,7 +154,7 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_is_off_is_told_with_who_is_ahead_of_whom() {
     let bed = Bed::new("clock").await;
-    let five_s_late = || bed::now_us() - 5_000_000;
+    let five_s_late = || fixture::now_us() - 5_000_000;
     let report = check_source(&CheckQuestion::of(Part::Source, &bed.spec), &five_s_late)
         .await
         .unwrap();

@@ -8,8 +8,8 @@ use peer::core::job::spec::Secret;
 use peer::core::stream::gtid_set::GtidSet;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 
-use super::bed::{Bed, On, REPLICA_NUMBER, REPLICA_UUID, Seed, statements};
-use super::support::servers::servers;
+use super::fixture::{Bed, On, REPLICA_NUMBER, REPLICA_UUID, Seed, statements};
+use crate::support::servers::servers;
 
 fn of_id<'a>(findings: &'a [Finding], id: &str) -> &'a Finding {
     findings
@@ -94,7 +94,7 @@ async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
     .await;
     let user = bed.user.clone();
     let certificate = servers().target.certificate();
-    let seed = super::bed::seed("a session of another account", "PEER1831").spec(move |spec| {
+    let seed = super::fixture::seed("a session of another account", "PEER1831").spec(move |spec| {
         spec.sink.endpoint_mut().user = user.clone();
         spec.sink.endpoint_mut().tls = peer::core::job::spec::TlsMode::Required;
         spec.sink.endpoint_mut().tls_certificate = Some(certificate.clone());

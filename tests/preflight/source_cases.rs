@@ -6,8 +6,8 @@ use peer::core::stream::gtid_set::GtidSet;
 use peer::core::stream::position::BinlogPosition;
 use peer::core::table::schema::TableName;
 
-use super::bed::{Bed, On, Seed, seed};
-use super::support::servers::servers;
+use super::fixture::{Bed, On, Seed, seed};
+use crate::support::servers::servers;
 
 const GRANTED: [&str; 2] = ["CREATE USER {u} IDENTIFIED BY 'right'", "GRANT SELECT ON {s}.* TO {u}"];
 const GONE: [&str; 1] = ["DROP USER IF EXISTS {u}"];

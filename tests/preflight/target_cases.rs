@@ -3,8 +3,8 @@
 use peer::core::job::spec::{JobSpec, Secret, TlsMode};
 use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
 
-use super::bed::{Bed, On, Seed, seed};
-use super::support::servers::servers;
+use super::fixture::{Bed, On, Seed, seed};
+use crate::support::servers::servers;
 
 const MADE: [&str; 2] = ["CREATE DATABASE {s}", "CREATE TABLE {s}.a (id INT PRIMARY KEY)"];
 const GONE: [&str; 1] = ["DROP DATABASE IF EXISTS {s}"];

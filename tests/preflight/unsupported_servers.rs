@@ -7,7 +7,7 @@ use peer::mysql::sink::preflight::check_target;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::bed::{Bed, now_us};
+use super::fixture::{Bed, now_us};
 
 /// A text with its length in front, as the protocol has it; short ones only.
 fn counted(text: &str) -> Vec<u8> {

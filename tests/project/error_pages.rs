@@ -3,8 +3,6 @@
 //! A person who reads `PEERnnnn` at night looks it up; a page that is missing or speaks of something else is worse than no
 //! code.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::ops::RangeInclusive;

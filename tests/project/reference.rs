@@ -1,7 +1,7 @@
 //! The generated pages in `docs/reference`, the schema of the job file, and the job files and command lines in the documentation.
 //!
 //! `job-file.md` is generated from `job.schema.json`, `commands.md` from the definition of the command line, and `metrics.md` from
-//! the metrics catalogue. A test fails when a page is out of date; `REFERENCE=write cargo test --test pure reference` rewrites the pages.
+//! the metrics catalogue. A test fails when a page is out of date; `REFERENCE=write cargo test --test integration project::reference` rewrites the pages.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 const JOB_FILE_HEAD: &str = r#"# Job file reference
 
-<!-- Generated from job.schema.json by tests/pure/reference.rs. Edit the schema, not this page. -->
+<!-- Generated from job.schema.json by tests/project/reference.rs. Edit the schema, not this page. -->
 
 A job file is a TOML file of at most 256 KiB. Unknown keys are errors. `peer init` writes a first job file, and the folder
 `examples/jobs` has a complete job for each common task.
@@ -47,14 +47,14 @@ Keys that are marked `peer set` can also be changed without the file: `peer set 
 
 const COMMANDS_HEAD: &str = "# Command reference
 
-<!-- Generated from the help texts by tests/pure/reference.rs. Edit the help texts, not this page. -->
+<!-- Generated from the help texts by tests/project/reference.rs. Edit the help texts, not this page. -->
 
 `peer help COMMAND` prints the same text. The options of `peer` itself are accepted by every command, and are listed only once.
 ";
 
 const METRICS_HEAD: &str = "# Metrics reference
 
-<!-- Generated from src/telemetry/metrics.rs by tests/pure/reference.rs. Edit the help texts, not this page. -->
+<!-- Generated from src/telemetry/metrics.rs by tests/project/reference.rs. Edit the help texts, not this page. -->
 
 Each peer serves these metrics at `/metrics`. [Monitoring](../monitoring/README.md) has a scrape configuration, alert rules and a dashboard.
 
@@ -206,7 +206,7 @@ fn assert_up_to_date(page: &str, expected: &str) {
     let difference = expected.lines().zip(found.lines()).find(|(new, old)| new != old);
     assert!(
         found == expected,
-        "{page} is out of date. Run `REFERENCE=write cargo test --test pure reference`. First difference: {difference:?}"
+        "{page} is out of date. Run `REFERENCE=write cargo test --test integration project::reference`. First difference: {difference:?}"
     );
 }
 

@@ -2,8 +2,6 @@
 //!
 //! A rule that only stands in a document rots. A line that breaks one fails here with file, line and rule.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -275,7 +273,7 @@ fn an_import_that_reaches_up_is_seen() {
     assert!(!names_crate("use xredb::Database;", "redb::"));
 }
 
-/// Words in backticks that name a file or folder of this repository: `mysql/sink`, `core/row/key`, `tests/pure/tidy.rs`.
+/// Words in backticks that name a file or folder of this repository: `mysql/sink`, `core/row/key`, `tests/project/tidy.rs`.
 fn cited_paths(text: &str) -> impl Iterator<Item = &str> {
     let is_path = |word: &&str| {
         let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "_-/.".contains(c));

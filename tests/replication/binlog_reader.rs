@@ -1,7 +1,5 @@
 //! The binlog reader against a real server: every type, every kind of transaction, where it begins and what it refuses.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! Foreign keys whose effects the source does not log (`innodb_native_foreign_keys`, as every server before 9.6), where the fidelity
 //! cases do not reach: while the tables are copied, and what cannot be carried.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! Groups that execute beside each other on a real target: they commit in order, or nothing of those behind a failure stays.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

@@ -4,8 +4,6 @@
 //! one that runs the source get SIGKILL during the copy and again during the stream. `PEER_TEST_RUNS` repeats it.
 //! Each other kind of source runs the same workload, and also rotates its binary log, restarts and crashes.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::sync::Arc;

@@ -1,9 +1,7 @@
 //! Memory and time of transactions that are larger than memory, with real peers: one beside each server.
 //!
 //! The sizes here are small enough for the suite. `PEER_TEST_BIG_ROWS=5000000 PEER_TEST_BIG_MIB=2048 PEER_TEST_BINARY=target/release/peer
-//! scripts/test --test alone big_transactions --no-capture` measures the large ones; every test prints what the peers needed at most.
-
-#![allow(clippy::unwrap_used)]
+//! scripts/test --test integration large_transactions --no-capture` measures the large ones; every test prints what the peers needed at most.
 
 use crate::support;
 

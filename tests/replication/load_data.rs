@@ -1,7 +1,5 @@
 //! Files loaded on the source: their rows arrive as any others; in statement format they stop the job. Tables of other engines beside.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use peer::store::relay_log::RelaySegment;
 
+use crate::support::servers::RestoreWritable;
 use crate::support::sites::{MANY_ROWS, Sites};
 use crate::support::wait::until;
-use crate::whole_servers::RestoreWritable;
 
 const LIMIT: Duration = Duration::from_secs(90);
 

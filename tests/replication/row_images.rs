@@ -1,7 +1,5 @@
 //! Row images that lack what is needed, and rows as large as MySQL takes them: with real peers and servers.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! A change in statement format that only reads the job's tables is skipped (R9); one that may hide a write stops the job.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::process::Command;

@@ -1,7 +1,5 @@
 //! Tables of other engines, in a general tablespace, or with names that differ only in case (R13).
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,5 @@
 //! XA on the source: rows arrive at their XA COMMIT, once, whatever dies in between (docs/algorithms/xa.md).
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::process::Command;

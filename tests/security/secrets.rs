@@ -1,8 +1,6 @@
 //! Nothing gets out: rows on the link without the key (P8), passwords to those they are not for, and nothing gets into the target
 //! behind the source's words. Relays and false servers stand in for whoever would like to have it.
 
-#![allow(clippy::unwrap_used)]
-
 use crate::support;
 
 use std::net::UdpSocket;

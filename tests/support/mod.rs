@@ -6,6 +6,7 @@
 #![allow(dead_code, clippy::unwrap_used)]
 
 pub mod accounts;
+pub mod broker;
 pub mod compare;
 pub mod copy_bed;
 pub mod endpoint;

@@ -300,3 +300,15 @@ impl Server {
         found.unwrap_or_else(|| panic!("{query}: no row"))
     }
 }
+
+/// Makes both servers writable again when it is dropped.
+pub struct RestoreWritable;
+
+impl Drop for RestoreWritable {
+    fn drop(&mut self) {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        for server in [servers().source, servers().target] {
+            runtime.block_on(server.run(&["SET GLOBAL read_only = OFF, offline_mode = OFF", "RESET PERSIST"]));
+        }
+    }
+}

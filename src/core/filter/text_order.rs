@@ -17,7 +17,7 @@ pub(crate) enum Collation {
 }
 
 /// Collations that sort ASCII digits and letters as `0 … 9 A … Z`, ignoring case, with no contractions or expansions among them.
-/// `tests/data/row_filter.rs` checks this against the server.
+/// `tests/filters/rows.rs` checks this against the server.
 const WITHOUT_CASE: [&str; 10] = [
     "utf8mb4_0900_ai_ci",
     "utf8mb4_general_ci",

@@ -1,4 +1,4 @@
-//! Step-by-step tests for an owner whose claim never reached the other peers. The simulation (`tests/pure/nomination_sim`)
+//! Step-by-step tests for an owner whose claim never reached the other peers. The simulation (`tests/cluster/nomination_sim`)
 //! found this case.
 
 use super::*;

@@ -6,8 +6,8 @@ use peer::core::health::summary::JobPhase;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::listeners::scripted::Scripted;
-use crate::listeners::test_listeners::TestListeners;
+use super::scripted::Scripted;
+use super::test_listeners::TestListeners;
 
 fn bearer(token: &str) -> String {
     format!("Authorization: Bearer {token}\r\n")

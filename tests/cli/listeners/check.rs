@@ -2,7 +2,7 @@
 
 use peer::api::shell;
 
-use crate::listeners::test_listeners::{TestListeners, peer_with_file};
+use super::test_listeners::{TestListeners, peer_with_file};
 
 #[tokio::test]
 async fn check_over_http_is_a_list_of_flat_findings() {

@@ -9,8 +9,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 
-use crate::listeners::scripted::Scripted;
-use crate::listeners::test_listeners::TestListeners;
+use super::scripted::Scripted;
+use super::test_listeners::TestListeners;
 use crate::support::peers::peer_command;
 
 /// Longest run of a command here; a hang fails instead of blocking the build.

@@ -2,8 +2,8 @@
 
 use peer::api::shell;
 
-use crate::listeners::command_line::ask;
-use crate::listeners::test_listeners::{TestListeners, peer_with_file};
+use super::command_line::ask;
+use super::test_listeners::{TestListeners, peer_with_file};
 
 const JOB: &str = "name = \"crm\"\n[source]\nhost = \"a\"\nuser = \"repl\"\npassword = \"hunter2\"\n[[tables]]\nschema = \"crm\"\n\
                    table = \"people\"\n[sink]\nhost = \"b\"\nuser = \"apply\"\npassword = \"hunter2\"\n";

@@ -1,9 +1,6 @@
 //! The listeners of a peer over real sockets, with a scripted cluster behind them: JSON shapes, status codes, the shell as `nc`
 //! sees it, and the command line with its exit codes.
 
-// A test may unwrap: the panic is the report.
-#![allow(clippy::unwrap_used)]
-
 mod access;
 mod check;
 mod command_line;

@@ -3,7 +3,7 @@
 use peer::api::shell;
 use serde_json::Value;
 
-use crate::listeners::test_listeners::{TestListeners, peer_with_file};
+use super::test_listeners::{TestListeners, peer_with_file};
 
 async fn peer_plan(listeners: &TestListeners, text: &str, is_json: bool) -> (i32, String, String) {
     let flags: &[&str] = if is_json { &["--json"] } else { &[] };

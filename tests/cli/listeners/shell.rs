@@ -5,7 +5,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::listeners::test_listeners::TestListeners;
+use super::test_listeners::TestListeners;
 
 #[tokio::test]
 async fn a_session_as_with_nc_answers_each_line_and_then_prompts() {

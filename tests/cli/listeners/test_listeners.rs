@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-use crate::listeners::scripted::Scripted;
+use super::scripted::Scripted;
 use crate::support::peers::peer_command;
 
 /// Both listeners, closed at the end of the test.

@@ -1,6 +1,6 @@
 //! What goes wrong, drawn by the seed; and the end of it.
 
-use crate::nomination_sim::world::{PEERS_MAX, Wish, World};
+use super::world::{PEERS_MAX, Wish, World};
 
 /// Kinds of faults.
 const KINDS: u64 = 13;

@@ -7,8 +7,8 @@ use peer::core::ids::Epoch;
 use peer::core::job::record::Claim;
 use peer::core::ownership::nomination::NominationEvent;
 
-use crate::nomination_sim::target::{Law, Outcome, Session};
-use crate::nomination_sim::world::World;
+use super::target::{Law, Outcome, Session};
+use super::world::World;
 
 /// An owner waits so long for the answer to a commit.
 const ANSWER_MS: u64 = 3000;

@@ -152,7 +152,7 @@ fn play_each(first: u64) -> Run {
     let runs = seeds.map(|seed| {
         play(seed, Law::Honest).unwrap_or_else(|breach| {
             panic!(
-                "seed {seed} breaks {}: {}\nplay it again: PEER_SIM_SEED={seed} cargo test --test pure nomination_sim every_seed -- \
+                "seed {seed} breaks {}: {}\nplay it again: PEER_SIM_SEED={seed} cargo test --test integration nomination_sim::every_seed -- \
                  --nocapture\n{}",
                 breach.id,
                 breach.what,

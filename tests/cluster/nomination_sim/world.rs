@@ -12,9 +12,9 @@ use peer::core::ownership::announced_restart::ANNOUNCED;
 use peer::core::ownership::first_sync::FirstSync;
 use peer::core::ownership::nomination::{Nomination, NominationEffect, NominationEvent, NominationPhase, PROTECTION};
 
-use crate::nomination_sim::flows::{Flow, Packet};
-use crate::nomination_sim::random::Random;
-use crate::nomination_sim::target::{Breach, Law, Target};
+use super::flows::{Flow, Packet};
+use super::random::Random;
+use super::target::{Breach, Law, Target};
 
 pub const PEERS_MAX: usize = 5;
 /// The simulated clock moves by this much.

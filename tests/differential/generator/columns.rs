@@ -1,7 +1,7 @@
 //! Column definitions, and the clauses of ALTER TABLE.
 
 use super::Generator;
-use crate::catalog::{Column, Table};
+use crate::differential::catalog::{Column, Table};
 
 impl Generator<'_, '_> {
     /// A short text for a default, a label or an expression.

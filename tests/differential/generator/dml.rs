@@ -1,7 +1,7 @@
 //! Row changes. They pick existing keys, so that rows really change and foreign keys really cascade.
 
 use super::Generator;
-use crate::catalog::{Column, Table};
+use crate::differential::catalog::{Column, Table};
 
 impl Generator<'_, '_> {
     /// Returns the smallest values of an integer column.

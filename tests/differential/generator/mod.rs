@@ -7,10 +7,10 @@ mod dml;
 mod online;
 mod tables;
 
-use crate::catalog::{self, Table};
-use crate::script::{Event, Options};
+use crate::differential::catalog::{self, Table};
+use crate::differential::script::{Event, Options};
+use crate::differential::trial::Trial;
 use crate::support::random::Random;
-use crate::trial::Trial;
 
 /// Accepted statements per seed after the job's submission, at least.
 const STATEMENTS: usize = 30;

@@ -1,7 +1,7 @@
 //! The statements of gh-ost and pt-online-schema-change, in the order in which they reach the binary log. Each run is one step.
 
 use super::Generator;
-use crate::catalog::Table;
+use crate::differential::catalog::Table;
 
 impl Generator<'_, '_> {
     /// Picks a clause that both tools accept: it keeps the primary key and the column names.

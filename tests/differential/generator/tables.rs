@@ -1,7 +1,7 @@
 //! Statements about whole tables and schemas, foreign keys, and partitions.
 
 use super::Generator;
-use crate::catalog::Table;
+use crate::differential::catalog::Table;
 
 const RANGES: &str =
     "(PARTITION p0 VALUES LESS THAN (10), PARTITION p1 VALUES LESS THAN (40), PARTITION p2 VALUES LESS THAN (5000))";

@@ -10,8 +10,8 @@ use super::comparison::{TextRecord, compare};
 use super::exceptions::{Difference, Rule};
 use super::file::{FOLDER, GoldenFile};
 use super::input::{BEFORE_COPY, STREAMED, in_schema, server_with_vectors, statements};
-use crate::bed::{KafkaBed, LIMIT};
-use crate::broker::{Broker, Consumed, script};
+use crate::kafka::bed::{KafkaBed, LIMIT};
+use crate::support::broker::{Broker, Consumed, script};
 use crate::support::wait::until;
 
 const SINK: &str = "topic_prefix = 'dbz{}'\n[sink.debezium]\nschemas = true\nheaders = 'debezium'\nnull_as_default = true\n";

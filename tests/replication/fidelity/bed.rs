@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable;
 use regex::Regex;
 use serde_json::Value;
 
-use crate::fidelity::case::{Case, Verdict, Way, Write};
+use crate::replication::fidelity::case::{Case, Verdict, Way, Write};
 use crate::support::accounts;
 use crate::support::compare;
 use crate::support::guard;

@@ -8,11 +8,9 @@
 //! To add cases: a file `cases/<topic>.rs` with `pub fn cases() -> Vec<Case>` and its line in `cases/mod.rs`. What a case
 //! can set and do stands in `case.rs`. Statements name tables without a schema; `{schema}` is the schema of the case.
 //!
-//!   scripts/test --test data fidelity --no-capture              the table: case | copy | stream | kill
-//!   FIDELITY=json,bits scripts/test --test data fidelity          only the cases whose names contain one of these
-//!   scripts/test --test data fidelity::every_case_arrives_in_the_stream     only this way
-
-#![allow(clippy::unwrap_used)]
+//!   scripts/test --test integration fidelity --no-capture              the table: case | copy | stream | kill
+//!   FIDELITY=json,bits scripts/test --test integration fidelity          only the cases whose names contain one of these
+//!   scripts/test --test integration fidelity::every_case_arrives_in_the_stream     only this way
 
 mod bed;
 mod case;

@@ -3,8 +3,6 @@
 //! `RANDOM_SCHEMA_TABLES` (200) tables, at most `TABLES_PER_JOB` in one job; `RANDOM_SCHEMA_SEED` (1) draws others, the seed is
 //! printed. `RANDOM_SCHEMA_SHOW=t106` prints the statements about a table. A difference shows the table, its definition and the rows. `scripts/fuzz schema` runs 10,000 tables of another seed.
 
-#![allow(clippy::unwrap_used)]
-
 mod column;
 use crate::support;
 mod table;

@@ -3,7 +3,7 @@
 use rand::Rng;
 use rand::rngs::StdRng;
 
-use crate::random_schema::column::{Column, Kind, pick};
+use super::column::{Column, Kind, pick};
 
 #[derive(Debug)]
 pub struct Table {

@@ -1,4 +1,4 @@
-//! Expectations come from MySQL 8.0.33 and 9.7.4. `tests/mysql/interpreter.rs` compares more statements with running servers.
+//! Expectations come from MySQL 8.0.33 and 9.7.4. `tests/ddl/interpreter.rs` compares more statements with running servers.
 
 use super::*;
 use crate::core::table::definition::definition_lines;

@@ -1,6 +1,6 @@
 //! Definitions that change between the rows: each statement at its place, whichever way the rows travel.
 
-use crate::fidelity::case::Case;
+use crate::replication::fidelity::case::Case;
 
 pub fn cases() -> Vec<Case> {
     let mut cases = columns();

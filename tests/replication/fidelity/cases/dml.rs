@@ -1,6 +1,6 @@
 //! Every statement that changes rows, and what it leaves in the binlog.
 
-use crate::fidelity::case::Case;
+use crate::replication::fidelity::case::Case;
 
 pub fn cases() -> Vec<Case> {
     vec![

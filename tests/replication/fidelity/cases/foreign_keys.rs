@@ -1,7 +1,7 @@
 //! Foreign keys. Where the source logs their effects (from 9.6 on) each row event is applied as it is, and nothing happens twice; where
 //! it does not (`innodb_native_foreign_keys`, as every server before 9.6) the engine of the target does the same.
 
-use crate::fidelity::case::Case;
+use crate::replication::fidelity::case::Case;
 
 pub fn cases() -> Vec<Case> {
     vec![

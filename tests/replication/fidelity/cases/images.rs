@@ -1,6 +1,6 @@
 //! Row images without all columns, changes of JSON documents instead of documents, and how events are cut and packed.
 
-use crate::fidelity::case::{Case, Way};
+use crate::replication::fidelity::case::{Case, Way};
 
 pub fn cases() -> Vec<Case> {
     let images = ["MINIMAL", "NOBLOB"];

@@ -1,6 +1,6 @@
 //! JSON: the types within documents, odd texts, sizes.
 
-use crate::fidelity::case::Case;
+use crate::replication::fidelity::case::Case;
 
 pub fn cases() -> Vec<Case> {
     vec![

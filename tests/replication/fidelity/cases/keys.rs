@@ -1,6 +1,6 @@
 //! Keys of every kind and what statements do to them.
 
-use crate::fidelity::case::Case;
+use crate::replication::fidelity::case::Case;
 
 pub fn cases() -> Vec<Case> {
     let mut cases = without_key();

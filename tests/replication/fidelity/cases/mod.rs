@@ -10,7 +10,7 @@ mod moments;
 mod texts;
 mod types;
 
-use crate::fidelity::case::Case;
+use crate::replication::fidelity::case::Case;
 
 pub fn all() -> Vec<Case> {
     [

@@ -1,6 +1,6 @@
 //! Dates and times: fractions, signs, zero parts, the edges of TIMESTAMP, writers in different zones.
 
-use crate::fidelity::case::Case;
+use crate::replication::fidelity::case::Case;
 
 pub fn cases() -> Vec<Case> {
     vec![dates(), times(), stamps(), zones(), keyless()]

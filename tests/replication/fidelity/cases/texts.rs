@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use crate::fidelity::case::Case;
+use crate::replication::fidelity::case::Case;
 
 pub fn cases() -> Vec<Case> {
     let mut cases = vec![

@@ -1,6 +1,6 @@
 //! Numbers, bits, members, bytes, shapes: every type but text, moments and JSON, to its edges.
 
-use crate::fidelity::case::Case;
+use crate::replication::fidelity::case::Case;
 
 pub fn cases() -> Vec<Case> {
     vec![

@@ -1,0 +1,9 @@
+//! The command line, the shell, the HTTP API and the web page.
+
+mod config_errors;
+mod dtle;
+mod invalid_input;
+mod listeners;
+mod openapi;
+mod plan;
+mod web_page;

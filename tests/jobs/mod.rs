@@ -1,0 +1,10 @@
+//! Operating a job: its lifecycle, updates, retries and recovery from errors.
+
+mod lifecycle;
+mod live_updates;
+mod promises;
+mod retry;
+mod start_positions;
+mod suggested_fixes;
+mod table_selection;
+mod target_commands;

@@ -1,0 +1,24 @@
+//! The integration tests, arranged by feature. They form one binary, so that `support` is compiled only once.
+//!
+//! A test that needs a server, a third-party program or a process of its own is marked `#[ignore]`. `scripts/test` runs those.
+
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+
+mod cli;
+mod cluster;
+mod conflicts;
+mod copy;
+mod cutover;
+mod ddl;
+mod differential;
+mod filters;
+mod jobs;
+mod kafka;
+mod monitoring;
+mod preflight;
+mod project;
+mod replication;
+mod security;
+mod support;
+mod transport;
+mod verify;

@@ -1,0 +1,7 @@
+//! Status, metrics, alerts and logs.
+
+mod alerts;
+mod logs;
+mod metrics;
+mod status;
+mod throughput;

@@ -1,0 +1,6 @@
+//! The repository itself: the structure of the code, the documentation and the test servers.
+
+mod error_pages;
+mod reference;
+mod test_servers;
+mod tidy;

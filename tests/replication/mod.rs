@@ -1,0 +1,22 @@
+//! Reading row changes from the binary log, and applying them to the target.
+
+mod apply;
+mod binlog_reader;
+mod cascades;
+mod commit_order;
+mod crash_recovery;
+mod fidelity;
+mod flavors;
+mod json_lines_sink;
+mod large_transactions;
+mod load_data;
+mod parallel_apply;
+mod random_schema;
+mod relay_log;
+mod row_images;
+mod row_writes;
+mod sink_flow;
+mod source_flow;
+mod statement_format;
+mod table_kinds;
+mod xa;

@@ -1,0 +1,6 @@
+//! Access control, secrets, keys and the isolation of sites.
+
+mod access;
+mod revocation;
+mod secrets;
+mod site_isolation;

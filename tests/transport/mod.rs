@@ -1,0 +1,6 @@
+//! The link between peers: QUIC, flow control and congestion control.
+
+mod congestion;
+mod connections;
+mod link;
+mod link_settings;

@@ -1,0 +1,4 @@
+//! `peer verify`, and the evidence for "up to date".
+
+mod command;
+mod evidence;
