@@ -1,0 +1,112 @@
+//! A thousand jobs on five real peers. The jobs can run nowhere, so no database is needed.
+//!
+//! `scripts/faults thousand-jobs` measures how soon they are known and how much processor time they cost.
+
+use crate::support;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use serde_json::Value;
+use support::peers::{TestCluster, TestPeer};
+use support::wait::until;
+
+const JOBS: usize = 1_000;
+const PEERS: usize = 5;
+/// Requests at a time; a person's script has few.
+const CLIENTS: usize = 8;
+
+/// A job that no peer of these clusters may run.
+fn job_text(number: usize) -> String {
+    let end = |section: &str, start: &str| {
+        format!(
+            "[{section}]\nkind = \"mysql\"\nhost = \"{section}.example\"\nport = 3306\nuser = \"u\"\npassword = \"\"\n{start}\
+             [[{section}.constraint]]\nattribute = \"${{node.datacenter}}\"\nvalue = \"nowhere\"\n\n"
+        )
+    };
+    let (source, sink) = (end("source", "start = \"snapshot\"\n"), end("sink", ""));
+    format!("name = \"job-{number}\"\n{source}[[tables]]\nschema = \"s\"\ntable = \"t{number}\"\n\n{sink}")
+}
+
+fn cluster(word: &str) -> TestCluster {
+    let mut cluster = TestCluster::new(word);
+    for n in 0..PEERS {
+        cluster.add(&format!("p{n}"), "here", &[]);
+    }
+    cluster.await_members(PEERS);
+    cluster
+}
+
+/// Does `work` for every job, a few at a time, as people's scripts do.
+fn for_each_job(work: impl Fn(&ureq::Agent, usize) + Sync) {
+    let next = AtomicUsize::new(0);
+    std::thread::scope(|scope| {
+        for _ in 0..CLIENTS {
+            scope.spawn(|| {
+                let agent: ureq::Agent = ureq::Agent::config_builder().http_status_as_error(false).build().into();
+                loop {
+                    let number = next.fetch_add(1, Ordering::Relaxed);
+                    if number >= JOBS {
+                        return;
+                    }
+                    work(&agent, number);
+                }
+            });
+        }
+    });
+}
+
+fn url(peer: &TestPeer, path: &str) -> String {
+    format!("http://{}/v1/{path}", peer.run_field("http"))
+}
+
+fn submit_all(peer: &TestPeer) {
+    // Of a thousand jobs at once nobody asks for a look at their databases.
+    let jobs = url(peer, "jobs?check=false");
+    for_each_job(|agent, number| {
+        let mut answer = agent.post(&jobs).send(job_text(number)).expect("an answer");
+        let status = answer.status();
+        assert_eq!(status, 200, "job {number}: {}", answer.body_mut().read_to_string().unwrap());
+    });
+}
+
+fn act_on_all(peer: &TestPeer, action: &str) {
+    let jobs = url(peer, "jobs");
+    for_each_job(|agent, number| {
+        let answer = agent.post(format!("{jobs}/job-{number}/{action}")).send_empty();
+        assert_eq!(answer.expect("an answer").status(), 200, "{action} of job {number}");
+    });
+}
+
+/// How many jobs this peer knows with that wish.
+fn known(peer: &TestPeer, desired: &str) -> usize {
+    let text = ureq::get(url(peer, "jobs"))
+        .call()
+        .unwrap()
+        .body_mut()
+        .read_to_string()
+        .unwrap();
+    let jobs: Value = serde_json::from_str(&text).unwrap();
+    let jobs = jobs["jobs"].as_array().unwrap();
+    jobs.iter().filter(|job| job["desired"] == desired).count()
+}
+
+fn await_known(cluster: &TestCluster, desired: &str) {
+    for peer in cluster.peers.iter().filter(|peer| peer.is_running()) {
+        until(
+            &format!("{} knows all jobs as `{desired}`", peer.name),
+            Duration::from_secs(240),
+            || (known(peer, desired) == JOBS).then_some(()),
+        );
+    }
+}
+
+#[test]
+fn five_peers_agree_on_a_thousand_jobs_and_stop_them_after_one_peer_has_died() {
+    let mut cluster = cluster("thousand");
+    submit_all(cluster.peer("p2"));
+    await_known(&cluster, "run");
+    cluster.peer_mut("p4").kill();
+    act_on_all(cluster.peer("p2"), "stop");
+    await_known(&cluster, "stop");
+}

@@ -1,0 +1,347 @@
+//! The users of a source come first: no statement of theirs waits for a job, whatever they do to their tables and whatever state the job is in.
+//!
+//! The server enforces the limit of promise P12: a statement fails if it waits for a lock longer than its session's timeout.
+
+use crate::support;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
+use std::time::Duration;
+
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+use peer::core::table::schema::{TableName, TableSchema};
+use peer::mysql::schema::inspect;
+use peer::mysql::session::Session;
+use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
+use peer::mysql::source::session;
+use support::job_bed::JobBed;
+use support::schema::TestSchema;
+use support::servers::{Server, servers};
+use support::target::database;
+use tokio::runtime::Runtime;
+use tokio::task::JoinHandle;
+
+/// The longest lock wait that a job may cause, in seconds.
+const WAIT_MAX_SECONDS: u32 = 1;
+/// Tables that are only altered and written: the more there are, the longer a job looks at them when it starts.
+const ALTERED: usize = 60;
+
+/// Opens a session whose statements fail after they have waited this long for a lock.
+async fn impatient_session(server: Server, seconds: u32) -> Conn {
+    let mut conn = server.conn().await;
+    let timeouts = format!("SET SESSION lock_wait_timeout = {seconds}, innodb_lock_wait_timeout = {seconds}");
+    conn.query_drop(timeouts).await.unwrap();
+    conn
+}
+
+/// An application that changes its tables and their definitions without end.
+struct Application {
+    stop: Arc<AtomicBool>,
+    workers: Vec<JoinHandle<()>>,
+}
+
+/// One session of it.
+struct Worker {
+    conn: Conn,
+    base: String,
+    stop: Arc<AtomicBool>,
+}
+
+impl Worker {
+    async fn run(&mut self, sql: &str) {
+        let sql = sql.replace("{}", &self.base);
+        self.conn
+            .query_drop(&sql)
+            .await
+            .unwrap_or_else(|error| panic!("{sql}: {error}"));
+    }
+
+    async fn goes_on(&self, pause_ms: u64) -> bool {
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        !self.stop.load(Ordering::Relaxed)
+    }
+}
+
+async fn swap(mut worker: Worker) {
+    while worker.goes_on(700).await {
+        worker.run("CREATE TABLE {}.live_new LIKE {}.live").await;
+        worker.run("INSERT INTO {}.live_new SELECT * FROM {}.live").await;
+        worker
+            .run("RENAME TABLE {}.live TO {}.live_old, {}.live_new TO {}.live")
+            .await;
+        worker.run("DROP TABLE {}.live_old").await;
+    }
+}
+
+async fn alter(mut worker: Worker) {
+    let mut number = 0;
+    while worker.goes_on(400).await {
+        number += 1;
+        let table = number % ALTERED;
+        worker
+            .run(&format!("ALTER TABLE {{}}.a{table} ADD COLUMN c{number} INT"))
+            .await;
+    }
+}
+
+async fn truncate(mut worker: Worker) {
+    while worker.goes_on(900).await {
+        worker.run("TRUNCATE TABLE {}.emptied").await;
+        worker.run("INSERT INTO {}.emptied VALUES (1, 'a'), (2, 'b')").await;
+    }
+}
+
+async fn write(mut worker: Worker) {
+    for number in 0.. {
+        if !worker.goes_on(10).await {
+            return;
+        }
+        let (id, table) = (number % 500, number % ALTERED);
+        worker
+            .run(&format!("REPLACE INTO {{}}.live (id, v) VALUES ({id}, '{number}')"))
+            .await;
+        worker
+            .run(&format!("REPLACE INTO {{}}.a{table} (id, v) VALUES ({id}, '{number}')"))
+            .await;
+        worker
+            .run(&format!("INSERT INTO {{}}.keyless VALUES ({id}, '{number}')"))
+            .await;
+    }
+}
+
+async fn read(mut worker: Worker) {
+    for number in 0.. {
+        if !worker.goes_on(20).await {
+            return;
+        }
+        worker.run("SELECT COUNT(*) FROM {}.live").await;
+        worker.run(&format!("SELECT COUNT(*) FROM {{}}.a{}", number % ALTERED)).await;
+    }
+}
+
+impl Application {
+    async fn start(server: Server, base: &str) -> Self {
+        let mut application = Self {
+            stop: Arc::default(),
+            workers: Vec::new(),
+        };
+        let worker = async || Worker {
+            conn: impatient_session(server, WAIT_MAX_SECONDS).await,
+            base: base.to_owned(),
+            stop: application.stop.clone(),
+        };
+        application.workers = vec![
+            tokio::spawn(swap(worker().await)),
+            tokio::spawn(alter(worker().await)),
+            tokio::spawn(truncate(worker().await)),
+            tokio::spawn(write(worker().await)),
+            tokio::spawn(read(worker().await)),
+        ];
+        application
+    }
+
+    async fn end(self) {
+        self.stop.store(true, Ordering::Relaxed);
+        for worker in self.workers {
+            worker.await.expect("a statement of the application failed");
+        }
+    }
+}
+
+/// Removes the job and everything that it made.
+fn forget(bed: &JobBed) {
+    bed.act("stop");
+    bed.await_state("stopped");
+    bed.cluster.any().json(&["purge", &bed.job.name, "--yes"]).unwrap();
+    bed.on_target(&["DROP DATABASE IF EXISTS {}"]);
+}
+
+#[test]
+fn an_application_that_swaps_alters_truncates_and_writes_never_waits_for_a_job() {
+    let altered: Vec<&'static str> = (0..ALTERED).map(|table| &*format!("a{table}").leak()).collect();
+    let tables = [&["live", "emptied"], &altered[..]].concat();
+    let mut bed = JobBed::new("users", &tables);
+    bed.on_source(&["CREATE TABLE {}.keyless (id INT, v TEXT)"]);
+    bed.cluster.add("one", "dc1", &[]);
+    let in_job = [&tables[..], &["keyless"]].concat();
+    let (source, base) = (bed.source, bed.schema.base.clone());
+    // Not the bed's own runtime: the application goes on while the bed waits.
+    let users = Runtime::new().unwrap();
+
+    let application = users.block_on(Application::start(source, &base));
+    for round in 0..3 {
+        if round > 0 {
+            forget(&bed);
+        }
+        bed.submit_tables(&in_job);
+        // Some rounds end in the copy, some in the stream.
+        std::thread::sleep(Duration::from_secs(5));
+    }
+    users.block_on(application.end());
+
+    bed.await_equal(Duration::from_secs(120));
+    let keyless = bed.runtime.block_on(bed.difference("keyless"));
+    assert_eq!(keyless, None);
+}
+
+/// Runs a user's statement, which must not wait for a lock longer than `seconds`.
+async fn run_within(seconds: u32, sql: &str) {
+    let mut conn = impatient_session(servers().source, seconds).await;
+    conn.query_drop(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+}
+
+/// What a job finds out about a table.
+async fn definition(name: &TableName) -> TableSchema {
+    let mut session = session::connect(&database(servers().source)).await.unwrap();
+    let tables = inspect::tables(&mut session, std::slice::from_ref(name)).await;
+    tables.unwrap().remove(0)
+}
+
+/// An empty table without a key.
+async fn keyless_table(schema: &TestSchema) -> TableSchema {
+    let name = TableName::new(&schema.base, "bag");
+    servers().source.run(&[&format!("CREATE TABLE {name} (id INT)")]).await;
+    definition(&name).await
+}
+
+/// A table whose rows take some 20 ms each to read.
+async fn slow_table(schema: &TestSchema, columns: &str) -> TableName {
+    let name = TableName::new(&schema.base, "slow");
+    let slow = "x CHAR(128) AS (SHA2(REPEAT(id, 8000000), 512)) VIRTUAL";
+    let source = servers().source;
+    let create = format!("CREATE TABLE {name} ({columns})");
+    let numbers = "WITH RECURSIVE n AS (SELECT 1 AS id UNION ALL SELECT id + 1 FROM n WHERE id < 400)";
+    source
+        .run(&[
+            &create,
+            &format!("INSERT INTO {name} (id) {numbers} SELECT id FROM n"),
+            // Behind the rows: the binary log would have its values.
+            &format!("ALTER TABLE {name} ADD {slow}"),
+        ])
+        .await;
+    name
+}
+
+/// Reads all of a table that takes seconds, renames it meanwhile, and returns the outcome of the read.
+async fn rename_while_read(columns: &str) -> ReadOutcome {
+    let schema = TestSchema::new("slowread").await;
+    let name = slow_table(&schema, columns).await;
+    let table = definition(&name).await;
+    let mut reader = ChunkReader::open(&database(servers().source)).await.unwrap();
+    let range = KeyRange { low: None, high: None };
+    let renaming = async {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        run_within(WAIT_MAX_SECONDS, &format!("RENAME TABLE {name} TO {name}_old")).await
+    };
+    let ((), outcome) = tokio::join!(renaming, reader.read(&table, &range, 1 << 30));
+    outcome.unwrap()
+}
+
+#[tokio::test]
+async fn a_chunk_that_takes_long_is_given_up_when_a_user_waits_for_its_table() {
+    let outcome = rename_while_read("id INT PRIMARY KEY").await;
+    assert_eq!(outcome, ReadOutcome::TooLarge, "fewer rows are read next time");
+}
+
+#[tokio::test]
+async fn a_table_without_a_key_is_read_again_when_a_user_waited_for_it() {
+    let outcome = rename_while_read("id INT").await;
+    assert_eq!(outcome, ReadOutcome::Discarded);
+}
+
+#[tokio::test]
+async fn writers_do_not_queue_behind_a_lock_that_is_not_granted() {
+    let schema = TestSchema::new("longwriter").await;
+    let source = servers().source;
+    let bag = keyless_table(&schema).await;
+    let table = &bag.name;
+    let mut writer = source.conn().await;
+    writer
+        .query_drop(format!("BEGIN; INSERT INTO {table} VALUES (1)"))
+        .await
+        .unwrap();
+    let mut reader = ChunkReader::open(&database(source)).await.unwrap();
+    let writing = async {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {table} VALUES (2)")).await
+    };
+    let ((), outcome) = tokio::join!(writing, reader.read_keyless(&bag, 1 << 20, true));
+    assert_eq!(outcome.unwrap(), ReadOutcome::Discarded);
+    writer.query_drop("COMMIT").await.unwrap();
+    let outcome = reader.read_keyless(&bag, 1 << 20, true).await.unwrap();
+    assert!(matches!(outcome, ReadOutcome::Rows(read) if read.rows.len() == 2));
+}
+
+#[tokio::test]
+async fn a_peer_that_is_frozen_while_it_locks_a_table_lets_the_writers_go_on() {
+    let schema = TestSchema::new("frozenlock").await;
+    let source = servers().source;
+    let bag = keyless_table(&schema).await;
+    let table = &bag.name;
+    let mut reader = ChunkReader::open(&database(source)).await.unwrap();
+    let locks =
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User sleep' AND info LIKE 'SELECT SLEEP(GREATEST(%'";
+    let mut reading = Box::pin(reader.read_keyless(&bag, 1 << 20, true));
+    // The reader gets no time of the processor from the moment at which it has the lock.
+    while source.number(locks).await == 0 {
+        let step = std::future::poll_fn(|context| Poll::Ready(reading.as_mut().poll(context)));
+        assert!(step.await.is_pending(), "the table was never locked");
+        tokio::time::sleep(Duration::from_micros(200)).await;
+    }
+    run_within(WAIT_MAX_SECONDS, &format!("INSERT INTO {table} VALUES (1)")).await;
+    assert_eq!(
+        reading.await.unwrap(),
+        ReadOutcome::Discarded,
+        "the view may be later than the lock"
+    );
+}
+
+#[tokio::test]
+async fn a_peer_that_takes_no_answer_any_more_lets_the_table_go() {
+    let schema = TestSchema::new("frozen").await;
+    let table = format!("{}.big", schema.base);
+    let source = servers().source;
+    let rows = "SELECT REPEAT('x', 100000) FROM information_schema.COLUMNS LIMIT 500";
+    source
+        .run(&[
+            &format!("CREATE TABLE {table} (v LONGTEXT)"),
+            &format!("INSERT INTO {table} {rows}"),
+        ])
+        .await;
+    let mut frozen = session::connect_for_rows(&database(source)).await.unwrap();
+    // The first row is taken, the others fill the buffers between the two.
+    let unread = frozen.within(Duration::from_secs(60), "a read", async |conn| {
+        conn.query_iter(format!("SELECT v FROM {table}")).await.map(drop)
+    });
+    unread.await.unwrap();
+    // The server notices a frozen client after a second of silence.
+    run_within(WAIT_MAX_SECONDS + 1, &format!("ALTER TABLE {table} ADD COLUMN w INT")).await;
+}
+
+/// The most memory that this process had, in MiB.
+fn peak_mib() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1024
+}
+
+#[tokio::test]
+async fn a_server_that_answers_a_small_question_with_900_mib_does_not_fill_the_memory() {
+    let source = servers().source;
+    let before = peak_mib();
+    let rows = "SELECT REPEAT('x', 1048576) FROM information_schema.COLUMNS LIMIT 900";
+    let mut session = Session::connect(&database(source)).await.unwrap();
+    let error = session.rows::<String>(rows).await.unwrap_err();
+    println!("many rows: {error}");
+    let packet = source.number("SELECT @@GLOBAL.max_allowed_packet").await;
+    source.run(&["SET GLOBAL max_allowed_packet = 1073741824"]).await;
+    let mut session = Session::connect(&database(source)).await.unwrap();
+    source.run(&[&format!("SET GLOBAL max_allowed_packet = {packet}")]).await;
+    let error = session.first::<String>("SELECT REPEAT('x', 943718400)").await.unwrap_err();
+    println!("one row: {error}");
+    let added = peak_mib() - before;
+    println!("memory: {added} MiB more");
+    assert!(added < 400, "{added} MiB more");
+}

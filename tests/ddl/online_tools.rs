@@ -1,0 +1,444 @@
+//! The real pt-online-schema-change, and the exact statements of both tools, during the stream and during the copy.
+
+use crate::support;
+
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+use support::job_bed::JobBed;
+use support::servers::{self, Server, servers};
+use support::wait::has_all;
+use tokio_util::sync::CancellationToken;
+
+/// For what takes some seconds on a quiet machine.
+const LIMIT: Duration = Duration::from_secs(120);
+/// Rows of the table before the tool begins.
+const ROWS: u32 = 900;
+
+async fn run(conn: &mut Conn, schema: &str, statements: &[&str]) {
+    for statement in statements {
+        let sql = statement.replace("{}", schema);
+        conn.query_drop(&sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+    }
+}
+
+/// Writes into `t` and does the same to the tool's copy, as gh-ost does with what it reads in the binlog, until told to stop.
+async fn write(server: Server, schema: &str, first: u32, copy: Option<&str>, stop: &AtomicBool) {
+    let mut conn = server.conn().await;
+    let mut round = 0u32;
+    while !stop.load(Ordering::SeqCst) {
+        support::traffic::pace().await;
+        round += 1;
+        let (new, old) = (first + round, round * 7 % ROWS + 1);
+        let changes = [
+            format!("INSERT INTO {{}}.t (id, v) VALUES ({new}, 'new {round}')"),
+            format!("UPDATE {{}}.t SET v = 'changed {round}' WHERE id = {old}"),
+            format!("DELETE FROM {{}}.t WHERE id = {}", new - 3),
+        ];
+        for change in &changes {
+            run(&mut conn, schema, &[change]).await;
+        }
+        if let Some(copy) = copy {
+            let applied = [
+                format!("replace /* gh-ost `{{}}`.`{copy}` */ into `{{}}`.`{copy}` (`id`, `v`) values ({new}, 'new {round}')"),
+                format!(
+                    "replace /* gh-ost `{{}}`.`{copy}` */ into `{{}}`.`{copy}` (`id`, `v`) values ({old}, 'changed {round}')"
+                ),
+                format!(
+                    "delete /* gh-ost `{{}}`.`{copy}` */ from `{{}}`.`{copy}` where ((`id` = {}))",
+                    new - 3
+                ),
+            ];
+            for change in &applied {
+                run(&mut conn, schema, &[change]).await;
+            }
+        }
+    }
+    conn.disconnect().await.unwrap();
+}
+
+/// A run of gh-ost: changelog, ghost, rows in pieces, two sessions for the cut-over.
+async fn gh_ost(server: Server, schema: &str, alter: &str) {
+    let mut tool = server.conn().await;
+    run(
+        &mut tool,
+        schema,
+        &[
+            "drop /* gh-ost */ table if exists `{}`.`_t_ghc`",
+            "drop /* gh-ost */ table if exists `{}`.`_t_gho`",
+            "drop /* gh-ost */ table if exists `{}`.`_t_del`",
+            "create /* gh-ost */ table `{}`.`_t_ghc` (id bigint unsigned auto_increment, last_update timestamp not null DEFAULT \
+             CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP, hint varchar(64) charset ascii not null, value varchar(4096) charset ascii not \
+             null, primary key(id), unique key hint_uidx(hint)) auto_increment=256 comment='gh-ost changelog table'",
+            "create /* gh-ost */ table `{}`.`_t_gho` like `{}`.`t`",
+            &format!("alter /* gh-ost */ table `{{}}`.`_t_gho` {alter}"),
+            "insert /* gh-ost */ into `{}`.`_t_ghc` (id, hint, value) values (NULLIF(2, 0), 'state', 'GhostTableMigrated') on duplicate \
+             key update last_update=NOW(), value=VALUES(value)",
+        ],
+    )
+    .await;
+    let stop = AtomicBool::new(false);
+    let working = async {
+        let mut from = 0;
+        while from < ROWS {
+            let to = from + 100;
+            let piece = format!(
+                "insert /* gh-ost `{{}}`.`t` */ ignore into `{{}}`.`_t_gho` (`id`, `v`) (select `id`, `v` from `{{}}`.`t` force index (`PRIMARY`) \
+                 where (((`id` > {from})) and ((`id` <= {to}))) lock in share mode)"
+            );
+            let beat = "insert /* gh-ost */ into `{}`.`_t_ghc` (id, hint, value) values (NULLIF(1, 0), 'heartbeat', 'now') on duplicate key \
+                        update last_update=NOW(), value=VALUES(value)";
+            run(&mut tool, schema, &[&piece, beat]).await;
+            from = to;
+        }
+        let rest = format!(
+            "insert /* gh-ost */ ignore into `{{}}`.`_t_gho` (`id`, `v`) (select `id`, `v` from `{{}}`.`t` where `id` > {ROWS} lock in share mode)"
+        );
+        run(&mut tool, schema, &[&rest]).await;
+        stop.store(true, Ordering::SeqCst);
+    };
+    tokio::join!(working, write(server, schema, 10_000, Some("_t_gho"), &stop));
+    cut_over(server, schema).await;
+    run(
+        &mut tool,
+        schema,
+        &[
+            "drop /* gh-ost */ table if exists `{}`.`_t_ghc`",
+            "drop /* gh-ost */ table if exists `{}`.`_t_del`",
+        ],
+    )
+    .await;
+    tool.disconnect().await.unwrap();
+}
+
+/// The atomic cut-over: the sentry table, a lock on both, a rename that waits, an INSERT that waits behind it.
+async fn cut_over(server: Server, schema: &str) {
+    let (mut locker, mut renamer, mut writer) = (server.conn().await, server.conn().await, server.conn().await);
+    run(
+        &mut locker,
+        schema,
+        &[
+            "create /* gh-ost */ table `{}`.`_t_del` (id int auto_increment primary key) engine=InnoDB comment='ghost-cut-over-sentry'",
+            "lock /* gh-ost */ tables `{}`.`t` write, `{}`.`_t_del` write",
+        ],
+    )
+    .await;
+    let late = ["INSERT INTO {}.t (id, v) VALUES (50000, 'waited for the cut-over')"];
+    let rename = ["rename /* gh-ost */ table `{}`.`t` to `{}`.`_t_del`, `{}`.`_t_gho` to `{}`.`t`"];
+    let unlocking = async {
+        await_waiting(server, schema, 2).await;
+        run(
+            &mut locker,
+            schema,
+            &["drop /* gh-ost */ table if exists `{}`.`_t_del`", "unlock tables"],
+        )
+        .await;
+    };
+    let renaming = async {
+        await_waiting(server, schema, 1).await;
+        run(&mut renamer, schema, &rename).await;
+    };
+    tokio::join!(run(&mut writer, schema, &late), renaming, unlocking);
+    for conn in [locker, renamer, writer] {
+        conn.disconnect().await.unwrap();
+    }
+}
+
+/// Waits until so many sessions wait for a lock on a table of the schema.
+async fn await_waiting(server: Server, schema: &str, sessions: u64) {
+    let sql = format!(
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock' AND info LIKE '%{schema}%'"
+    );
+    let start = std::time::Instant::now();
+    while server.number(&sql).await < sessions {
+        assert!(start.elapsed() < LIMIT, "{sessions} sessions wait");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// A run of pt-online-schema-change: the new table, three triggers, rows in pieces, the swap.
+async fn pt_osc(server: Server, schema: &str, alter: &str) {
+    let mut tool = server.conn().await;
+    let name = schema.to_owned();
+    run(
+        &mut tool,
+        schema,
+        &[
+            "CREATE TABLE `{}`.`_t_new` LIKE `{}`.`t`",
+            &format!("ALTER TABLE `{{}}`.`_t_new` {alter}"),
+            &format!("CREATE TRIGGER `{{}}`.`pt_osc_{name}_t_del` AFTER DELETE ON `{{}}`.`t` FOR EACH ROW BEGIN DECLARE CONTINUE HANDLER FOR 1146 \
+             begin end; DELETE IGNORE FROM `{{}}`.`_t_new` WHERE `{{}}`.`_t_new`.`id` <=> OLD.`id`; END"),
+            &format!("CREATE TRIGGER `{{}}`.`pt_osc_{name}_t_upd` AFTER UPDATE ON `{{}}`.`t` FOR EACH ROW BEGIN DECLARE CONTINUE HANDLER FOR 1146 \
+             begin end; DELETE IGNORE FROM `{{}}`.`_t_new` WHERE !(OLD.`id` <=> NEW.`id`) AND `{{}}`.`_t_new`.`id` <=> OLD.`id`; \
+             REPLACE INTO `{{}}`.`_t_new` (`id`, `v`) VALUES (NEW.`id`, NEW.`v`); END"),
+            &format!("CREATE TRIGGER `{{}}`.`pt_osc_{name}_t_ins` AFTER INSERT ON `{{}}`.`t` FOR EACH ROW BEGIN DECLARE CONTINUE HANDLER FOR 1146 \
+             begin end; REPLACE INTO `{{}}`.`_t_new` (`id`, `v`) VALUES (NEW.`id`, NEW.`v`); END"),
+        ],
+    )
+    .await;
+    let stop = AtomicBool::new(false);
+    let working = async {
+        let mut from = 0;
+        while from < ROWS {
+            let to = from + 100;
+            let piece = format!(
+                "INSERT LOW_PRIORITY IGNORE INTO `{{}}`.`_t_new` (`id`, `v`) SELECT `id`, `v` FROM `{{}}`.`t` FORCE INDEX(`PRIMARY`) WHERE \
+                 ((`id` > '{from}')) AND ((`id` <= '{to}')) LOCK IN SHARE MODE /*pt-online-schema-change 4711 copy nibble*/"
+            );
+            run(&mut tool, schema, &[&piece]).await;
+            from = to;
+        }
+        let rest = format!(
+            "INSERT LOW_PRIORITY IGNORE INTO `{{}}`.`_t_new` (`id`, `v`) SELECT `id`, `v` FROM `{{}}`.`t` WHERE `id` > {ROWS} LOCK IN SHARE MODE"
+        );
+        run(
+            &mut tool,
+            schema,
+            &[
+                &rest,
+                "ANALYZE TABLE `{}`.`_t_new` /* pt-online-schema-change */",
+                "RENAME TABLE `{}`.`t` TO `{}`.`_t_old`, `{}`.`_t_new` TO `{}`.`t`",
+                "DROP TABLE IF EXISTS `{}`.`_t_old`",
+                &format!("DROP TRIGGER IF EXISTS `{{}}`.`pt_osc_{name}_t_del`"),
+                &format!("DROP TRIGGER IF EXISTS `{{}}`.`pt_osc_{name}_t_upd`"),
+                &format!("DROP TRIGGER IF EXISTS `{{}}`.`pt_osc_{name}_t_ins`"),
+            ],
+        )
+        .await;
+        stop.store(true, Ordering::SeqCst);
+    };
+    tokio::join!(working, write(server, schema, 70_000, None, &stop));
+    tool.disconnect().await.unwrap();
+}
+
+/// The job's table is as the tool left it, and none of its own tables came along.
+fn await_result(bed: &JobBed, line: &str) {
+    bed.await_status("the target has everything", |status| {
+        status["caught_up"] == true && status["state"] == "streaming"
+    });
+    bed.await_equal(LIMIT);
+    let found = bed.text(
+        &support::servers::servers().target,
+        "SELECT GROUP_CONCAT(table_name) FROM information_schema.tables WHERE table_schema = '{}'",
+    );
+    assert_eq!(found, "t", "the tools' tables are not shipped");
+    let columns = "SELECT GROUP_CONCAT(CONCAT_WS(' ', column_name, column_type) ORDER BY ordinal_position SEPARATOR ', ') \
+                   FROM information_schema.columns WHERE table_schema = '{}'";
+    assert_eq!(bed.text(&support::servers::servers().target, columns), line);
+}
+
+fn fill(bed: &JobBed) {
+    // Several chunks that compression makes little smaller, so that a slow link is busy for seconds.
+    let value: Vec<String> = (1..80).map(|part| format!("SHA2(i * {part}, 512)")).collect();
+    let value = value.join(", ");
+    bed.on_source(&[&format!(
+        "INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {ROWS}) SELECT i, CONCAT({value}) FROM n"
+    )]);
+}
+
+const BOTH: &str = "id bigint, v mediumtext, a int, b int";
+
+fn both_tools(bed: &JobBed) {
+    let schema = bed.schema.base.clone();
+    bed.runtime.block_on(async {
+        gh_ost(
+            bed.source,
+            &schema,
+            "MODIFY id BIGINT, MODIFY v MEDIUMTEXT, ADD COLUMN a INT DEFAULT 4",
+        )
+        .await;
+        pt_osc(bed.source, &schema, "ADD COLUMN b INT DEFAULT 5").await;
+    });
+    await_result(bed, BOTH);
+}
+
+#[test]
+fn p1_the_online_tools_change_a_table_that_streams() {
+    let bed = JobBed::streaming("online", &["t"]);
+    fill(&bed);
+    both_tools(&bed);
+    assert_eq!(rows_copied(&bed), 0, "the table is altered in place");
+}
+
+fn rows_copied(bed: &JobBed) -> u64 {
+    bed.target_number(&format!(
+        "SELECT CAST(SUM(rows_copied) AS UNSIGNED) FROM {}.copy",
+        bed.schema.meta
+    ))
+}
+
+/// Runs `work` while a reader of the target counts the rows of `t` that match `condition`. Returns the lowest count.
+fn lowest_count(bed: &JobBed, condition: &str, work: impl FnOnce()) -> u64 {
+    let (sql, is_over) = (
+        bed.filled(&format!("SELECT COUNT(*) FROM {{}}.t WHERE {condition}")),
+        CancellationToken::new(),
+    );
+    let _guard = is_over.clone().drop_guard();
+    let stop = is_over.clone();
+    let reader = bed.runtime.spawn(async move {
+        let (mut conn, mut lowest) = (servers().target.conn().await, u64::MAX);
+        while !stop.is_cancelled() {
+            lowest = lowest.min(conn.query_first(&sql).await.expect("the table is there").unwrap());
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        lowest
+    });
+    work();
+    is_over.cancel();
+    bed.runtime.block_on(reader).unwrap()
+}
+
+#[test]
+fn p2_a_new_unique_key_that_drops_rows_is_copied_next_to_the_live_table() {
+    let mut bed = JobBed::new("onlineunique", &["t"]);
+    fill(&bed);
+    bed.on_source(&["ALTER TABLE {}.t ADD u INT", "UPDATE {}.t SET u = id DIV 2"]);
+    bed.job.extra = "[source.snapshot]\nchunk_rows = 50\n".into();
+    bed.cluster.add("one", "dc1", &[]);
+    bed.submit();
+    bed.await_same_schema(LIMIT);
+    let lowest = lowest_count(&bed, "TRUE", || {
+        bed.on_source(&[
+            "create /* gh-ost */ table {}._t_gho like {}.t",
+            "alter /* gh-ost */ table {}._t_gho ADD UNIQUE (u)",
+            "insert /* gh-ost */ ignore into {}._t_gho select * from {}.t",
+            "rename /* gh-ost */ table {}.t to {}._t_del, {}._t_gho to {}.t",
+            "drop /* gh-ost */ table {}._t_del",
+        ]);
+        bed.await_same_schema(LIMIT);
+    });
+    assert!(lowest > u64::from(ROWS / 2), "a reader saw {lowest} rows");
+}
+
+#[test]
+fn p1_an_archive_keeps_its_rows_through_online_changes_and_a_resync() {
+    let mut bed = JobBed::new("onlinearchive", &["t"]);
+    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
+    bed.job.extra = "[filter]\nskip = [\"dml.delete\"]\n".into();
+    bed.cluster.add("one", "dc1", &[]);
+    bed.submit();
+    bed.await_state("streaming");
+    let change = |alter: &str, id: u32| {
+        bed.on_source(&[
+            "create /* gh-ost */ table {}._t_gho like {}.t",
+            &format!("alter /* gh-ost */ table {{}}._t_gho {alter}"),
+            "insert /* gh-ost */ ignore into {}._t_gho (id, v) select id, v from {}.t",
+            "rename /* gh-ost */ table {}.t to {}._t_del, {}._t_gho to {}.t",
+            "drop /* gh-ost */ table {}._t_del",
+            &format!("INSERT INTO {{}}.t (id, v) VALUES ({id}, 'n')"),
+        ]);
+    };
+    bed.on_source(&["DELETE FROM {}.t WHERE id = 1"]);
+    change("ADD a INT", 4);
+    change("ADD at TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP", 5);
+    bed.await_rows(servers().target, "1a,2b,3c,4n,5n");
+    bed.on_target(&["UPDATE {}.t SET v = 'damaged' WHERE id = 2"]);
+    bed.cluster
+        .any()
+        .json(&["resync", &bed.job.name, "--table", &bed.filled("{}.t"), "--yes"])
+        .unwrap();
+    bed.await_rows(servers().target, "1a,2b,3c,4n,5n");
+}
+
+/// Changes the parent `t` and its children until `stop`. Rows up to `stable` are only updated. Only parents without children are
+/// deleted, because the tool itself fails at the orphans that a cascade leaves between its swap and its rebuild of the keys.
+async fn write_family(server: Server, schema: String, stable: u32, stop: CancellationToken) {
+    let (mut conn, mut id) = (server.conn().await, stable);
+    while !stop.is_cancelled() {
+        id += 1;
+        for sql in [
+            format!("INSERT INTO {schema}.t (id, v) VALUES ({id}, 'new')"),
+            format!("INSERT IGNORE INTO {schema}.c1 VALUES ({id}, ({id} | 1) - 2)"),
+            format!("INSERT IGNORE INTO {schema}.c2 VALUES ({id}, ({id} | 1) - 2)"),
+            format!("UPDATE {schema}.t SET v = 'changed {id}' WHERE id = {}", id * 7 % stable + 1),
+            format!(
+                "DELETE FROM {schema}.t WHERE id = {} AND id > {stable} AND id % 2 = 0",
+                id - 3
+            ),
+        ] {
+            // The tool's triggers cause deadlocks. An application continues too.
+            match conn.query_drop(&sql).await {
+                Err(mysql_async::Error::Server(error)) if error.code == 1213 => {}
+                outcome => outcome.expect(&sql),
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(30)).await;
+    }
+}
+
+#[test]
+fn p2_the_real_pt_online_schema_change_alters_a_busy_parent_without_a_new_copy() {
+    const PARENT_ROWS: u32 = 200_000;
+    let mut bed = JobBed::from_source("ptosc", &[], servers::start_series("8.0", "ptosc", &[]));
+    let child = |name, action| {
+        format!("CREATE TABLE {{}}.{name} (id INT PRIMARY KEY, t INT, FOREIGN KEY (t) REFERENCES {{}}.t (id) ON DELETE {action})")
+    };
+    bed.on_source(&[
+        "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(100))",
+        &child("c1", "CASCADE"),
+        &child("c2", "SET NULL"),
+        &format!("SET cte_max_recursion_depth = {PARENT_ROWS}"),
+        &format!("INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {PARENT_ROWS}) SELECT i, SHA2(i, 256) FROM n"),
+    ]);
+    bed.cluster.add("one", "dc1", &[]);
+    bed.submit_tables(&["t", "c1", "c2"]);
+    let link_bytes = || {
+        let executed = bed.runtime.block_on(bed.source.executed());
+        let status = bed.await_status("the target has everything", |status| {
+            status["state"] == "streaming" && has_all(status, &executed)
+        });
+        status["totals"]["bytes_raw"].as_u64().unwrap()
+    };
+    for alter in ["ADD a INT NOT NULL DEFAULT 7", "MODIFY v VARCHAR(300), ADD KEY (a)"] {
+        let (before, stop) = (link_bytes(), CancellationToken::new());
+        let last: u32 = bed.source_text(&bed.filled("SELECT MAX(id) FROM {}.t")).parse().unwrap();
+        let writer = bed
+            .runtime
+            .spawn(write_family(bed.source, bed.schema.base.clone(), last, stop.clone()));
+        let mut sent = 0;
+        let lowest = lowest_count(&bed, &format!("id <= {PARENT_ROWS}"), || {
+            let output = Command::new("pt-online-schema-change")
+                .args(["--execute", "--recursion-method=none", "--no-version-check", "--force"])
+                .args(["--alter-foreign-keys-method", "rebuild_constraints", "--alter", alter])
+                .arg(format!("h=127.0.0.1,P={},u=root,D={},t=t", bed.source.port, bed.schema.base))
+                .output()
+                .expect("percona-toolkit is installed");
+            assert!(output.status.success(), "{output:?}");
+            stop.cancel();
+            bed.runtime.block_on(writer).unwrap();
+            sent = link_bytes() - before;
+        });
+        let table_bytes = u64::from(PARENT_ROWS) * 68;
+        println!("{alter}: lowest count {lowest}, {sent} of {table_bytes} bytes sent");
+        assert_eq!(lowest, u64::from(PARENT_ROWS));
+        assert!(sent < table_bytes / 20, "{alter}: {sent} bytes crossed the link");
+        bed.on_source(&[&format!("DELETE FROM {{}}.t WHERE id > {PARENT_ROWS} AND id % 3 = 0")]);
+        bed.await_same_schema(LIMIT);
+    }
+}
+
+#[test]
+fn p1_the_online_tools_change_a_table_that_is_being_copied() {
+    let mut bed = JobBed::new("onlinecopy", &["t"]);
+    bed.cluster.add("one", "dc1", &[]);
+    fill(&bed);
+    bed.job.extra = "[link]\nrate = \"1 MB/s\"\n".into();
+    bed.submit();
+    bed.await_status("rows are copied", |status| status["state"] == "copying");
+    both_tools(&bed);
+}
+
+#[test]
+fn p1_the_tables_of_online_tools_are_never_shipped_by_a_pattern() {
+    let mut bed = JobBed::new("onlineall", &["t"]);
+    bed.cluster.add("one", "dc1", &[]);
+    fill(&bed);
+    bed.on_source(&["CREATE TABLE {}._left_old (id INT PRIMARY KEY)"]);
+    bed.job.extra = bed.filled("[[tables]]\nschema = \"{}\"\ntable = \"/.*/\"\n");
+    bed.submit_tables(&[]);
+    bed.await_state("streaming");
+    both_tools(&bed);
+}

@@ -1,0 +1,179 @@
+//! `peer check`: each misconfiguration seeded on real servers is reported with its code, and the suggested statement fixes it.
+//!
+//! Every seed is undone before its verdict counts, so that one that fails leaves the servers as they were. The table of all seeds
+//! is printed: number, severity, what was seeded, what was told.
+
+use crate::support;
+
+mod command;
+mod definition_cases;
+mod dry_run;
+mod fixture;
+mod sessions;
+mod source_cases;
+mod target_cases;
+mod unsupported_servers;
+
+use fixture::{Bed, Seed, seed};
+use peer::core::check::cluster;
+use peer::core::check::finding::{Finding, Severity};
+use peer::core::check::report::{CheckQuestion, ClockReading, Part};
+use peer::mysql::preflight::check_source;
+use support::servers;
+
+/// What test servers have on purpose: no passwords, no durability, hosts in two time zones.
+const EXPECTED_OF_THE_BED: [&str; 3] = ["PEER1802", "PEER1814", "PEER1827"];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_that_will_do_have_more_than_25_checks_and_none_that_is_bad() {
+    let bed = Bed::new("fine").await;
+    let findings = bed.check(&Seed::default()).await;
+    let is_target_older = servers::servers().target.is_before_9().await && !servers::servers().source.is_before_9().await;
+    let bad: Vec<&Finding> = findings
+        .iter()
+        .filter(|finding| finding.severity > Severity::Ok && !EXPECTED_OF_THE_BED.iter().any(|id| finding.id == *id))
+        .filter(|finding| !(is_target_older && finding.id == "PEER1819"))
+        .collect();
+    assert!(bad.is_empty(), "{bad:#?}");
+    let mut ids: Vec<String> = findings.iter().map(|finding| finding.id.to_string()).collect();
+    ids.sort_unstable();
+    ids.dedup();
+    assert!(ids.len() >= 35, "only {}: {ids:?}", ids.len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_seeded_misconfiguration_is_found_and_its_statement_fixes_it() {
+    let bed = Bed::new("seeds").await;
+    let mut seeds = source_cases::seeds(&bed);
+    seeds.extend(target_cases::seeds(&bed));
+    seeds.extend(definition_cases::seeds(&bed));
+    let mut faults = Vec::new();
+    println!("{:<9} {:<5} {:<46} found", "id", "", "seeded");
+    for one in &seeds {
+        match bed.verdict(one).await {
+            Ok(finding) => println!(
+                "{:<9} {:<5} {:<46} {}: {}{}",
+                one.id,
+                finding.severity.as_str(),
+                one.name,
+                finding.object,
+                finding.found,
+                if one.is_fixed {
+                    "  [fixed by the suggested statement]"
+                } else {
+                    ""
+                }
+            ),
+            Err(fault) => {
+                println!("{:<9} ????? {:<46} {fault}", one.id, one.name);
+                faults.push(format!("{} {}: {fault}", one.id, one.name));
+            }
+        }
+    }
+    println!(
+        "{} seeds, {} fixed by the suggested statement",
+        seeds.len(),
+        seeds.iter().filter(|one| one.is_fixed).count()
+    );
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
+    let folder = support::guard::folder().join("elsewhere");
+    std::fs::create_dir_all(&folder).unwrap();
+    let flags = [
+        "--skip-log-bin".to_owned(),
+        "--gtid-mode=OFF".to_owned(),
+        "--enforce-gtid-consistency=OFF".to_owned(),
+        format!("--innodb-directories={}", folder.display()),
+    ];
+    let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+    let odd = servers::start("odd", &flags);
+    let bed = Bed::new("odd").await;
+    let schema = &bed.schema.base;
+    odd.run(&[
+        &format!("CREATE DATABASE {schema}"),
+        &format!(
+            "CREATE TABLE {schema}.a (id INT PRIMARY KEY) DATA DIRECTORY = '{}'",
+            folder.display()
+        ),
+    ])
+    .await;
+    let mut spec = bed.spec.clone();
+    spec.source.endpoint.port = odd.port;
+    // A relay log needs GTIDs.
+    spec.source.relay_bytes = Some(1 << 30);
+    let findings = check_source(&CheckQuestion::of(Part::Source, &spec), &fixture::now_us)
+        .await
+        .unwrap()
+        .findings;
+    for (id, severity) in [
+        ("PEER1353", Severity::Fail),
+        ("PEER1354", Severity::Fail),
+        ("PEER1361", Severity::Fail),
+        ("PEER1812", Severity::Warn),
+    ] {
+        let found = findings
+            .iter()
+            .find(|finding| finding.id == id && finding.severity == severity);
+        let found = found.unwrap_or_else(|| panic!("no {id} {severity:?}: {findings:#?}"));
+        println!(
+            "{id:<9} {:<5} {:<46} {}: {}",
+            severity.as_str(),
+            "started without",
+            found.object,
+            found.found
+        );
+    }
+    let bad = findings.iter().find(|finding| finding.id == "PEER1354").unwrap();
+    odd.run(&fixture::statements(bad.fix.reveal().split(" --").next().unwrap()))
+        .await;
+    let findings = check_source(&CheckQuestion::of(Part::Source, &spec), &fixture::now_us)
+        .await
+        .unwrap()
+        .findings;
+    let bad = |id| {
+        findings
+            .iter()
+            .any(|finding| finding.id == id && finding.severity > Severity::Ok)
+    };
+    assert!(!bad("PEER1354"), "{findings:#?}");
+    let as_target = seed("a target without a binlog", "PEER1816").spec(move |spec| spec.sink.endpoint_mut().port = odd.port);
+    let finding = bed.verdict(&as_target.warns("OFF")).await.unwrap();
+    println!(
+        "{:<9} {:<5} {:<46} {}: {}",
+        finding.id,
+        finding.severity.as_str(),
+        "a target without a binlog",
+        finding.object,
+        finding.found
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clock_that_is_off_is_told_with_who_is_ahead_of_whom() {
+    let bed = Bed::new("clock").await;
+    let five_s_late = || fixture::now_us() - 5_000_000;
+    let report = check_source(&CheckQuestion::of(Part::Source, &bed.spec), &five_s_late)
+        .await
+        .unwrap();
+    let readings = [
+        ("sh-1".to_owned(), ClockReading::default()),
+        ("the source".to_owned(), report.clock.unwrap()),
+    ];
+    let finding = cluster::clocks(&readings).unwrap();
+    println!(
+        "{:<9} {:<5} {:<46} {}",
+        finding.id,
+        finding.severity.as_str(),
+        "a peer's clock 5 s late",
+        finding.found
+    );
+    assert_eq!(finding.severity, Severity::Warn);
+    let (who, beside) = (
+        finding.found.starts_with("the source is "),
+        finding.found.ends_with("ahead of sh-1"),
+    );
+    assert!(who && beside, "{}", finding.found);
+}

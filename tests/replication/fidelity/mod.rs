@@ -1,0 +1,125 @@
+//! Cases × ways: whatever is committed on the source is on the target, whichever way it travels.
+//!
+//! A case (`case.rs`) is a name, statements that make its tables and statements that write its rows. It runs three ways:
+//! `copy` (everything is written before the job), `stream` (written while the job streams) and `kill` (the same, and the
+//! peer of the sink gets SIGKILL in the middle of it). Many cases share one job, each has a schema of its own; the
+//! verdict is per case: same tables, same definitions, same rows (`support::compare` says what the same means).
+//!
+//! To add cases: a file `cases/<topic>.rs` with `pub fn cases() -> Vec<Case>` and its line in `cases/mod.rs`. What a case
+//! can set and do stands in `case.rs`. Statements name tables without a schema; `{schema}` is the schema of the case.
+//!
+//!   scripts/test --test integration fidelity --no-capture              the table: case | copy | stream | kill
+//!   FIDELITY=json,bits scripts/test --test integration fidelity          only the cases whose names contain one of these
+//!   scripts/test --test integration fidelity::every_case_arrives_in_the_stream     only this way
+
+mod bed;
+mod case;
+mod cases;
+use crate::support;
+
+use std::collections::BTreeMap;
+
+use bed::Bed;
+use case::{Case, Verdict, Way};
+use support::servers::{Dialect, Server, servers, start};
+
+/// Each schema change starts the stream anew, at a cost that grows with the tables of its job.
+const CASES_PER_JOB: usize = 25;
+
+/// The cases that `FIDELITY` names, or all.
+fn chosen() -> Vec<Case> {
+    let wanted = std::env::var("FIDELITY").unwrap_or_default();
+    let wanted: Vec<&str> = wanted.split(',').filter(|word| !word.is_empty()).collect();
+    let is_wanted = |case: &Case| wanted.is_empty() || wanted.iter().any(|word| case.name.contains(word));
+    cases::all().into_iter().filter(is_wanted).collect()
+}
+
+/// Prints `case | copy | stream | kill` and, below it, what is not `ok`.
+fn print(cases: &[Case], verdicts: &BTreeMap<(&str, Way), Verdict>) {
+    let cell = |case: &Case, way| verdicts.get(&(case.name, way)).map_or("-".into(), Verdict::word);
+    let width = cases.iter().map(|case| case.name.len()).max().unwrap_or(0);
+    let line = |name: &str, cells: [String; 3]| println!("{name:width$} | {:6} | {:6} | {:6}", cells[0], cells[1], cells[2]);
+    line("case", Way::ALL.map(|way| way.word().to_owned()));
+    for case in cases {
+        line(case.name, Way::ALL.map(|way| cell(case, way)));
+    }
+    for ((name, way), verdict) in verdicts {
+        if let Verdict::Wrong(text) = verdict {
+            println!("--- {name}, {}:\n{text}", way.word());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_case_arrives_in_the_copy() {
+    every_case_arrives(Way::Copy).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_case_arrives_in_the_stream() {
+    every_case_arrives(Way::Stream).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_case_arrives_across_a_kill() {
+    every_case_arrives(Way::Kill).await;
+}
+
+async fn every_case_arrives(way: Way) {
+    let mut cases = chosen();
+    assert!(!cases.is_empty(), "FIDELITY names no case");
+    if servers().source.is_before_9().await {
+        cases.retain(|case| case.name != "tagged_gtids");
+    }
+    if servers().source.dialect().await != Dialect::MySql {
+        // A prepared transaction stays attached to its session there.
+        cases.retain(|case| case.name != "xa");
+    }
+    if servers().source.dialect().await == Dialect::MariaDb {
+        // Its row images must be complete (docs/servers.md).
+        cases.retain(|case| !["MINIMAL", "NOBLOB"].iter().any(|image| format!("{case:?}").contains(image)));
+    }
+    // Neither an older source nor an older target knows the type.
+    if servers().source.is_before_9().await || servers().target.is_before_9().await {
+        cases.retain(|case| case.name != "vectors");
+    }
+    if servers().target.is_before_9().await {
+        // They hold a TIME of 838 hours in JSON, which no statement makes there (docs/tables.md).
+        cases.retain(|case| !["json_scalars", "json_from_columns"].contains(&case.name));
+    }
+    check(servers().source, &cases, &[way]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_the_engine_of_the_source_cascades_and_does_not_log_arrives_too() {
+    let mut cases = chosen();
+    cases.retain(|case| case.name.starts_with("fk_"));
+    if !cases.is_empty() {
+        let source = start("native", &["--innodb_native_foreign_keys=ON"]);
+        check(source, &cases, &Way::ALL).await;
+    }
+}
+
+async fn check(source: Server, cases: &[Case], ways: &[Way]) {
+    let mut verdicts = BTreeMap::new();
+    let mut bed = Bed::new(source).await;
+    for &way in ways {
+        for some in cases.chunks(CASES_PER_JOB) {
+            verdicts.extend(
+                bed.run(way, some)
+                    .await
+                    .into_iter()
+                    .map(|(name, verdict)| ((name, way), verdict)),
+            );
+        }
+    }
+    // Peers print their logs when a test fails while they run; what differs is the report here.
+    drop(bed);
+    print(cases, &verdicts);
+    let wrong: Vec<_> = verdicts
+        .iter()
+        .filter(|(_, verdict)| verdict.is_wrong())
+        .map(|(at, _)| at)
+        .collect();
+    assert!(wrong.is_empty(), "not equal on both sides: {wrong:?}");
+}
