@@ -231,7 +231,7 @@ async fn a_panic_of_the_library_is_survived_and_the_others_still_listen() {
     let mut stream = nodes[1].endpoint.open(nodes[0].address(), StreamKind::Gossip).await.unwrap();
     let heard = nodes[1].membership.heartbeats();
     stream.send(&poison(nodes[1].address())).await.unwrap();
-    // The packet causes a panic only if the library is built with overflow checks, as `scripts/test --full` does.
+    // The packet causes a panic only if the library is built with overflow checks, as `scripts/test --long` does.
     if std::env::var_os("PEER_TEST_CHECKED_GOSSIP").is_some() {
         let has_panicked = || async { (panics.load(Ordering::Relaxed) > 0).then_some(()) };
         crate::support::wait::until_async("the library panics", SOON, has_panicked).await;

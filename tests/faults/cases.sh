@@ -385,7 +385,7 @@ no_lock_waits() { ! open_transactions "LOCK WAIT"; }
 commit_of_older_epoch_is_seen() { ! (check_epochs) && [[ $(<"$case_dir/verdict") == "FAILED: a commit of an older epoch"* ]]; }
 build_no_fence() {
     local folder=${CARGO_TARGET_DIR:-$PWD/target}/no-fence
-    RUSTFLAGS="--cfg peer_no_fence" CARGO_TARGET_DIR=$folder CARGO_BUILD_JOBS=${CARGO_BUILD_JOBS:-2} \
+    RUSTFLAGS="--cfg peer_no_fence" CARGO_TARGET_DIR=$folder \
         cargo build --locked --quiet --bin peer >&2
     echo "$folder/debug/peer"
 }

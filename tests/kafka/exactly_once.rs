@@ -21,7 +21,7 @@ const TWO_SITES: &str = "[[sink.constraint]]\nattribute = \"${node.datacenter}\"
                          [[source.constraint]]\nattribute = \"${node.datacenter}\"\nvalue = \"shanghai\"";
 const SLOW_LINK: &str = "[link]\nrate = \"150 KB/s\"\nbatch_bytes = \"64 KiB\"";
 
-/// How many peers are killed in a row; `scripts/test --full` asks for twenty. The broker is killed a quarter as often.
+/// How many peers are killed in a row; `scripts/test --long` asks for twenty. The broker is killed a quarter as often.
 fn kills() -> usize {
     std::env::var("KAFKA_KILLS").map_or(2, |count| count.parse().unwrap())
 }
@@ -172,7 +172,7 @@ fn kf06_kf16_a_broker_that_restarts_or_answers_late_loses_and_doubles_nothing() 
     bed.broker.script("remove", &[]);
 }
 
-/// Each broker leads one of the job's partitions at first. `scripts/test --full` kills all of them in turn, and so the coordinator too.
+/// Each broker leads one of the job's partitions at first. `scripts/test --long` kills all of them in turn, and so the coordinator too.
 #[test]
 fn a_job_goes_on_while_one_of_three_brokers_is_dead() {
     let brokers = Broker::three("three");

@@ -15,7 +15,7 @@ use super::wait::until_async;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Lets a test's writer pause between two rounds. One that never pauses takes a whole processor, and every job on its source reads what it
-/// writes. With `PEER_TEST_FULL_LOAD`, which `scripts/test --full` sets, there is no pause.
+/// writes. With `PEER_TEST_FULL_LOAD`, which `scripts/test --long` sets, there is no pause.
 pub async fn pace() {
     if std::env::var_os("PEER_TEST_FULL_LOAD").is_none() {
         tokio::time::sleep(Duration::from_millis(12)).await;

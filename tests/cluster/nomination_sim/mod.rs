@@ -35,7 +35,7 @@ use peer::core::ownership::announced_restart::ANNOUNCED;
 use target::{Breach, Law};
 use world::World;
 
-/// How many seeds are played if `PEER_SIM_SEEDS` does not say; `scripts/test --full` plays ten times as many.
+/// How many seeds are played if `PEER_SIM_SEEDS` does not say; `scripts/test --long` plays ten times as many.
 const SEEDS: u64 = 1_000;
 /// The seeds are shared between so many.
 const THREADS: u64 = 2;
