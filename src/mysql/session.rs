@@ -2,6 +2,8 @@
 //!
 //! All of `mysql` uses this type, which knows nothing about jobs. After an error for which `Error::is_connection_gone` is true,
 //! the session is unusable and must be dropped. The caller then decides how to handle the unknown outcome of the last statement.
+//!
+//! The most widely used methods return boxed futures. Otherwise the driver's state machines would be compiled into every caller.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,8 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use mysql_async::prelude::{FromRow, Queryable};
-use mysql_async::{Conn, DriverError, OptsBuilder, Value};
+use mysql_async::{Conn, DriverError, OptsBuilder, Row, Value};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -91,13 +94,13 @@ impl std::fmt::Debug for Session {
 
 impl Session {
     /// Connects and identifies the server. A response or statement larger than `ANSWER_BYTES_MAX` closes the connection.
-    pub async fn connect(spec: &DatabaseSpec) -> Result<Self, Error> {
-        Self::connect_with(spec, ANSWER_BYTES_MAX).await
+    pub fn connect(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Self, Error>> {
+        Self::connect_with(spec, ANSWER_BYTES_MAX).boxed()
     }
 
     /// Like `connect`, but for rows of user tables, each of which may be as large as MySQL allows.
-    pub async fn connect_for_rows(spec: &DatabaseSpec) -> Result<Self, Error> {
-        Self::connect_with(spec, PACKET_BYTES_MAX).await
+    pub fn connect_for_rows(spec: &DatabaseSpec) -> BoxFuture<'_, Result<Self, Error>> {
+        Self::connect_with(spec, PACKET_BYTES_MAX).boxed()
     }
 
     async fn connect_with(spec: &DatabaseSpec, packet_bytes_max: usize) -> Result<Self, Error> {
@@ -198,12 +201,15 @@ impl Session {
     /// Runs one or more statements separated by `;` and discards their results. Returns the number of rows that the last
     /// statement affected.
     pub async fn execute(&mut self, sql: impl AsRef<str>) -> Result<u64, Error> {
-        let (limit, sql) = (self.call_limit, self.marked(sql.as_ref().as_bytes()));
-        self.within(limit, "a statement", async |conn| {
+        self.execute_text(sql.as_ref()).await
+    }
+
+    fn execute_text<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<u64, Error>> {
+        let sql = self.marked(sql.as_bytes());
+        Box::pin(self.within(self.call_limit, "a statement", async move |conn| {
             conn.query_drop(&*sql).await?;
             Ok(conn.affected_rows())
-        })
-        .await
+        }))
     }
 
     /// From now on each DDL statement begins with a comment that names this origin (`core::stream::origin`).
@@ -263,7 +269,7 @@ impl Session {
     where
         T: FromRow + Send + 'static,
     {
-        let rows = self.answer(sql.as_ref(), bytes_max, usize::MAX).await?;
+        let rows = self.query(sql.as_ref(), bytes_max, usize::MAX).await?;
         rows.into_iter().map(|row| self.convert(row)).collect()
     }
 
@@ -272,13 +278,17 @@ impl Session {
     where
         T: FromRow + Send + 'static,
     {
-        let row = self.answer(sql.as_ref(), ANSWER_BYTES_MAX, 1).await?.pop();
+        let row = self.query(sql.as_ref(), ANSWER_BYTES_MAX, 1).await?.pop();
         row.map(|row| self.convert(row)).transpose()
     }
 
     /// Returns at most `rows_max` rows of a query. The remaining rows are still received and count towards `bytes_max`, so an
     /// oversized result is an error.
-    async fn answer(&mut self, sql: &str, bytes_max: usize, rows_max: usize) -> Result<Vec<mysql_async::Row>, Error> {
+    fn query<'a>(&'a mut self, sql: &'a str, bytes_max: usize, rows_max: usize) -> BoxFuture<'a, Result<Vec<Row>, Error>> {
+        self.read_rows(sql, bytes_max, rows_max).boxed()
+    }
+
+    async fn read_rows(&mut self, sql: &str, bytes_max: usize, rows_max: usize) -> Result<Vec<Row>, Error> {
         let limit = self.call_limit;
         let answer = self.call(limit, bytes_max.saturating_mul(2), "a query", async |conn| {
             let mut result = conn.query_iter(sql).await?;
@@ -352,7 +362,7 @@ impl Session {
     }
 
     /// Returns the rows of SHOW REPLICA STATUS whose applier runs. It needs REPLICATION CLIENT.
-    pub(crate) async fn running_replica_channels(&mut self) -> Result<Vec<mysql_async::Row>, Error> {
+    pub(crate) async fn running_replica_channels(&mut self) -> Result<Vec<Row>, Error> {
         let (sql, column) = self.flavor.replica_status();
         let mut channels = self.rows(sql).await?;
         channels.retain(|channel| text_of(channel, column).as_deref() == Some("Yes"));
@@ -418,7 +428,11 @@ impl Session {
     }
 
     /// Closes the connection cleanly, ignoring errors.
-    pub async fn close(self) {
+    pub fn close(self) -> BoxFuture<'static, ()> {
+        Box::pin(self.disconnect())
+    }
+
+    async fn disconnect(self) {
         let disconnecting = async {
             if let Some(pinging) = self.pinging {
                 let idle = self.driver.lock().await;
@@ -444,7 +458,7 @@ impl Session {
         }
     }
 
-    fn convert<T: FromRow>(&self, row: mysql_async::Row) -> Result<T, Error> {
+    fn convert<T: FromRow>(&self, row: Row) -> Result<T, Error> {
         let columns = row.len();
         T::from_row_opt(row).map_err(|_| {
             self.unexpected(
@@ -456,11 +470,11 @@ impl Session {
 }
 
 /// Returns a column of a SHOW statement; `None` if it is missing, NULL or not UTF-8.
-pub(crate) fn text_of(row: &mysql_async::Row, column: &str) -> Option<String> {
+pub(crate) fn text_of(row: &Row, column: &str) -> Option<String> {
     row.get_opt(column)?.ok()
 }
 
-fn row_bytes(row: &mysql_async::Row) -> usize {
+fn row_bytes(row: &Row) -> usize {
     let value = |at| match row.as_ref(at) {
         Some(Value::Bytes(bytes)) => bytes.len() + VALUE_BYTES,
         _ => VALUE_BYTES,
