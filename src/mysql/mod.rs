@@ -2,7 +2,7 @@
 
 mod address_check;
 mod answer_guard;
-pub(crate) mod canonical;
+pub mod canonical;
 pub(crate) mod credentials;
 pub(crate) mod cutover;
 mod driver_login;
