@@ -55,7 +55,7 @@ pub(crate) enum Mode {
 /// How long a peer waits for its tasks to move after it receives a stop signal. Sinks stop on their own, so this matters only for
 /// source tasks whose sink runs elsewhere. The wait is short because it delays the shutdown.
 const END_HAND_OVER_MAX: Duration = Duration::from_secs(2);
-/// How long `peer leave` waits for the tasks to move. It is longer, because the operator cares more about the handover than about
+/// How long `peer node leave` waits for the tasks to move. It is longer, because the operator cares more about the handover than about
 /// a quick exit.
 const LEAVE_HAND_OVER_MAX: Duration = Duration::from_secs(30);
 
@@ -200,7 +200,7 @@ enum End {
     Restart,
 }
 
-/// Waits for SIGTERM, SIGINT, `peer leave`, the revocation of this peer, or the permanent failure of a component.
+/// Waits for SIGTERM, SIGINT, `peer node leave`, the revocation of this peer, or the permanent failure of a component.
 async fn wait_for_end(parts: &Parts) -> Result<End, CommandError> {
     let failed = |error: std::io::Error| CommandError::local("signals", &error.to_string(), "signal handlers", "report this");
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;

@@ -36,9 +36,9 @@ pub async fn run() {
     ] {
         let (owner, start) = (await_owner(&cluster, task, ""), Instant::now());
         if action == "drain" {
-            cluster.any().json(&["drain", &owner]).unwrap();
+            cluster.any().json(&["node", "drain", &owner]).unwrap();
             await_owner(&cluster, task, &owner);
-            cluster.any().json(&["undrain", &owner]).unwrap();
+            cluster.any().json(&["node", "undrain", &owner]).unwrap();
         } else {
             cluster.peer_mut(&owner).terminate();
             await_owner(&cluster, task, &owner);

@@ -56,4 +56,4 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Tasks on {{ $labels.instance }} keep restarting. See `peer overview`."
+          summary: "Tasks on {{ $labels.instance }} keep restarting. See `peer status`."

@@ -11,7 +11,7 @@ after_install() {
     [ -d /var/lib/peer ] || install -d -o peer -g peer -m 700 /var/lib/peer
     reload_units
     if has_systemd && systemctl --quiet is-active peer; then
-        echo "The old version of peer is still running. To restart it: peer leave --restart && systemctl restart peer"
+        echo "The old version of peer is still running. To restart it: peer node leave --restart && systemctl restart peer"
     else
         echo "To run peer as a service, see /usr/share/doc/peer/operations/first-day.md."
     fi

@@ -5,7 +5,7 @@ NR == 1 { printf ".TH %s 1 \"\" \"peer %s\"\n.SH NAME\n%s \\- %s\n", toupper(nam
 /^ *$/ { next }
 sub(/^Usage: /, "") { print ".SH SYNOPSIS\n" $0; next }
 sub(/^Examples?: /, "") { print ".SH EXAMPLES\n" $0; next }
-/^[A-Z][a-z]+:?$/ { sub(/:/, ""); print ".SH " toupper($0); next }
+/^[A-Z][a-z]+( [a-z]+)*:$/ && NF <= 5 { sub(/:/, ""); print ".SH " toupper($0); next }
 /^[^ ]/ { print ".PP\n\\&" $0; next }
 # A deeply indented line continues the entry above it.
 sub(/^        +/, "") { print ".br\n\\&" $0; next }

@@ -1,6 +1,6 @@
 //! This peer's drain state (stored on disk and published by gossip), and any pending request to leave the cluster or restart.
 //!
-//! `peer drain`, `undrain` and `leave` set this state, directly or through another peer. This module does not move tasks itself.
+//! `peer node drain`, `undrain` and `leave` set this state, directly or through another peer. This module does not move tasks itself.
 //! Placement stops the sinks of a draining peer, and a sink whose source task runs on a draining peer moves that task elsewhere.
 
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Drain {
         if !self.store.is_draining()? {
             return Ok(());
         }
-        info!("this peer is still draining; run `peer undrain` to let it accept tasks again");
+        info!("this peer is still draining; run `peer node undrain` to let it accept tasks again");
         self.me.publish(&Fact::Draining(true));
         let mut roster = self.me.roster();
         let shown = roster.wait_for(|roster| roster.iter().any(|member| member.is_self && member.is_draining));
@@ -75,7 +75,7 @@ impl Drain {
         let store = Arc::clone(&self.store);
         let stored = spawn_blocking(move || store.set_draining(is_draining)).await;
         let is_changed = joined(stored).map_err(|error| error.fault())?;
-        // A peer that is leaving permanently keeps draining, even after `peer undrain`.
+        // A peer that is leaving permanently keeps draining, even after `peer node undrain`.
         let is_leaving = *self.leaving.borrow() == Some(Leaving::ForGood);
         self.me.publish(&Fact::Draining(is_draining || is_leaving));
         info!(is_draining, is_changed, "received a drain or undrain request");

@@ -81,7 +81,7 @@ pub(super) fn measure(peer: &PeerHandle, health: &ClusterHealth, policy: &AlertP
 
 /// Returns the subject of a `peer_gone` incident if that peer is no longer in the roster. Dead peers are dropped from the roster
 /// after a day, but their incidents must stay open. Returns `None` if the peer is still listed, or was removed with `peer
-/// forget`.
+/// node forget`.
 fn unlisted_peer(record: &JobRecord, roster: &[Member]) -> Option<AlertSubject> {
     let incident = Incident::of(record).filter(|incident| incident.rule == AlertRule::PeerGone)?;
     let is_listed = roster

@@ -274,8 +274,9 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
                 ShellRequest::Quit => return Ok(false),
                 ShellRequest::Hello { word } => return self.hello(&word).await,
                 ShellRequest::Auth { token } => return self.auth(&token, is_json).await.map(|()| true),
-                ShellRequest::Help { command } => return self.help(command.as_deref(), is_json).await.map(|()| true),
-                ShellRequest::Run(command) => (command, reason),
+                ShellRequest::Help { command } => return self.help(&command, is_json).await.map(|()| true),
+                ShellRequest::Run(command) => (command.into(), reason),
+                ShellRequest::Cluster(command) => (command.into(), reason),
             },
             Err(error) => return self.refuse(&error, is_json).await.map(|()| true),
         };
@@ -307,7 +308,7 @@ impl<R: AsyncBufRead + Unpin, W: AsyncWrite + Unpin> Session<R, W> {
         answer(&*self.peer.runner, &asking, command).await
     }
 
-    async fn help(&mut self, command: Option<&str>, is_json: bool) -> io::Result<()> {
+    async fn help(&mut self, command: &[String], is_json: bool) -> io::Result<()> {
         match shell_line::help_text(command) {
             Ok(text) if is_json => self.json(&serde_json::json!({ "help": text })).await,
             Ok(text) => self.say(&format!("{text}{PROMPT}")).await,

@@ -7,7 +7,8 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::commands::arguments::JobText;
 use crate::commands::error::CommandError;
-use crate::commands::{Command, GROUPS, help};
+use crate::commands::syntax::{ClusterCommand, CommandSyntax};
+use crate::commands::{Command, help};
 
 /// Options whose value extends to the end of the line, with or without quotes.
 const FREE_TEXT: &[&str] = &["--reason"];
@@ -16,7 +17,7 @@ const FREE_TEXT: &[&str] = &["--reason"];
 const TEXT_FOLLOWS: &str = "<<EOF";
 
 /// What `help` prints below the commands.
-const HELP_MORE: &str = "Everywhere
+const HELP_MORE: &str = "Everywhere:
   COMMAND --json        Print one JSON object instead of text
   COMMAND --reason TEXT Record a reason in the audit log
   <<EOF                 Enter a job file, ending with the line EOF
@@ -45,7 +46,10 @@ impl ShellLine {
 pub(crate) enum ShellRequest {
     /// A command of the peer.
     #[command(flatten)]
-    Run(Command),
+    Run(CommandSyntax),
+    /// Show the audit log, with `cluster audit`
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
     /// Log in with a token
     Auth {
         /// The token that `peer token add` printed
@@ -62,7 +66,7 @@ pub(crate) enum ShellRequest {
     #[command(alias = "?")]
     Help {
         /// The command to describe
-        command: Option<String>,
+        command: Vec<String>,
     },
     /// Close the connection (exit does the same)
     #[command(alias = "exit")]
@@ -95,26 +99,49 @@ pub(crate) fn read(line: &str) -> Result<Option<ShellLine>, CommandError> {
     let Some(name) = words.iter().find(|word| !word.starts_with('-')) else {
         return match words.first().map(String::as_str) {
             None => Ok(None),
-            Some("-h" | "--help") => Ok(Some(ShellLine::plain(ShellRequest::Help { command: None }))),
+            Some("-h" | "--help") => Ok(Some(ShellLine::plain(ShellRequest::Help { command: Vec::new() }))),
             Some(flag) => Err(help::no_such_command(flag, &ShellLine::command())),
         };
     };
-    let mut read = match ShellLine::try_parse_from(&words) {
+    let read = match ShellLine::try_parse_from(&words) {
         Ok(read) => read,
-        Err(error) if error.kind() == ErrorKind::DisplayHelp => ShellLine::plain(ShellRequest::Help {
-            command: Some(name.clone()),
-        }),
         Err(error) => {
             let root = ShellLine::command();
-            let command = root.find_subcommand(name).ok_or_else(|| help::no_such_command(name, &root))?;
-            return Err(help::usage_error(&error, command, TEXT_FOLLOWS));
+            let (path, command) = find_command(&root, &words);
+            if path.is_empty() {
+                return Err(help::no_such_command(name, &root));
+            }
+            if error.kind() != ErrorKind::DisplayHelp {
+                return Err(help::usage_error(&error, &path.join(" "), command, TEXT_FOLLOWS));
+            }
+            ShellLine::plain(ShellRequest::Help { command: path })
         }
     };
-    if let ShellRequest::Run(command) = &mut read.request {
-        command.check_for_shell()?;
-        check_text(name, command)?;
-    }
+    let mut command: Command = match read.request.clone() {
+        ShellRequest::Run(CommandSyntax::Status(status)) if status.watch => {
+            let fix = "run `peer status JOB --watch` in a terminal";
+            return Err(CommandError::usage("`status`", "--watch in the shell", "`status JOB`", fix));
+        }
+        ShellRequest::Run(command) => command.into(),
+        ShellRequest::Cluster(command) => command.into(),
+        _ => return Ok(Some(read)),
+    };
+    command.check_for_shell()?;
+    check_text(name, &mut command)?;
     Ok(Some(read))
+}
+
+/// Returns the leading words that name a command, such as `node drain`, and that command.
+fn find_command<'a>(mut command: &'a clap::Command, words: &[String]) -> (Vec<String>, &'a clap::Command) {
+    let mut path = Vec::new();
+    for word in words.iter().filter(|word| !word.starts_with('-')) {
+        let Some(subcommand) = command.find_subcommand(word) else {
+            break;
+        };
+        path.push(word.clone());
+        command = subcommand;
+    }
+    (path, command)
 }
 
 /// Requires a job's text to be given as a here-document, because the shell cannot read files.
@@ -164,12 +191,11 @@ fn with_free_text(mut words: Vec<String>) -> Vec<String> {
 ///
 /// # Errors
 /// There is no such command.
-pub(crate) fn help_text(command: Option<&str>) -> Result<String, CommandError> {
-    if let Some(name) = command {
-        return help::details(ShellLine::command(), &[name]);
+pub(crate) fn help_text(command: &[String]) -> Result<String, CommandError> {
+    if command.is_empty() {
+        return Ok(help::overview(&ShellLine::command()) + HELP_MORE);
     }
-    let groups = [GROUPS, &[("Shell", &["hello", "auth", "help", "quit"])]].concat();
-    Ok(help::overview(&ShellLine::command(), &groups, TEXT_FOLLOWS, help::HelpTitles::Above) + HELP_MORE)
+    help::details(ShellLine::command(), command)
 }
 
 #[cfg(test)]
@@ -248,7 +274,11 @@ mod tests {
             ("jobs now", "now"),
             ("set orders", "set JOB KEY=VALUE..."),
             ("revert orders two", "two"),
-            ("drain a/b", "a/b"),
+            ("node drain a/b", "a/b"),
+            ("node drain", "node drain PEER"),
+            ("node", "node COMMAND"),
+            ("drain a", "did you mean `node drain`"),
+            ("status orders --watch", "in a terminal"),
             ("hello", "hello WORD"),
             ("purge orders", "--yes"),
             ("purge orders --target", "--yes"),
@@ -257,7 +287,7 @@ mod tests {
             ("plan <<", "peer plan FILE"),
             ("plan orders.toml", "peer plan FILE"),
             ("grants orders.toml", "peer grants FILE"),
-            ("snapshot save a.snap", "cannot read or write files"),
+            ("cluster snapshot save a.snap", "cannot read or write files"),
             ("explode", "no such command"),
             ("statsu orders", "did you mean `status`"),
         ] {
@@ -288,14 +318,23 @@ mod tests {
     #[test]
     fn help_is_had_in_every_usual_way() {
         for (text, command) in [("?", None), ("help", None), ("-h", None), ("status -h", Some("status"))] {
-            let command = command.map(str::to_owned);
+            let command = command.into_iter().map(str::to_owned).collect();
             assert_eq!(read_one(text), ShellRequest::Help { command }, "{text}");
         }
         assert_eq!(read_one("exit"), ShellRequest::Quit);
-        let text = help_text(None).expect("the overview");
+        let text = help_text(&[]).expect("the overview");
+        assert!(text.starts_with("Common commands:\n"), "{text}");
+        for command in ShellLine::command().get_subcommands() {
+            assert!(text.contains(&format!("\n  {} ", command.get_name())), "{command}");
+        }
+        assert_eq!(read_one("node drain -h"), read_one("help node drain"));
         assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
-        assert!(help_text(Some("submit")).expect("one command").contains("--expect-version"));
-        assert!(help_text(Some("explode")).is_err());
+        assert!(
+            help_text(&["submit".into()])
+                .expect("one command")
+                .contains("--expect-version")
+        );
+        assert!(help_text(&["explode".into()]).is_err());
     }
 
     proptest! {

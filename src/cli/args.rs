@@ -3,7 +3,7 @@
 //! Parsed by clap and executed by `run`. Each peer command defines its arguments in its own file (`commands`). A usage error
 //! exits with code 2.
 
-use clap::{Parser, Subcommand};
+use clap::{Arg, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::cli::client::PeerFlags;
@@ -14,17 +14,57 @@ use crate::cli::keygen::Keygen;
 use crate::cli::mirror::Mirror;
 use crate::cli::secret::SecretCommand;
 use crate::cli::shell::ShellOfPeer;
-use crate::commands::Command;
-use crate::commands::arguments::job_name;
-use crate::core::ids::JobName;
+use crate::commands::help;
+use crate::commands::syntax::{ClusterCommand, CommandSyntax};
 use crate::node::flags::NodeFlags;
+
+const HELP_HEADER: &str = "\
+peer replicates MySQL. To begin: `peer copy`, or `peer start` and `peer init`.
+
+Usage: peer COMMAND [OPTIONS]
+";
+
+const HELP_FOOTER: &str = "\
+Exit codes: 0 done, 1 refused or failed, 2 usage error, 3 no peer answered.
+";
+
+/// Returns the definition of the command line, with its help texts.
+pub fn definition() -> clap::Command {
+    let root = Cli::command();
+    let overview = format!("{HELP_HEADER}\n{}{HELP_FOOTER}", help::overview(&root));
+    let globals: Vec<Arg> = root.get_arguments().cloned().collect();
+    hide_unused_options(root, &globals).override_help(overview)
+}
+
+/// Global options may stand before the command, so every command accepts them. Its help shows only those that it uses.
+fn hide_unused_options(command: clap::Command, globals: &[Arg]) -> clap::Command {
+    let name = command.get_name().to_owned();
+    let unused = globals.iter().filter(|option| !uses_option(&name, option.get_id().as_str()));
+    command
+        .args(unused.map(|option| option.clone().hide(true)))
+        .mut_subcommands(|subcommand| hide_unused_options(subcommand, globals))
+}
+
+/// `command` is the last word of a command's name. An option that is hidden for a noun is also hidden for its subcommands.
+fn uses_option(command: &str, option: &str) -> bool {
+    match command {
+        "start" | "join" | "completions" | "help" => false,
+        // These need no peer.
+        "copy" | "init" | "convert" | "keygen" | "secret" | "explain" | "version" | "inspect" => option == "json",
+        // These are not recorded in the audit log.
+        "status" | "jobs" | "members" | "show" | "history" | "conflicts" | "wait" | "check" | "plan" | "grants" | "audit"
+        | "list" => option != "reason",
+        "shell" => option != "json" && option != "reason",
+        _ => true,
+    }
+}
 
 /// `peer …`
 #[derive(Clone, Debug, Parser)]
 #[command(name = "peer", version, disable_help_subcommand = true, subcommand_required = true)]
 pub struct Cli {
     /// Print one JSON object on standard output instead of text
-    #[arg(long, global = true)]
+    #[arg(long, global = true, display_order = 100)]
     pub json: bool,
     /// Which peer to ask, and as whom.
     #[command(flatten)]
@@ -39,11 +79,13 @@ pub struct Cli {
 pub enum CliCommand {
     /// A command that a peer runs.
     #[command(flatten)]
-    Peer(Command),
+    Peer(CommandSyntax),
     Copy(CopySchema),
     Init(Init),
     Convert(Convert),
-    Mirror(Mirror),
+    /// Audit log, snapshots, standby clusters and leader election
+    #[command(subcommand)]
+    Cluster(CliClusterCommand),
     /// Create the key that lets peers trust each other
     Keygen(Keygen),
     /// Start the first peer of a cluster, in the foreground
@@ -65,13 +107,6 @@ pub enum CliCommand {
         #[command(subcommand)]
         command: SecretCommand,
     },
-    /// Follow a job live, until Ctrl-C
-    #[command(after_help = "Example: peer watch orders")]
-    Watch {
-        /// Name of the job
-        #[arg(value_parser = job_name)]
-        job: JobName,
-    },
     /// Open an interactive shell on a peer
     Shell(ShellOfPeer),
     /// Print a completion script
@@ -83,7 +118,7 @@ pub enum CliCommand {
         #[arg(long, hide = true)]
         jobs: bool,
     },
-    /// List flags; all take --json, --address, --reason
+    /// Show a command's options and an example
     Help {
         /// A command, optionally followed by its subcommand
         command: Vec<String>,
@@ -93,17 +128,72 @@ pub enum CliCommand {
     Other(Vec<String>),
 }
 
+#[derive(Clone, Debug, Subcommand)]
+pub enum CliClusterCommand {
+    #[command(flatten)]
+    Peer(ClusterCommand),
+    Mirror(Mirror),
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use clap::CommandFactory;
-
     use super::*;
+    use crate::commands::Command;
+
+    fn help_of(command: &str) -> String {
+        let line = format!("peer {command} --help");
+        definition()
+            .try_get_matches_from(line.split_whitespace())
+            .expect_err("help")
+            .to_string()
+    }
+
+    #[test]
+    fn help_lists_every_command_once_under_a_heading() {
+        let text = help_of("");
+        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
+        let headings: Vec<&str> = text.lines().filter(|line| line.ends_with(':')).collect();
+        assert_eq!(headings[0], "Common commands:");
+        assert!(text.split("\n\n").all(|section| section.lines().count() <= 10), "{text}");
+        assert!(text.lines().count() <= 57, "{text}");
+        for command in definition().get_subcommands() {
+            assert_eq!(text.matches(&format!("\n  {} ", command.get_name())).count(), 1, "{command}");
+        }
+    }
+
+    #[test]
+    fn help_shows_only_the_options_that_apply() {
+        let all = ["--json", "--address", "--token-file", "--ca ", "--peer-user", "--reason"];
+        for (command, count) in [
+            ("start", 0),
+            ("copy", 1),
+            ("secret list", 1),
+            ("cluster snapshot inspect", 1),
+            ("status", 5),
+            ("node drain", 6),
+            ("alerts mute", 6),
+        ] {
+            let text = help_of(command);
+            let shown: Vec<&str> = all.into_iter().filter(|option| text.contains(option)).collect();
+            assert_eq!(shown, all[..count], "{text}");
+        }
+    }
+
+    #[test]
+    fn status_rejects_conflicting_options() {
+        for options in ["--watch", "--series", "--lags --watch", "a --lags", "a --watch --series"] {
+            assert!(
+                Cli::try_parse_from(format!("peer status {options}").split(' ')).is_err(),
+                "{options}"
+            );
+        }
+    }
 
     #[test]
     fn the_arguments_are_consistent() {
-        Cli::command().debug_assert();
+        definition().debug_assert();
     }
 
     #[test]
@@ -127,7 +217,7 @@ mod tests {
     #[test]
     fn the_wait_has_a_time_people_write() {
         let cli = Cli::try_parse_from(["peer", "submit", "f", "--wait", "--timeout", "90s"]).expect("good");
-        let CliCommand::Peer(Command::Submit(flags)) = cli.command else {
+        let CliCommand::Peer(CommandSyntax::Plain(Command::Submit(flags))) = cli.command else {
             panic!("not a submit")
         };
         assert_eq!(flags.timeout, Duration::from_secs(90));

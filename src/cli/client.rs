@@ -31,23 +31,25 @@ const ANSWER_MARGIN: Duration = Duration::from_secs(5);
 /// Maximum size of an answer. A status with a thousand tables is about 200 KiB.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+const HEADING: &str = "Connection options";
+
 /// Which peer to ask, and as whom.
 #[derive(Clone, Debug, Default, Args)]
 pub struct PeerFlags {
     /// The peer to connect to: HOST:PORT, https://HOST:PORT, or its data folder. Default: the peer on this machine
-    #[arg(long, global = true, env = "PEER_ADDRESS", value_name = "ADDRESS")]
+    #[arg(long, global = true, help_heading = HEADING, env = "PEER_ADDRESS", value_name = "ADDRESS")]
     pub address: Option<String>,
     /// A file that contains a token; alternatively, set PEER_TOKEN
-    #[arg(long, global = true, env = "PEER_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, global = true, help_heading = HEADING, env = "PEER_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// How to verify a remote peer: a file with CA certificates, or a fingerprint, sha256:…
-    #[arg(long, global = true, env = "PEER_CA", value_name = "FILE")]
+    #[arg(long, global = true, help_heading = HEADING, env = "PEER_CA", value_name = "FILE")]
     pub ca: Option<String>,
     /// The user who runs the peer on this machine, if that user is neither root nor you
-    #[arg(long, global = true, env = "PEER_USER", value_name = "NAME")]
+    #[arg(long, global = true, help_heading = HEADING, env = "PEER_USER", value_name = "NAME")]
     pub peer_user: Option<String>,
     /// The reason to record in the audit log
-    #[arg(long, global = true, value_name = "TEXT")]
+    #[arg(long, global = true, display_order = 100, value_name = "TEXT")]
     pub reason: Option<String>,
 }
 

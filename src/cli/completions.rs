@@ -2,10 +2,9 @@
 
 use std::any::TypeId;
 
-use clap::CommandFactory;
 use clap_complete::Shell;
 
-use crate::cli::args::Cli;
+use crate::cli::args::definition;
 use crate::cli::client::Client;
 use crate::commands::arguments::job_name;
 use crate::commands::error::CommandError;
@@ -27,7 +26,7 @@ const FISH: &str = r#"complete -c peer -n "__fish_peer_using_subcommand @COMMAND
 const ZSH_ACTION: &str = "{compadd -- $(peer completions zsh --jobs 2>/dev/null)}";
 
 pub(super) fn script(shell: Shell) -> String {
-    let mut root = Cli::command();
+    let mut root = definition();
     let mut generated = Vec::new();
     clap_complete::generate(shell, &mut root, "peer", &mut generated);
     let script = String::from_utf8_lossy(&generated).into_owned();

@@ -1,4 +1,4 @@
-//! The loops of `peer elect`: a candidate that runs its COMMAND while it is the leader, and an observer.
+//! The loops of `peer cluster elect`: a candidate that runs its COMMAND while it is the leader, and an observer.
 //!
 //! Other candidates evict the leader one full TTL (time to live) after they saw its last renewal. The leader measures from just
 //! before it sent that renewal, and terminates its COMMAND within 90% of the TTL. COMMAND has therefore stopped before another
@@ -44,7 +44,7 @@ signal KILL"#;
 /// The Ctrl-Z signal. It is ignored, because it would suspend the renewals while COMMAND keeps running.
 const SIGTSTP: i32 = 20;
 
-/// Runs `peer elect`, and returns its exit code.
+/// Runs `peer cluster elect`, and returns its exit code.
 ///
 /// # Errors
 /// The arguments or the caller are refused, COMMAND cannot be started, or the leadership was lost.
@@ -388,7 +388,7 @@ impl Program {
 
 fn not_started(error: std::io::Error) -> CommandError {
     CommandError::local(
-        "COMMAND of `elect`",
+        "COMMAND of `cluster elect`",
         &error.to_string(),
         "a program that can be started",
         "check the program's path and permissions",

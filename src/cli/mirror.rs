@@ -1,4 +1,4 @@
-//! `peer mirror`: keeps the job table of a standby cluster current (docs/snapshots.md#standby-clusters).
+//! `peer cluster mirror`: keeps the job table of a standby cluster current (docs/snapshots.md#standby-clusters).
 //!
 //! It takes snapshots of one cluster and hands them to the other. `core::mirror` decides what becomes of each job.
 
@@ -24,7 +24,7 @@ const POLL: Duration = Duration::from_secs(1);
 const REFRESH: Duration = Duration::from_secs(300);
 
 const HELP: &str = "\
-Example: peer mirror --from https://sh-1:7422 --from-token-file sh.token
+Example: peer cluster mirror --from https://sh-1:7422 --from-token-file sh.token
 
 Run this command against a peer of the standby cluster. Mirrored jobs stay
 stopped there. To fail over, run `peer resume JOB`: the job continues from the

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::FromArgMatches;
 
-use crate::cli::args::{Cli, CliCommand};
+use crate::cli::args::{Cli, CliClusterCommand, CliCommand, definition};
 use crate::cli::client::Client;
 use crate::cli::output::print_view;
 use crate::cli::secret::SecretPlace;
@@ -23,30 +23,15 @@ use crate::commands::inspect::show::Show;
 use crate::commands::inspect::version::VersionView;
 use crate::commands::job::grants::JobOrText;
 use crate::commands::job::grants::PrintGrants;
+use crate::commands::syntax::{CommandSyntax, StatusArgs};
 use crate::commands::text::WIDTH_DEFAULT;
-use crate::commands::{AnswerText, Command, CommandAnswer, GROUPS, help};
+use crate::commands::{AnswerText, Command, CommandAnswer, help};
 use crate::core::redactable::Audience;
 use crate::node::{self, Mode};
 use crate::telemetry::terminal;
 
-/// The commands that need no peer, in the groups of `help`.
-const LOCAL_GROUPS: &[(&str, &[&str])] = &[
-    ("Begin", &["copy", "init", "convert"]),
-    ("Peers", &["keygen", "start", "join", "secret", "mirror", "shell"]),
-    ("Look", &["watch", "completions", "help"]),
-];
-
-const HELP_FIRST: &str = "\
-peer replicates MySQL. To begin: `peer copy`, or `peer start` and `peer init`.
-";
-
-/// The text that `help` prints below the commands.
-const HELP_MORE: &str = "\
-Exit codes: 0 done, 1 refused or failed, 2 usage error, 3 no peer answered.
-";
-
 pub fn main() -> ExitCode {
-    let arguments = Cli::command().override_help(overview()).try_get_matches();
+    let arguments = definition().try_get_matches();
     let cli = match arguments.and_then(|arguments| Cli::from_arg_matches(&arguments)) {
         Ok(cli) => cli,
         Err(error) => match help::own_error(&error) {
@@ -74,12 +59,42 @@ fn failed(error: &CommandError, is_json: bool) -> ExitCode {
 
 fn run(cli: &Cli) -> Result<u8, CommandError> {
     match &cli.command {
-        CliCommand::Peer(Command::Version(_)) => print_view(&VersionView::of_this_program(), cli.json),
-        CliCommand::Peer(Command::Explain(explain)) => print_view(&ExplainView::of(&explain.code)?, cli.json),
-        CliCommand::Watch { job } => return watch_job::follow(&Client::new(&cli.peer)?, job, cli.json),
-        CliCommand::Peer(Command::Elect(election)) => return elect::run(&Client::new(&cli.peer)?, election, cli.json),
-        CliCommand::Peer(Command::Snapshot(command)) => snapshot::run(&Client::new(&cli.peer)?, command, cli.json)?,
-        CliCommand::Peer(Command::Grants(grants @ PrintGrants { apply: Some(sides), .. })) => {
+        CliCommand::Peer(CommandSyntax::Status(StatusArgs {
+            job: Some(job),
+            watch: true,
+            ..
+        })) => return watch_job::follow(&Client::new(&cli.peer)?, job, cli.json),
+        CliCommand::Peer(command) => return run_peer_command(cli, command.clone().into()),
+        CliCommand::Cluster(CliClusterCommand::Peer(command)) => return run_peer_command(cli, command.clone().into()),
+        CliCommand::Cluster(CliClusterCommand::Mirror(mirror)) => mirror.run(&cli.peer, cli.json)?,
+        CliCommand::Copy(copy) => return copy.run(cli.json),
+        CliCommand::Init(init) => init.run(cli.json)?,
+        CliCommand::Convert(convert) => convert.run(cli.json)?,
+        CliCommand::Shell(shell) => shell.run(&Client::new(&cli.peer)?)?,
+        CliCommand::Secret { command } => secret::run(command, cli.json)?,
+        CliCommand::Keygen(keygen) => keygen.run(cli.json)?,
+        CliCommand::Start(flags) => node::run(&Mode::Start, flags)?,
+        CliCommand::Join { seeds, flags } => node::run(&Mode::Join { seeds: seeds.clone() }, flags)?,
+        CliCommand::Completions { jobs: true, .. } => terminal::put(&completions::job_names(&Client::new(&cli.peer)?)?),
+        CliCommand::Completions { shell, .. } => terminal::put(&completions::script(*shell)),
+        CliCommand::Help { command } if command.is_empty() => terminal::put(&definition().render_help().to_string()),
+        CliCommand::Help { command } => terminal::put(&help::details(definition(), command)?),
+        CliCommand::Other(words) => {
+            let word = words.first().map(String::as_str).unwrap_or_default();
+            return Err(help::no_such_command(word, &definition()));
+        }
+    }
+    Ok(0)
+}
+
+/// Sends a command to the peer, unless some or all of its work is done in this process.
+fn run_peer_command(cli: &Cli, command: Command) -> Result<u8, CommandError> {
+    match &command {
+        Command::Version(_) => print_view(&VersionView::of_this_program(), cli.json),
+        Command::Explain(explain) => print_view(&ExplainView::of(&explain.code)?, cli.json),
+        Command::Elect(election) => return elect::run(&Client::new(&cli.peer)?, election, cli.json),
+        Command::Snapshot(command) => snapshot::run(&Client::new(&cli.peer)?, command, cli.json)?,
+        Command::Grants(grants @ PrintGrants { apply: Some(sides), .. }) => {
             let text = match grants.job.clone() {
                 JobOrText::Name(job) => Client::new(&cli.peer)?.run(&Show { job })?.text,
                 JobOrText::Text(mut file) => read_file(&mut file).map(|()| file.text)?,
@@ -95,35 +110,9 @@ fn run(cli: &Cli) -> Result<u8, CommandError> {
             };
             create_accounts::run(&read_job(&text)?.0, sides, grants.admin_user.as_deref(), &place, cli.json)?;
         }
-        CliCommand::Copy(copy) => return copy.run(cli.json),
-        CliCommand::Init(init) => init.run(cli.json)?,
-        CliCommand::Convert(convert) => convert.run(cli.json)?,
-        CliCommand::Mirror(mirror) => mirror.run(&cli.peer, cli.json)?,
-        CliCommand::Peer(command) => return ask(&Client::new(&cli.peer)?, command.clone(), cli.json),
-        CliCommand::Shell(shell) => shell.run(&Client::new(&cli.peer)?)?,
-        CliCommand::Secret { command } => secret::run(command, cli.json)?,
-        CliCommand::Keygen(keygen) => keygen.run(cli.json)?,
-        CliCommand::Start(flags) => node::run(&Mode::Start, flags)?,
-        CliCommand::Join { seeds, flags } => node::run(&Mode::Join { seeds: seeds.clone() }, flags)?,
-        CliCommand::Completions { jobs: true, .. } => terminal::put(&completions::job_names(&Client::new(&cli.peer)?)?),
-        CliCommand::Completions { shell, .. } => terminal::put(&completions::script(*shell)),
-        CliCommand::Help { command } if command.is_empty() => terminal::put(&overview()),
-        CliCommand::Help { command } => terminal::put(&help::details(Cli::command(), command)?),
-        CliCommand::Other(words) => {
-            let word = words.first().map(String::as_str).unwrap_or_default();
-            return Err(help::no_such_command(word, &Cli::command()));
-        }
+        _ => return ask(&Client::new(&cli.peer)?, command, cli.json),
     }
     Ok(0)
-}
-
-fn overview() -> String {
-    let mut groups = [GROUPS, LOCAL_GROUPS].concat();
-    groups.sort_by_key(|(title, _)| *title);
-    format!(
-        "{HELP_FIRST}{}{HELP_MORE}",
-        help::overview(&Cli::command(), &groups, "FILE", help::HelpTitles::InMargin)
-    )
 }
 
 /// Runs a command on a peer and prints the answer.
@@ -272,23 +261,4 @@ fn confirm(command: &Command) -> Result<(), CommandError> {
         "y",
         "answer y, or add --yes",
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_overview_fits_a_terminal_and_leaves_no_command_out() {
-        let text = overview();
-        assert!(text.lines().all(|line| line.chars().count() <= 80), "{text}");
-        assert!(text.lines().count() <= 55, "{text}");
-        for command in Cli::command().get_subcommands() {
-            assert!(
-                text.contains(&format!("\n  {}", command.get_name())),
-                "{}",
-                command.get_name()
-            );
-        }
-    }
 }

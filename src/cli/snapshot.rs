@@ -1,4 +1,4 @@
-//! Writes, reads and rotates the files of `peer snapshot`. The peer's part is in `commands::cluster::snapshot`.
+//! Writes, reads and rotates the files of `peer cluster snapshot`. The peer's part is in `commands::cluster::snapshot`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -19,7 +19,7 @@ use crate::core::job::record::JobRecord;
 use crate::core::snapshot::{ClusterSnapshot, SNAPSHOT_BYTES_MAX, SnapshotOrigin};
 use crate::telemetry::terminal;
 
-/// Minimum interval between snapshots, because the timestamps in the file names of `peer snapshot agent` have a resolution of one
+/// Minimum interval between snapshots, because the timestamps in the file names of `peer cluster snapshot agent` have a resolution of one
 /// second.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! Follows a job live: the loop and the screen of `peer watch`.
+//! Follows a job live: the loop and the screen of `peer status --watch`.
 //!
 //! Polls the peer every second. On a terminal, the screen is redrawn in place. Other output gets a line every 5 s, or one line
 //! per status with `--json`. Per-table rates are computed here from the difference between two statuses. Watching never affects

@@ -10,42 +10,39 @@ use clap::{Arg, ArgAction, Command};
 
 use crate::commands::error::CommandError;
 
-/// Width of the overview's left column, which shows each command's synopsis.
-const FORM_WIDTH: usize = 20;
-/// Column at which a group title starts when it is printed in the right margin.
-const TITLE_COLUMN: usize = 72;
+/// Width of the overview's left column, which shows each command's name.
+const NAME_WIDTH: usize = 11;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HelpTitles {
-    /// The group title has its own line.
-    Above,
-    /// The group title follows the group's first command, so that more commands fit on one screen.
-    InMargin,
-}
+/// The headings of the overview, and the commands under each. The daily commands come first.
+const SECTIONS: &[(&str, &str)] = &[
+    ("Common commands", "copy submit status jobs members pause resume verify"),
+    ("Prepare a job", "init convert grants check plan"),
+    ("Change a job", "set revert restart move switch stop purge"),
+    ("Inspect and repair a job", "show history wait conflicts resolve skip resync"),
+    ("Run a cluster", "keygen start join node cluster alerts group secret token"),
+    ("Other commands", "explain shell completions version hello auth help quit"),
+];
 
-/// Returns the list of commands by group, each with its summary. The names in `groups` match `root`'s subcommands
-/// case-insensitively. `file` is the placeholder for a job file: `FILE`, or `<<EOF` in the shell.
-pub(crate) fn overview(root: &Command, groups: &[(&str, &[&str])], file: &str, titles: HelpTitles) -> String {
+/// Lists the subcommands of `root` under their headings.
+pub(crate) fn overview(root: &Command) -> String {
     let mut text = String::new();
-    for group in groups.chunk_by(|one, next| one.0 == next.0) {
-        let mut title = Some(group[0].0);
-        for name in group.iter().flat_map(|(_, names)| *names) {
-            let command = root.find_subcommand(name.to_lowercase()).expect("the groups name commands");
+    for (heading, names) in SECTIONS {
+        let _ = writeln!(text, "{heading}:");
+        for command in names.split(' ').filter_map(|name| root.find_subcommand(name)) {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-            let line = format!("  {:<FORM_WIDTH$}  {about}", form(command, file));
-            let _ = match title.take() {
-                Some(title) if titles == HelpTitles::Above => writeln!(text, "{title}\n{line}"),
-                Some(title) => writeln!(text, "{line:<TITLE_COLUMN$} [{title}]"),
-                None => writeln!(text, "{line}"),
-            };
+            let _ = writeln!(text, "  {:<NAME_WIDTH$}  {about}", command.get_name());
         }
+        text.push('\n');
     }
     text
 }
 
 /// A command's synopsis with its required arguments: `revert JOB VERSION`.
-fn form(command: &Command, file: &str) -> String {
-    let mut form = command.get_name().to_owned();
+fn form(name: &str, command: &Command, file: &str) -> String {
+    let mut form = name.to_owned();
+    if command.is_subcommand_required_set() {
+        form.push_str(" COMMAND");
+    }
     for argument in command.get_positionals() {
         let name = value_name(argument);
         let more = if matches!(argument.get_action(), ArgAction::Append) {
@@ -87,12 +84,16 @@ pub(crate) fn details(mut root: Command, path: &[impl AsRef<str>]) -> Result<Str
 /// Returns the error for an unknown subcommand of `root`, and suggests the most similar command.
 pub(crate) fn no_such_command(name: &str, root: &Command) -> CommandError {
     let what = format!("`{name}`");
+    if let Some(noun) = root.get_subcommands().find(|noun| noun.find_subcommand(name).is_some()) {
+        let fix = format!("did you mean `{} {name}`?", noun.get_name());
+        return CommandError::usage(&what, "no such command", "a command", &fix);
+    }
     let error = CommandError::usage(&what, "no such command", "a command", "`help` lists the commands");
     error.or_meant(name, root.get_subcommands().map(Command::get_name))
 }
 
-/// Converts a clap error to a `CommandError`. `file` is the placeholder for a job file, as in [`overview`].
-pub(crate) fn usage_error(error: &clap::Error, command: &Command, file: &str) -> CommandError {
+/// Converts a clap error to a `CommandError`. `name` includes the command's noun, and `file` is the placeholder for a job file.
+pub(crate) fn usage_error(error: &clap::Error, name: &str, command: &Command, file: &str) -> CommandError {
     if let Some(own) = own_error(error) {
         return own;
     }
@@ -101,17 +102,17 @@ pub(crate) fn usage_error(error: &clap::Error, command: &Command, file: &str) ->
             let missing = missing.to_string().replace(['<', '>'], "");
             format!("no {}", missing.replace("FILE", file))
         }
+        (ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand, _) => "no COMMAND".to_owned(),
         _ => {
             let text = error.to_string();
             let first = text.lines().next().unwrap_or_default();
             first.trim_start_matches("error: ").to_owned()
         }
     };
-    let name = command.get_name();
     CommandError::usage(
         &format!("`{name}`"),
         &found,
-        &format!("`{}`", form(command, file)),
+        &format!("`{}`", form(name, command, file)),
         &format!("type `help {name}` for its flags and an example"),
     )
 }

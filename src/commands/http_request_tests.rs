@@ -14,6 +14,7 @@ use crate::commands::cluster::elect::Elect;
 use crate::commands::cluster::snapshot::SnapshotAction;
 use crate::commands::error::CommandError;
 use crate::commands::http_request::HttpRequest;
+use crate::commands::syntax::{ClusterCommand, CommandSyntax};
 
 /// Each row has a command line, the request that it sends, and its arguments in the audit log if it is audited.
 const SENT: &str = include_str!("../../tests/golden/http-sent.txt");
@@ -27,10 +28,13 @@ const REFUSED: &str = include_str!("../../tests/golden/http-refused.txt");
 const OPENAPI: &str = include_str!("../../docs/reference/openapi.json");
 
 #[derive(Parser)]
+#[allow(clippy::large_enum_variant, reason = "one value exists at a time")]
 #[command(no_binary_name = true)]
-struct CommandLine {
+enum CommandLine {
+    #[command(flatten)]
+    Peer(CommandSyntax),
     #[command(subcommand)]
-    command: Command,
+    Cluster(ClusterCommand),
 }
 
 fn rows(table: &str) -> impl Iterator<Item = Vec<String>> {
@@ -43,7 +47,10 @@ fn rows(table: &str) -> impl Iterator<Item = Vec<String>> {
 
 /// Parses a command line, and fills in the file's text as if the file had been read.
 fn typed(line: &str) -> Command {
-    let mut command = CommandLine::try_parse_from(line.split(' ')).expect(line).command;
+    let mut command: Command = match CommandLine::try_parse_from(line.split(' ')).expect(line) {
+        CommandLine::Peer(command) => command.into(),
+        CommandLine::Cluster(command) => command.into(),
+    };
     if let Some(file) = command.job_text() {
         file.text = "TEXT".into();
     }

@@ -1,7 +1,7 @@
-//! The commands of a peer, in the groups that `peer help` shows. Each file has a command's arguments, its action and its answer.
+//! The commands of a peer. Each file has a command's arguments, its action and its answer.
 //!
 //! One struct holds the arguments for every caller: clap reads it for the command line and the shell, and serde for HTTP
-//! (`http_request`). A new command implements [`PeerCommand`] and gets a line in the list below. The listeners are in `api`.
+//! (`http_request`). A new command implements [`PeerCommand`] and is listed below and in `help`. The listeners are in `api`.
 
 pub mod access;
 pub mod arguments;
@@ -19,6 +19,7 @@ mod job_import;
 pub(crate) mod known_databases;
 pub(crate) mod moment;
 pub mod placement;
+pub mod syntax;
 pub mod target;
 pub(crate) mod text;
 
@@ -26,7 +27,7 @@ use std::fmt::Display;
 use std::pin::Pin;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -50,7 +51,7 @@ pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 pub const CHECKED_ANSWER_TIME_MAX: Duration = Duration::from_secs(CHECK_TIME_MAX.as_secs() + ANSWER_TIME_MAX.as_secs());
 
 /// One command that a peer runs. Its fields are the arguments, and their comments are what `help` prints.
-pub trait PeerCommand: Args + Serialize + DeserializeOwned + Send {
+pub trait PeerCommand: Serialize + DeserializeOwned + Send {
     type Answer: AnswerText + Serialize + DeserializeOwned;
 
     /// The HTTP routes of the command. The command line uses the first route that matches the arguments.
@@ -270,11 +271,11 @@ type RequestReader = fn(&HttpRequest) -> Result<Command, CommandError>;
 
 /// Generates the command and answer enums, and their dispatch functions, from the list of commands.
 macro_rules! commands {
-    ($($group:literal: $($name:ident($arguments:ty)),+ $(,)?;)+) => {
+    ($($(#[$attribute:meta])? $name:ident($arguments:ty),)+) => {
         /// The commands of a peer.
         #[derive(Clone, Debug, PartialEq, Subcommand)]
         pub enum Command {
-            $($($name($arguments),)+)+
+            $($(#[$attribute])? $name($arguments),)+
         }
 
         /// The answer to a command. It serializes as the inner view.
@@ -282,37 +283,35 @@ macro_rules! commands {
         #[serde(untagged)]
         #[allow(clippy::large_enum_variant, reason = "an answer exists once, until it is sent")]
         pub enum CommandAnswer {
-            $($($name(<$arguments as PeerCommand>::Answer),)+)+
+            $($name(<$arguments as PeerCommand>::Answer),)+
         }
-
-        /// The commands in the groups and the order in which `help` lists them.
-        pub const GROUPS: &[(&str, &[&str])] = &[$(($group, &[$(stringify!($name)),+])),+];
 
         impl Command {
             /// Returns all HTTP routes, each with the function that converts its request to a command.
             pub(crate) fn routes() -> Vec<(Route, RequestReader)> {
                 let mut routes: Vec<(Route, RequestReader)> = Vec::new();
-                $($(for route in <$arguments>::ROUTES {
+                $(for route in <$arguments>::ROUTES {
                     routes.push((*route, |request| request.command().map(Self::$name)));
-                })+)+
+                })+
                 routes
             }
 
-            async fn run(self, peer: &PeerHandle) -> Result<CommandAnswer, CommandError> {
+            /// Each future is boxed separately, so that the compiler does not build one state machine for all commands.
+            fn run(self, peer: &PeerHandle) -> Answering<'_> {
                 match self {
-                    $($(Self::$name(command) => command.run(peer).await.map(CommandAnswer::$name),)+)+
+                    $(Self::$name(command) => Box::pin(async move { command.run(peer).await.map(CommandAnswer::$name) }),)+
                 }
             }
 
             fn typed(&self) -> Option<String> {
                 match self {
-                    $($(Self::$name(command) => command.typed(),)+)+
+                    $(Self::$name(command) => command.typed(),)+
                 }
             }
 
             pub(crate) fn to_request(&self) -> HttpRequest {
                 match self {
-                    $($(Self::$name(command) => HttpRequest::of(command),)+)+
+                    $(Self::$name(command) => HttpRequest::of(command),)+
                 }
             }
 
@@ -322,39 +321,39 @@ macro_rules! commands {
             /// The JSON does not match this command's answer type.
             pub fn read_answer(&self, json: &str) -> serde_json::Result<CommandAnswer> {
                 match self {
-                    $($(Self::$name(_) => serde_json::from_str(json).map(CommandAnswer::$name),)+)+
+                    $(Self::$name(_) => serde_json::from_str(json).map(CommandAnswer::$name),)+
                 }
             }
 
             pub fn access(&self) -> Access<'_> {
                 match self {
-                    $($(Self::$name(command) => command.access(),)+)+
+                    $(Self::$name(command) => command.access(),)+
                 }
             }
 
-            /// Returns the command's name as the user types it.
+            /// Returns the command's name without its noun, as the audit log records it.
             pub fn name(&self) -> String {
                 let name = match self {
-                    $($(Self::$name(_) => stringify!($name),)+)+
+                    $(Self::$name(_) => stringify!($name),)+
                 };
                 name.to_lowercase()
             }
 
             pub fn time_max(&self) -> Duration {
                 match self {
-                    $($(Self::$name(_) => <$arguments>::TIME_MAX,)+)+
+                    $(Self::$name(_) => <$arguments>::TIME_MAX,)+
                 }
             }
 
             pub fn job_text(&mut self) -> Option<&mut JobText> {
                 match self {
-                    $($(Self::$name(command) => command.job_text(),)+)+
+                    $(Self::$name(command) => command.job_text(),)+
                 }
             }
 
             pub fn check_for_shell(&self) -> Result<(), CommandError> {
                 match self {
-                    $($(Self::$name(command) => command.check_for_shell(),)+)+
+                    $(Self::$name(command) => command.check_for_shell(),)+
                 }
             }
         }
@@ -362,13 +361,13 @@ macro_rules! commands {
         impl AnswerText for CommandAnswer {
             fn text(&self, width: u16) -> String {
                 match self {
-                    $($(Self::$name(answer) => answer.text(width),)+)+
+                    $(Self::$name(answer) => answer.text(width),)+
                 }
             }
 
             fn refusal(&self) -> Option<Faults> {
                 match self {
-                    $($(Self::$name(answer) => answer.refusal(),)+)+
+                    $(Self::$name(answer) => answer.refusal(),)+
                 }
             }
         }
@@ -401,47 +400,44 @@ impl Command {
 }
 
 commands! {
-    "Jobs":
-        Check(job::check::Check),
-        Grants(job::grants::PrintGrants),
-        Plan(job::plan::Plan),
-        Submit(job::submit::Submit),
-        Set(job::set::Set),
-        Revert(job::revert::Revert),
-        Pause(job::holds::Pause),
-        Stop(job::holds::Stop),
-        Resume(job::holds::Resume),
-        Restart(job::holds::Restart),
-        Resolve(job::resolve::ResolveConflict),
-        Skip(job::skip::SkipTransaction),
-        Resync(job::resync::Resync),
-        Move(job::move_task::MoveTask),
-        Switch(job::switch::Switch),
-        Group(job::group::GroupCommand),
-        Mute(inspect::alerts::MuteAlerts),
-        Purge(job::purge::Purge);
-    "Look":
-        Overview(inspect::overview::Overview),
-        Jobs(inspect::jobs::Jobs),
-        Status(inspect::status::Status),
-        Show(inspect::show::Show),
-        Alerts(inspect::alerts::Alerts),
-        Wait(inspect::wait::WaitForGtids),
-        History(inspect::history::History),
-        Verify(inspect::verify::Verify),
-        Conflicts(inspect::conflicts::Conflicts),
-        Audit(access::audit::Audit),
-        Members(inspect::members::Members),
-        Explain(inspect::explain::Explain),
-        Version(inspect::version::Version);
-    "Peers":
-        Drain(cluster::drain::DrainPeer),
-        Undrain(cluster::drain::UndrainPeer),
-        Leave(cluster::drain::LeaveCluster),
-        Forget(cluster::forget::ForgetPeer),
-        Revoke(access::revoke::RevokePeer),
-        Elect(cluster::elect::Elect),
-        Log(cluster::log::LogLevel),
-        Snapshot(cluster::snapshot::SnapshotCommand),
-        Token(access::token::TokenCommand);
+    Check(job::check::Check),
+    Grants(job::grants::PrintGrants),
+    Plan(job::plan::Plan),
+    Submit(job::submit::Submit),
+    Set(job::set::Set),
+    Revert(job::revert::Revert),
+    Pause(job::holds::Pause),
+    Stop(job::holds::Stop),
+    Resume(job::holds::Resume),
+    Restart(job::holds::Restart),
+    Resolve(job::resolve::ResolveConflict),
+    Skip(job::skip::SkipTransaction),
+    Resync(job::resync::Resync),
+    Move(job::move_task::MoveTask),
+    Switch(job::switch::Switch),
+    Group(job::group::GroupCommand),
+    Purge(job::purge::Purge),
+    Jobs(inspect::jobs::Jobs),
+    Show(inspect::show::Show),
+    Alerts(inspect::alerts::Alerts),
+    Wait(inspect::wait::WaitForGtids),
+    History(inspect::history::History),
+    Verify(inspect::verify::Verify),
+    Conflicts(inspect::conflicts::Conflicts),
+    Members(inspect::members::Members),
+    Explain(inspect::explain::Explain),
+    Version(inspect::version::Version),
+    Token(access::token::TokenCommand),
+    // `syntax` defines how the remaining commands are typed.
+    #[command(skip)] Overview(inspect::overview::Overview),
+    #[command(skip)] Status(inspect::status::Status),
+    #[command(skip)] Drain(cluster::drain::DrainPeer),
+    #[command(skip)] Undrain(cluster::drain::UndrainPeer),
+    #[command(skip)] Leave(cluster::drain::LeaveCluster),
+    #[command(skip)] Forget(cluster::forget::ForgetPeer),
+    #[command(skip)] Revoke(access::revoke::RevokePeer),
+    #[command(skip)] Log(cluster::log::LogLevel),
+    #[command(skip)] Audit(access::audit::Audit),
+    #[command(skip)] Snapshot(cluster::snapshot::SnapshotCommand),
+    #[command(skip)] Elect(cluster::elect::Elect),
 }

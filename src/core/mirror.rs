@@ -1,6 +1,6 @@
 //! Decides how a standby cluster records a job of the cluster that it mirrors.
 //!
-//! Called by `actors::job_table::writer` for each job in a snapshot received from `peer mirror`.
+//! Called by `actors::job_table::writer` for each job in a snapshot received from `peer cluster mirror`.
 
 use crate::core::cutover::state::Cutover;
 use crate::core::ids::{ClusterId, JobInstanceId};

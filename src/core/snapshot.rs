@@ -118,7 +118,7 @@ impl ClusterSnapshot {
         let unfit = |found: &str| {
             refusal(
                 found,
-                "an unmodified file written by `peer snapshot save`",
+                "an unmodified file written by `peer cluster snapshot save`",
                 "use a different snapshot",
             )
         };

@@ -44,10 +44,10 @@ const TASKS: &str = "tasks";
 const FORGOTTEN: &str = "forgotten";
 const TASK: &str = "task.";
 
-/// Peers removed with `peer forget`, each with its latest forget request. When merging, the greater request wins.
+/// Peers removed with `peer node forget`, each with its latest forget request. When merging, the greater request wins.
 pub type ForgottenPeers = BTreeMap<NodeId, ForgetOrder>;
 
-/// An operator's request to remove a peer from the member list (`peer forget`).
+/// An operator's request to remove a peer from the member list (`peer node forget`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ForgetOrder(
     /// The last generation that the request covers. A later generation counts as a new peer.
@@ -111,7 +111,7 @@ pub enum Fact {
     HasPeerKey(bool),
     /// Hash of the peer's whole job table.
     TableRoot(String),
-    /// Peers that an operator removed by running `peer forget` on this peer, each with its forget request.
+    /// Peers that an operator removed by running `peer node forget` on this peer, each with its forget request.
     Forgotten(ForgottenPeers),
     /// Hash of the peer's tokens and audit log state.
     AccessRoot(String),
@@ -136,7 +136,7 @@ pub struct PublishedFacts {
     pub has_peer_key: bool,
     /// Hash of the peer's job table. `None` if not yet published.
     pub table_root: Option<String>,
-    /// Peers that an operator removed by running `peer forget` on the publishing peer.
+    /// Peers that an operator removed by running `peer node forget` on the publishing peer.
     pub forgotten: ForgottenPeers,
     /// Hash of the peer's tokens and audit log state. `None` if not yet published.
     pub access_root: Option<String>,

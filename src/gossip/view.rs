@@ -89,7 +89,7 @@ pub(crate) struct Tracker {
     own: NodeId,
     interval: Duration,
     entries: BTreeMap<(NodeId, u64), Entry>,
-    /// Peers that an operator removed with `peer forget`, on this or another peer.
+    /// Peers that an operator removed with `peer node forget`, on this or another peer.
     forgotten: ForgottenPeers,
 }
 
@@ -104,7 +104,7 @@ struct Entry {
     was_live: bool,
     is_live: bool,
     is_seen: bool,
-    /// Whether an operator removed the peer with `peer forget`, and the peer is silent or has left.
+    /// Whether an operator removed the peer with `peer node forget`, and the peer is silent or has left.
     is_forgotten: bool,
     /// Timestamp of the latest forget request that became void because the peer was later seen alive. 0 if there is no such
     /// request.

@@ -21,7 +21,7 @@ const LIMIT_MAX: usize = 1000;
 
 /// Show who changed what, from where and why
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
-#[command(after_help = "Example: peer audit --job orders --limit 10")]
+#[command(after_help = "Example: peer cluster audit --job orders --limit 10")]
 #[serde(deny_unknown_fields)]
 pub struct Audit {
     /// Show only the entries for this job

@@ -21,7 +21,7 @@ use crate::core::member::Member;
 /// All peers close their connections to the revoked peer and refuse new ones. This keeps an attacker out only if the machine had
 /// its own key (`peer keygen --peer`) and never had the cluster key.
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
-#[command(after_help = "Example: peer revoke bj-3 --reason \"its disk was stolen\"")]
+#[command(after_help = "Example: peer node revoke bj-3 --reason \"its disk was stolen\"")]
 #[serde(deny_unknown_fields)]
 pub struct RevokePeer {
     /// Name of the peer
@@ -71,8 +71,7 @@ impl PeerCommand for RevokePeer {
         let mut reached = peer.access().exchange_with_all().await;
         stored.map_err(|error| CommandError::failed(error.fault()))?;
         if !self.undo && !peer.access().revocations.list().has_name(&self.peer) {
-            let fix =
-                "`peer members` lists the revoked names; remove those that you do not recognize with `peer revoke NAME --undo`";
+            let fix = "`peer members` lists the revoked names; remove those that you do not recognize with `peer node revoke NAME --undo`";
             return Err(CommandError::local(
                 "revocation",
                 "the revocation list is full",

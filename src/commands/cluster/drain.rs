@@ -16,9 +16,9 @@ use crate::core::member::Member;
 
 /// Move a peer's tasks away and assign no new ones
 ///
-/// The tasks move to other peers. The peer accepts tasks again after `peer undrain`.
+/// The tasks move to other peers. The peer accepts tasks again after `peer node undrain`.
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
-#[command(after_help = "Example: peer drain sh-1")]
+#[command(after_help = "Example: peer node drain sh-1")]
 pub struct DrainPeer {
     /// Name or id of the peer
     #[arg(value_parser = peer_name)]
@@ -70,7 +70,7 @@ async fn set_draining(peer: &PeerHandle, name: &str, is_draining: bool) -> Resul
 
 /// Shut down a peer after moving its tasks away
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
-#[command(after_help = "Example: peer leave sh-1 --restart")]
+#[command(after_help = "Example: peer node leave sh-1 --restart")]
 #[serde(deny_unknown_fields)]
 pub struct LeaveCluster {
     /// Name or id of the peer [default: the peer that receives the command]

@@ -1,4 +1,4 @@
-//! `elect`: leader election for users' own programs (docs/elect.md).
+//! `cluster elect`: leader election for users' own programs (docs/elect.md).
 //!
 //! The peer applies one step for a candidate, such as a renewal, and returns the queue of candidates. The candidate's loop and
 //! its COMMAND run in the command-line process (`cli::elect`).
@@ -33,7 +33,7 @@ const TTL_MS: std::ops::RangeInclusive<u64> = 3_000..=600_000;
 /// leadership cannot be renewed, COMMAND is terminated and the exit code is 1; otherwise the exit code is that of COMMAND.
 /// Without COMMAND, the candidates are listed.
 #[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
-#[command(after_help = "Example: peer elect billing -- ./send-invoices")]
+#[command(after_help = "Example: peer cluster elect billing -- ./send-invoices")]
 pub struct Elect {
     /// Name of the election; the rules for job names apply
     #[arg(value_parser = job_name)]
@@ -105,10 +105,10 @@ impl PeerCommand for Elect {
             return Ok(());
         }
         Err(CommandError::usage(
-            "`elect`",
+            "`cluster elect`",
             "arguments other than the election name",
-            "`elect NAME`, which lists the candidates",
-            "to do anything other than list the candidates, run `peer elect` on the command line",
+            "`cluster elect NAME`, which lists the candidates",
+            "to do anything other than list the candidates, run `peer cluster elect` on the command line",
         ))
     }
 

@@ -28,7 +28,7 @@ use crate::core::member::Member;
 ///
 /// If the peer is still alive, it rejoins when it answers.
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
-#[command(after_help = "Example: peer forget bj-3")]
+#[command(after_help = "Example: peer node forget bj-3")]
 pub struct ForgetPeer {
     /// Name or id of the peer
     #[arg(value_parser = peer_name)]
@@ -57,7 +57,7 @@ impl PeerCommand for ForgetPeer {
                 format!("peer `{name}`"),
                 "the peer is alive",
                 "a peer that is dead or has left",
-                format!("run `peer leave {name}` to move the peer's tasks to other peers and shut the peer down"),
+                format!("run `peer node leave {name}` to move the peer's tasks to other peers and shut the peer down"),
             )));
         }
         let was_missed = dismiss_incident(peer, named.first().map_or(name, |first| &first.name)).await?;

@@ -1,4 +1,4 @@
-//! `log`: shows or changes the log filter of the peer that receives the command.
+//! `node log`: shows or changes the log filter of the peer that receives the command.
 
 use clap::Args;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -13,7 +13,7 @@ use crate::telemetry::log::{self, LogError};
 
 /// Show or change a peer's log level, until it restarts
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
-#[command(after_help = "Example: peer log debug")]
+#[command(after_help = "Example: peer node log debug")]
 pub struct LogLevel {
     /// A level, or levels for modules such as info,peer::gossip=debug
     #[serde(default, deserialize_with = "read_filter")]
@@ -40,7 +40,8 @@ impl PeerCommand for LogLevel {
     }
 
     async fn run(self, peer: &PeerHandle) -> Result<LogLevelView, CommandError> {
-        let refused = |error: LogError| CommandError::usage("`log`", &error.to_string(), "a log filter", "peer log debug");
+        let refused =
+            |error: LogError| CommandError::usage("`node log`", &error.to_string(), "a log filter", "peer node log debug");
         if let Some(filter) = &self.filter {
             log::set_filter(filter).map_err(refused)?;
         }

@@ -1,4 +1,4 @@
-//! `snapshot`: saves the cluster's state, and restores any parts of that state that the cluster has lost (docs/snapshots.md).
+//! `cluster snapshot`: saves the cluster's state, and restores any parts of that state that the cluster has lost (docs/snapshots.md).
 //!
 //! A peer only sends and receives the text of a snapshot. Files are read and written by the command line (`cli::snapshot`).
 
@@ -37,7 +37,7 @@ pub(crate) const RESTORE: Route = Route::post("/v1/snapshot/restore")
 
 /// Back up or restore the cluster's jobs and tokens
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
-#[command(after_help = "Example: peer snapshot save cluster.snap")]
+#[command(after_help = "Example: peer cluster snapshot save cluster.snap")]
 #[serde(transparent)]
 pub struct SnapshotCommand {
     /// What to do.
@@ -45,7 +45,7 @@ pub struct SnapshotCommand {
     pub action: SnapshotAction,
 }
 
-/// The subcommands of `snapshot`.
+/// The subcommands of `cluster snapshot`.
 #[derive(Clone, Debug, PartialEq, Subcommand, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotAction {
@@ -74,7 +74,7 @@ pub enum SnapshotAction {
     },
 }
 
-/// The arguments of `snapshot save`.
+/// The arguments of `cluster snapshot save`.
 #[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SaveSnapshot {
@@ -86,7 +86,7 @@ pub struct SaveSnapshot {
     pub with_passwords: bool,
 }
 
-/// The arguments of `snapshot restore`.
+/// The arguments of `cluster snapshot restore`.
 #[derive(Clone, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RestoreSnapshot {
@@ -135,10 +135,10 @@ impl PeerCommand for SnapshotCommand {
 
     fn check_for_shell(&self) -> Result<(), CommandError> {
         Err(CommandError::usage(
-            "`snapshot`",
+            "`cluster snapshot`",
             "the admin shell cannot read or write files",
             "the command line",
-            "run `peer snapshot`",
+            "run `peer cluster snapshot`",
         ))
     }
 

@@ -1,4 +1,4 @@
-//! `alerts` and `mute`: list incidents, set thresholds, test the receivers, and mute alerts for a while (docs/alerts.md).
+//! `alerts`: list incidents, set thresholds, test the receivers, and mute alerts for a while (docs/alerts.md).
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ const MUTE_MS_MAX: u64 = 30 * 86_400_000;
 /// entry, which is truncated at 300 characters.
 const SETTINGS_BYTES_MAX: usize = 200;
 
-/// Show the last day's incidents, thresholds and receivers
+/// Show the last day's alerts; mute them or set thresholds
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
 #[command(after_help = "Example: peer alerts set orders lag=30s paused=off")]
 #[serde(transparent)]
@@ -50,6 +50,7 @@ pub struct Alerts {
 enum Action {
     /// Change thresholds, or choose a profile
     Set(Assignments),
+    Mute(MuteAlerts),
     /// Send a test incident to every receiver; it resolves automatically
     Test,
 }
@@ -71,6 +72,7 @@ impl PeerCommand for Alerts {
     const ROUTES: &'static [Route] = &[
         Route::post("/v1/alerts/settings").variant("set").json(),
         Route::post("/v1/alerts/test").variant("test").lenient(),
+        Route::post("/v1/alerts/mute").variant("mute").json(),
         Route::get("/v1/alerts").lenient(),
     ];
 
@@ -78,6 +80,7 @@ impl PeerCommand for Alerts {
         match &self.action {
             None => Access::to_view(Role::Viewer, AccessScope::Jobs),
             Some(Action::Set(set)) => access_to(&set.subject),
+            Some(Action::Mute(mute)) => access_to(&mute.subject),
             Some(Action::Test) => access_to(&AlertSubject::Cluster),
         }
     }
@@ -85,6 +88,10 @@ impl PeerCommand for Alerts {
     fn typed(&self) -> Option<String> {
         self.action.as_ref().map(|action| match action {
             Action::Set(set) => for_audit(&set.subject, format!("set {}", set.settings.join(" "))),
+            Action::Mute(mute) => {
+                let rule = mute.rule.as_ref().map(|rule| format!(" --rule {rule}")).unwrap_or_default();
+                for_audit(&mute.subject, format!("mute {}{rule}", mute.time))
+            }
             Action::Test => "test".to_owned(),
         })
     }
@@ -105,6 +112,7 @@ impl PeerCommand for Alerts {
                     .collect::<Result<_, _>>()?;
                 return store(peer, &subject, changes).await;
             }
+            Some(Action::Mute(mute)) => return mute.run(peer).await,
             Some(Action::Test) => open_test(peer).await?,
             None => {}
         }
@@ -119,9 +127,9 @@ impl PeerCommand for Alerts {
 
 /// Mute the alerts about a job or a peer for a while
 #[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
-#[command(after_help = "Example: peer mute orders 2h --rule lag")]
+#[command(after_help = "Example: peer alerts mute orders 2h --rule lag")]
 #[serde(deny_unknown_fields)]
-pub struct MuteAlerts {
+struct MuteAlerts {
     /// A job, peer:NAME, token:NAME, profile:NAME, or * for everything
     #[arg(value_parser = subject)]
     #[serde(deserialize_with = "read_subject")]
@@ -133,19 +141,7 @@ pub struct MuteAlerts {
     rule: Option<String>,
 }
 
-impl PeerCommand for MuteAlerts {
-    type Answer = AlertsView;
-    const ROUTES: &'static [Route] = &[Route::post("/v1/alerts/mute").json()];
-
-    fn access(&self) -> Access<'_> {
-        access_to(&self.subject)
-    }
-
-    fn typed(&self) -> Option<String> {
-        let rule = self.rule.as_ref().map(|rule| format!(" --rule {rule}")).unwrap_or_default();
-        Some(for_audit(&self.subject, format!("{}{rule}", self.time)))
-    }
-
+impl MuteAlerts {
     async fn run(self, peer: &PeerHandle) -> Result<AlertsView, CommandError> {
         let unfit = || unfit("time", &self.time, &format!("{TIME_FORM}, at most 30 d"), "write it as 2h");
         let time_ms = parse_time_ms(&self.time).filter(|ms| *ms <= MUTE_MS_MAX).ok_or_else(unfit)?;

@@ -1,4 +1,4 @@
-//! `overview`: which jobs need an operator, since when, why, and what to do. The web page asks for it every two seconds.
+//! `status` without a job: which jobs need an operator, since when, why, and what to do. The web page polls it.
 //!
 //! The health of all jobs is derived from the job table and gossip. Details are requested only for the few most urgent jobs, so a
 //! thousand jobs cost no more requests than twenty.
@@ -7,13 +7,11 @@ use std::cmp::Reverse;
 use std::fmt::Write;
 use std::time::Duration;
 
-use clap::Args;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::actors::handle::PeerHandle;
-use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::{CommandError, CommandErrorKind};
 use crate::commands::http_request::Route;
@@ -50,14 +48,12 @@ const CHANGES_DEPTH: usize = 200;
 const DETAIL_TIME_MAX: Duration = Duration::from_millis(600);
 
 /// Show which jobs need attention, and why
-#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Overview {
     /// Show the peak lag of each job during the last hour instead
-    #[arg(long, conflicts_with = "series")]
     #[serde(default)]
     pub lags: bool,
     /// Show this job's lag and speed during the last hour instead
-    #[arg(long, value_parser = job_name, value_name = "JOB")]
     #[serde(rename = "job")]
     pub series: Option<JobName>,
 }
@@ -84,7 +80,7 @@ impl PeerCommand for Overview {
     }
 }
 
-/// Answer of `overview`. It serializes as the inner view.
+/// Answer of `status` without a job. It serializes as the inner view.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum OverviewAnswer {

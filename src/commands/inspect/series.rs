@@ -1,4 +1,4 @@
-//! `overview --series` and `--lags`: history for the last hour. `--series` shows one job in detail, and `--lags` shows the lag of
+//! `status --series` and `--lags`: history for the last hour. `--series` shows one job in detail, and `--lags` shows the lag of
 //! all jobs per minute.
 //!
 //! Both are served from the memory of the peer that receives the command (`actors::timelines`). The web page draws its charts
@@ -19,7 +19,7 @@ use crate::core::job::timeline::{STEP, STEPS_PER_MINUTE, peaks};
 /// Minutes per line in the text output, chosen so that an hour fits on a screen.
 const MINUTES_PER_LINE: usize = 3;
 
-/// Answer of `overview --series`. The lists are equally long and begin with the oldest sample; `None` is a missing sample.
+/// Answer of `status --series`. The lists are equally long and begin with the oldest sample; `None` is a missing sample.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesView {
     /// The peer's wall clock. The newest sample was taken less than one sampling interval before this time.

@@ -5,7 +5,6 @@
 
 use std::sync::LazyLock;
 
-use clap::Args;
 use futures_util::future::join_all;
 use regex::Regex;
 use serde::{Deserialize, Serialize};
@@ -14,7 +13,6 @@ use crate::actors::binlog_watch;
 use crate::actors::handle::PeerHandle;
 use crate::actors::placement_message::PlacementReport;
 use crate::commands::PeerCommand;
-use crate::commands::arguments::job_name;
 use crate::commands::authorization::{Access, AccessScope};
 use crate::commands::error::CommandError;
 use crate::commands::http_request::Route;
@@ -55,10 +53,8 @@ use crate::core::wall_time::{parse_rfc3339, rfc3339};
 const SOLVED_AFTER_MS: u64 = 60_000;
 
 /// Show the detailed status of a job
-#[derive(Clone, Debug, PartialEq, Args, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Status {
-    /// Name of the job
-    #[arg(value_parser = job_name)]
     pub job: JobName,
 }
 

@@ -85,7 +85,7 @@ impl Register for Incident {
     }
 }
 
-/// Marks an incident as dismissed because an operator has abandoned its subject, for example with `peer forget`.
+/// Marks an incident as dismissed because an operator has abandoned its subject, for example with `peer node forget`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct IncidentDismissal {
     opened_ms: u64,

@@ -121,7 +121,7 @@ impl AlertRule {
         match (self, subject) {
             (Self::Conflict, job) => format!("Run `peer conflicts {job}`"),
             (Self::Verify, job) => format!("Run `peer verify {job}`"),
-            (Self::PeerGone, AlertSubject::Peer(name)) => format!("Restart the peer, or run `peer forget {name}`"),
+            (Self::PeerGone, AlertSubject::Peer(name)) => format!("Restart the peer, or run `peer node forget {name}`"),
             (Self::Expiry, AlertSubject::Token(name)) => format!("Replace the token, then run `peer token remove {name}`"),
             (Self::Expiry, AlertSubject::Job(_)) => {
                 "Check `Ssl_server_not_after` and the job's account on source and target".to_owned()

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of candidates in an election. Every renewal rewrites the whole queue.
 const CANDIDATES_MAX: usize = 32;
 
-/// One run of `peer elect`.
+/// One run of `peer cluster elect`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ElectionCandidate {

@@ -60,7 +60,7 @@ impl HealthContext {
     }
 }
 
-/// The judgement of one job. Its fields are part of the JSON of `status`, `jobs` and `overview`.
+/// The judgement of one job. Its fields are part of the JSON of `status` and `jobs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobHealth {

@@ -373,7 +373,7 @@ impl JobRecord {
         self.holds.values().any(|hold| hold.is_hidden)
     }
 
-    /// Returns the job's state in the cluster that runs it; `None` unless `peer mirror` maintains this job.
+    /// Returns the job's state in the cluster that runs it; `None` unless `peer cluster mirror` maintains this job.
     pub fn mirrored_from(&self) -> Option<&MirroredFrom> {
         self.holds.values().find_map(|hold| hold.mirror.as_ref())
     }

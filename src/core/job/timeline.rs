@@ -1,6 +1,6 @@
 //! The last hour of one job: its lag and speed every five seconds, and how long it has been late or stalled.
 //!
-//! `actors::timelines` records samples from gossip, and `core::health` and `peer overview` read them. Times are monotonic.
+//! `actors::timelines` records samples from gossip, and `core::health` and `peer status` read them. Times are monotonic.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
