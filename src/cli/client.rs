@@ -1,6 +1,6 @@
 //! The HTTP client of the command line: sends a command to a peer, and returns the JSON response or an error with its exit code.
 //!
-//! Called by `run`, `watch` and `shell`. Blocking; does not interpret the responses. `connection` opens the connections.
+//! Called by `run`, `watch` and `shell`. `connection` opens the connections.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -102,6 +102,10 @@ impl Client {
     /// # Errors
     /// No peer answered (exit 3), or it refused (exit 1).
     pub fn ask(&self, request: &HttpRequest, time_max: Duration) -> Result<String, CommandError> {
+        command_runtime()?.block_on(self.exchange(request, time_max))
+    }
+
+    async fn exchange(&self, request: &HttpRequest, time_max: Duration) -> Result<String, CommandError> {
         let limit = time_max + ANSWER_MARGIN;
         let method = request.route.method.clone();
         let asked = async {
@@ -111,7 +115,7 @@ impl Client {
             let body = body.map_err(|error| no_peer(&address, &error.to_string()))?.to_bytes();
             Ok((status, String::from_utf8_lossy(&body).into_owned()))
         };
-        let asked = command_runtime()?.block_on(async { timeout(limit, asked).await });
+        let asked = timeout(limit, asked).await;
         let (status, text) = asked.unwrap_or_else(|_| Err(no_peer(&self.addresses[0], "no answer in time")))?;
         if status.is_success() {
             return Ok(text);
@@ -126,6 +130,16 @@ impl Client {
     pub fn run<C: PeerCommand>(&self, command: &C) -> Result<C::Answer, CommandError> {
         let json = self.ask(&HttpRequest::of(command), C::TIME_MAX)?;
         serde_json::from_str(&json).map_err(|error| self.not_a_peer(&error.to_string()))
+    }
+
+    /// Like [`Client::run`], for async callers. Also returns the answer's JSON unchanged.
+    ///
+    /// # Errors
+    /// As [`Client::ask`].
+    pub async fn fetch<C: PeerCommand>(&self, command: &C) -> Result<(String, C::Answer), CommandError> {
+        let json = self.exchange(&HttpRequest::of(command), C::TIME_MAX).await?;
+        let answer = serde_json::from_str(&json).map_err(|error| self.not_a_peer(&error.to_string()))?;
+        Ok((json, answer))
     }
 
     /// Connects to the given address instead of the configured one.

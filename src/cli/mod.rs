@@ -15,6 +15,7 @@ mod keygen;
 mod login;
 mod mirror;
 mod output;
+mod poll;
 mod progress;
 pub mod run;
 mod runtime;

@@ -3,16 +3,17 @@
 //! `run` passes in the answer of `submit`. The loop polls the peer every 200 ms and shows `progress`; `verdict` alone decides
 //! when to stop. The job keeps running regardless of how the wait ends.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use crate::cli::client::Client;
+use crate::cli::poll::{poll, until_interrupted};
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::runtime::command_runtime;
-use crate::cli::watch_job::ask_status;
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::inspect::status::StatusView;
+use crate::commands::inspect::status::{Status, StatusView};
 use crate::commands::job::submit::SubmitView;
 use crate::commands::placement::placement_text;
 use crate::commands::text::{WIDTH_DEFAULT, count, duration_ms};
@@ -50,7 +51,9 @@ pub(crate) fn follow(client: &Client, submitted: &SubmitView, limit: Duration, i
         last: None,
         has_shown_placement: false,
     };
-    let outcome = runtime.block_on(watch.run(limit));
+    let outcome = runtime
+        .block_on(until_interrupted(watch.run(limit)))
+        .unwrap_or_else(|| Err(watch.interrupted()));
     watch.progress.finish();
     let Some(last) = watch.last else { return outcome.map(|()| 0) };
     if is_json {
@@ -84,45 +87,25 @@ struct Watch<'a> {
 impl Watch<'_> {
     async fn run(&mut self, limit: Duration) -> Result<(), CommandError> {
         let deadline = Instant::now() + limit;
-        let mut heard_at = Instant::now();
-        let mut ticks = interval(POLL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
-        loop {
-            tokio::select! {
-                biased;
-                _ = &mut interrupted => return Err(self.interrupted()),
-                _ = ticks.tick() => {}
-            }
-            let asked = tokio::select! {
-                biased;
-                _ = &mut interrupted => return Err(self.interrupted()),
-                asked = self.ask() => asked,
+        let status = Status {
+            job: JobName(self.submitted.name.clone()),
+        };
+        poll(POLL, SILENCE_MAX, async || {
+            let (json, view) = match self.client.fetch(&status).await {
+                Err(error) if error.kind.may_pass() && Instant::now() >= deadline => return Err(self.too_late(limit)),
+                answer => answer?,
             };
-            match asked {
-                Ok(answered) => {
-                    heard_at = Instant::now();
-                    let verdict = verdict(&answered.view, self.submitted);
-                    self.show(&answered.view);
-                    self.last = Some(answered);
-                    match verdict {
-                        Verdict::GoesOn => {}
-                        Verdict::Arrived => return Ok(()),
-                        Verdict::Stuck(fault) => return Err(CommandError::failed(fault)),
-                    }
-                }
-                Err(error) if !error.kind.may_pass() || heard_at.elapsed() > SILENCE_MAX => return Err(error),
-                Err(_) => {}
+            let verdict = verdict(&view, self.submitted);
+            self.show(&view);
+            self.last = Some(HeardStatus { json, view });
+            match verdict {
+                Verdict::GoesOn if Instant::now() >= deadline => Err(self.too_late(limit)),
+                Verdict::GoesOn => Ok(ControlFlow::Continue(())),
+                Verdict::Arrived => Ok(ControlFlow::Break(())),
+                Verdict::Stuck(faults) => Err(CommandError::failed(faults)),
             }
-            if Instant::now() >= deadline {
-                return Err(self.too_late(limit));
-            }
-        }
-    }
-
-    async fn ask(&self) -> Result<HeardStatus, CommandError> {
-        let (json, view) = ask_status(self.client, &JobName(self.submitted.name.clone())).await?;
-        Ok(HeardStatus { json, view })
+        })
+        .await
     }
 
     fn show(&mut self, view: &StatusView) {

@@ -6,15 +6,15 @@
 
 use std::collections::VecDeque;
 use std::fmt::Write;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use crate::cli::client::Client;
+use crate::cli::poll::{poll, until_interrupted};
 use crate::cli::runtime::command_runtime;
-use crate::commands::PeerCommand;
 use crate::commands::error::CommandError;
-use crate::commands::http_request::HttpRequest;
 use crate::commands::inspect::status::{Status, StatusView};
 use crate::commands::moment::span;
 use crate::commands::text::{UNKNOWN, WIDTH_DEFAULT, bytes, count, duration_ms, rate, table, wrapped};
@@ -38,30 +38,13 @@ const TABLES_MAX: usize = 9;
 /// # Errors
 /// There is no such job, or no peer answers any more.
 pub(crate) fn follow(client: &Client, job: &JobName, is_json: bool) -> Result<u8, CommandError> {
-    command_runtime()?.block_on(async {
-        tokio::select! {
-            biased;
-            // Ctrl-C is the normal way to stop watching, so exit with success.
-            _ = tokio::signal::ctrl_c() => Ok(0),
-            ended = watch(client, job, is_json) => ended,
-        }
-    })
-}
-
-async fn watch(client: &Client, job: &JobName, is_json: bool) -> Result<u8, CommandError> {
     let mut screen = LiveScreen::of_stdout().filter(|_| !is_json);
     let mut samples = Samples::default();
-    let (mut heard_at, mut line_at) = (Instant::now(), None);
-    let mut ticks = interval(POLL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        ticks.tick().await;
-        let (json, view) = match ask_status(client, job).await {
-            Ok(answered) => answered,
-            Err(error) if !error.kind.may_pass() || heard_at.elapsed() > SILENCE_MAX => return Err(error),
-            Err(_) => continue,
-        };
-        heard_at = Instant::now();
+    let mut line_at = None;
+    let status = Status { job: job.clone() };
+    let watch = poll(POLL, SILENCE_MAX, async || {
+        let (json, view) = client.fetch(&status).await?;
+        let heard_at = Instant::now();
         samples.add(heard_at, &view);
         match &mut screen {
             _ if is_json => terminal::line(json.trim_end()),
@@ -72,17 +55,10 @@ async fn watch(client: &Client, job: &JobName, is_json: bool) -> Result<u8, Comm
             }
             None => {}
         }
-    }
-}
-
-pub(crate) async fn ask_status(client: &Client, job: &JobName) -> Result<(String, StatusView), CommandError> {
-    let (client, job) = (client.clone(), job.clone());
-    let asked = tokio::task::spawn_blocking(move || {
-        let json = client.ask(&HttpRequest::of(&Status { job }), Status::TIME_MAX)?;
-        let view = serde_json::from_str(&json).map_err(|error| client.not_a_peer(&error.to_string()))?;
-        Ok((json, view))
+        Ok(ControlFlow::Continue(()))
     });
-    asked.await.expect("asking does not panic")
+    // Ctrl-C is the normal way to stop watching, so exit with success.
+    command_runtime()?.block_on(until_interrupted(watch)).unwrap_or(Ok(0))
 }
 
 /// The per-table progress from the most recent statuses.

@@ -1,8 +1,11 @@
 //! Follows a cut-over to its end, and prints each step when it is done: the loop of `peer switch`.
 
-use std::time::{Duration, Instant};
+use std::ops::ControlFlow;
+use std::time::Duration;
 
 use crate::cli::client::Client;
+use crate::cli::poll::poll;
+use crate::cli::runtime::command_runtime;
 use crate::commands::error::CommandError;
 use crate::commands::job::switch::{Switch, SwitchView};
 use crate::core::cutover::state::{CutoverPhase, obstacle};
@@ -19,10 +22,19 @@ const AWAY_MAX: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// The peer stays unreachable. The switch continues without it.
-pub(crate) fn follow(client: &Client, switch: &Switch, mut view: SwitchView, is_json: bool) -> Result<SwitchView, CommandError> {
-    let (mut printed, mut waited_for, mut seen_at) = (Vec::new(), Vec::new(), Instant::now());
-    let (id, (mut before, mut after), mut hook_faults) = (view.id.clone(), switch.hooks(), Vec::new());
-    loop {
+pub(crate) fn follow(client: &Client, switch: &Switch, begun: SwitchView, is_json: bool) -> Result<SwitchView, CommandError> {
+    let id = begun.id.clone();
+    let job = begun.name.clone();
+    let mut first = Some(begun);
+    let mut printed = Vec::new();
+    let mut waited_for = Vec::new();
+    let mut hook_faults = Vec::new();
+    let (mut before, mut after) = switch.hooks();
+    let watch = poll(POLL, AWAY_MAX, async || {
+        let mut view = match first.take() {
+            Some(view) => view,
+            None => client.fetch(&switch.shown(&id)).await?.1,
+        };
         let print = if is_json { terminal::talk_line } else { terminal::line };
         view.steps
             .iter()
@@ -30,7 +42,10 @@ pub(crate) fn follow(client: &Client, switch: &Switch, mut view: SwitchView, is_
             .for_each(|step| print(step));
         if let Some(command) = before.take_if(|_| view.phase == Some(CutoverPhase::Ready)) {
             let failed = run_hook("--exec-before", command, &view, &view.source).err();
-            client.run(&switch.after_hook(&id, failed.is_none()))?;
+            // The hook must not run twice, so even a transient error ends the wait.
+            if let Err(error) = client.fetch(&switch.after_hook(&id, failed.is_none())).await {
+                return Ok(ControlFlow::Break(Err(error)));
+            }
             hook_faults.extend(failed);
         }
         if let Some(primary) = &view.primary
@@ -39,28 +54,23 @@ pub(crate) fn follow(client: &Client, switch: &Switch, mut view: SwitchView, is_
             hook_faults.extend(run_hook("--exec-after", command, &view, primary).err());
         }
         if !view.is_running() {
-            view.faults.splice(..0, hook_faults);
-            return Ok(view);
+            view.faults.splice(..0, hook_faults.drain(..));
+            return Ok(ControlFlow::Break(Ok(view)));
         }
         if view.faults != waited_for {
             view.faults
                 .iter()
                 .for_each(|fault| terminal::talk_line(&format!("waiting: {fault}")));
         }
-        (printed, waited_for) = (view.steps.clone(), view.faults.clone());
-        std::thread::sleep(POLL);
-        match client.run(&switch.shown(&id)) {
-            Ok(next) => (view, seen_at) = (next, Instant::now()),
-            Err(error) if error.kind.may_pass() && seen_at.elapsed() < AWAY_MAX => {}
-            Err(error) => {
-                terminal::talk_line(&format!(
-                    "The switch continues. Follow it on another peer: peer switch {} --show --address …",
-                    view.name
-                ));
-                return Err(error);
-            }
-        }
-    }
+        printed = view.steps;
+        waited_for = view.faults;
+        Ok(ControlFlow::Continue(()))
+    });
+    command_runtime()?.block_on(watch).inspect_err(|_| {
+        terminal::talk_line(&format!(
+            "The switch continues. Follow it on another peer: peer switch {job} --show --address …"
+        ));
+    })?
 }
 
 /// Runs a hook with `sh -c`. Its output goes to standard error, because standard output may be JSON.

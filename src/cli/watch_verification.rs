@@ -3,14 +3,16 @@
 //! The peer that runs the job's sink does the comparison. If the sink moves, the comparison is requested again and resumes.
 //! Ctrl-C ends the wait, and also stops a repair.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::cli::client::Client;
+use crate::cli::poll::{poll, until_interrupted};
 use crate::cli::runtime::command_runtime;
 use crate::commands::error::{CommandError, CommandErrorKind};
-use crate::commands::inspect::verify::{Verify, VerifyView};
+use crate::commands::inspect::verify::Verify;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::verify::report::Repair;
@@ -26,51 +28,41 @@ const AWAY_MAX: Duration = Duration::from_secs(60);
 /// # Errors
 /// Ctrl-C (130), or nobody runs the job's sink for a minute.
 pub(crate) fn follow(client: &Client, verify: &Verify) -> Result<(), CommandError> {
-    command_runtime()?.block_on(async {
-        tokio::select! {
-            biased;
-            _ = tokio::signal::ctrl_c() => Err(interrupted(client, verify).await),
-            ended = until_ended(client, verify) => ended,
-        }
-    })
-}
-
-async fn until_ended(client: &Client, verify: &Verify) -> Result<(), CommandError> {
-    let (mut seen_at, mut line_at) = (Instant::now(), Instant::now());
-    let mut next = verify.shown();
-    loop {
-        sleep(POLL).await;
-        match ask(client, next).await {
-            Ok(view) if view.is_running() => {
-                seen_at = Instant::now();
-                if line_at.elapsed() >= LINE_EVERY {
-                    terminal::talk_line(&view.progress());
-                    line_at = Instant::now();
-                }
-                next = verify.shown();
+    let mut running_at = Instant::now();
+    let mut line_at = Instant::now();
+    let mut must_resume = false;
+    let watch = poll(POLL, AWAY_MAX, async || {
+        // After a transient error, only poll the status. The comparison may have finished in the meantime, and repeating the
+        // request would restart it.
+        let request = if std::mem::take(&mut must_resume) {
+            verify.clone()
+        } else {
+            verify.shown()
+        };
+        let (_, view) = client.fetch(&request).await?;
+        if view.is_running() {
+            running_at = Instant::now();
+            if line_at.elapsed() >= LINE_EVERY {
+                terminal::talk_line(&view.progress());
+                line_at = Instant::now();
             }
+        } else if (view.has_lost_sink() || view.report.is_none()) && running_at.elapsed() < AWAY_MAX {
             // The comparing peer has stopped, or the sink has moved. Repeat the request, so that the sink's new owner resumes the
             // comparison.
-            Ok(view) if (view.has_lost_sink() || view.report.is_none()) && seen_at.elapsed() < AWAY_MAX => next = verify.clone(),
-            Ok(_) => return Ok(()),
-            Err(error) if seen_at.elapsed() >= AWAY_MAX || !error.kind.may_pass() => return Err(error),
-            // After a transient error, only poll the status. The comparison may have finished in the meantime, and repeating the
-            // request would restart it.
-            Err(_) => next = verify.shown(),
+            must_resume = true;
+        } else {
+            return Ok(ControlFlow::Break(()));
         }
-    }
-}
-
-async fn ask(client: &Client, verify: Verify) -> Result<VerifyView, CommandError> {
-    let client = client.clone();
-    let asked = tokio::task::spawn_blocking(move || client.run(&verify));
-    asked.await.expect("asking does not panic")
+        Ok(ControlFlow::Continue(()))
+    });
+    let outcome = command_runtime()?.block_on(until_interrupted(watch));
+    outcome.unwrap_or_else(|| Err(interrupted(client, verify)))
 }
 
 /// Handles Ctrl-C: stops a repair, but lets a read-only comparison continue. Returns an error that says which happened.
-async fn interrupted(client: &Client, verify: &Verify) -> CommandError {
+fn interrupted(client: &Client, verify: &Verify) -> CommandError {
     let job = &verify.job;
-    let (found, fix) = if verify.repair == Repair::Apply && ask(client, verify.stopped()).await.is_ok() {
+    let (found, fix) = if verify.repair == Repair::Apply && client.run(&verify.stopped()).is_ok() {
         (
             "interrupted by Ctrl-C; the repair is stopped".to_owned(),
             "run the same command to continue the repair".to_owned(),

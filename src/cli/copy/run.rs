@@ -1,6 +1,7 @@
 //! The steps of `peer copy`, and what it prints. Only the result is written to standard output. If the target is `-`, the records
 //! are written there instead.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use serde_json::json;
@@ -9,6 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::cli::copy::CopySchema;
 use crate::cli::database_url::UrlKind;
 use crate::cli::init::NewJob;
+use crate::cli::poll::poll;
 use crate::cli::progress::ProgressDisplay;
 use crate::cli::watch;
 use crate::commands::arguments::JobText;
@@ -258,13 +260,13 @@ impl<'a> CopyRun<'a> {
         is_reached: impl Fn(&StatusView) -> bool,
     ) -> Result<StatusView, CommandError> {
         let mut reported = None;
-        loop {
+        poll(POLL, Duration::ZERO, async || {
             let CommandAnswer::Status(mut status) = self.peer.run(Command::Status(Status { job: spec.name.clone() })).await?
             else {
                 unreachable!("a command has its own answer")
             };
             if is_reached(&status) {
-                return Ok(status);
+                return Ok(ControlFlow::Break(status));
             }
             schema.clone_into(&mut status.name);
             if matches!(status.state, JobPhase::Paused | JobPhase::Held | JobPhase::Failed) {
@@ -278,8 +280,9 @@ impl<'a> CopyRun<'a> {
                 self.say(&format!("Retrying after {} {}", error.code, error.text));
             }
             self.progress.show(&status);
-            sleep(POLL).await;
-        }
+            Ok(ControlFlow::Continue(()))
+        })
+        .await
     }
 
     async fn compare(&mut self, spec: &JobSpec, schema: &str) -> Result<VerifyView, CommandError> {
@@ -289,18 +292,19 @@ impl<'a> CopyRun<'a> {
             ..Verify::default()
         };
         let mut next = start.clone();
-        loop {
-            let CommandAnswer::Verify(mut view) = self.peer.run(Command::Verify(next)).await? else {
+        poll(POLL, Duration::ZERO, async || {
+            let CommandAnswer::Verify(mut view) = self.peer.run(Command::Verify(next.clone())).await? else {
                 unreachable!("a command has its own answer")
             };
             schema.clone_into(&mut view.name);
             if !view.is_running() {
-                return Ok(view);
+                return Ok(ControlFlow::Break(view));
             }
             self.progress.show_step(&view.progress());
             next = start.shown();
-            sleep(POLL).await;
-        }
+            Ok(ControlFlow::Continue(()))
+        })
+        .await
     }
 
     async fn copy_programs(&self, spec: &JobSpec, job: &NewJob<'_>) -> Result<CopiedPrograms, CommandError> {
