@@ -20,6 +20,7 @@ use crate::core::alert::health::ReceiverHealth;
 use crate::core::alert::incident::Incident;
 use crate::core::alert::notification::AlertNotification;
 use crate::core::alert::rule::AlertRule;
+use crate::core::backoff::Backoff;
 use crate::core::ids::Incarnation;
 use crate::core::job::register::Register;
 use crate::core::wall_time::rfc3339;
@@ -27,7 +28,7 @@ use crate::core::wall_time::rfc3339;
 /// Delay after a round of notifications. It doubles with each consecutive failure.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The pause stops doubling after this many failures, when it is 32 s.
-const DOUBLINGS_MAX: usize = 5;
+const PAUSE_MAX: Duration = Duration::from_secs(32);
 /// Maximum wait between rounds if the job table does not change. It bounds how late a due reminder or an expired mute is noticed.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Maximum number of notifications per round. Mutes and the choice of the sending peer are rechecked between rounds.
@@ -73,8 +74,8 @@ impl AlertNotifier {
             // Back off only if this round failed. Another peer may have since delivered the notification that failed here, and
             // the backoff should not delay the next alert.
             let has_failed = notifier.failures != failures_before;
-            let doublings = if has_failed { notifier.failures.min(DOUBLINGS_MAX) } else { 0 };
-            sleep(PAUSE * (1 << doublings)).await;
+            let retry = if has_failed { notifier.failures } else { 0 };
+            sleep(Backoff::doubling(PAUSE, PAUSE_MAX).delay(u32::try_from(retry).unwrap_or(u32::MAX))).await;
         }
     }
 

@@ -3,6 +3,7 @@
 pub mod access;
 pub(crate) mod alert;
 pub mod apply;
+pub(crate) mod backoff;
 pub mod check;
 pub mod copy;
 pub(crate) mod cutover;

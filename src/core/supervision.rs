@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::core::backoff::Backoff;
+
 /// Delay before the first restart. It doubles with each consecutive failure.
 const DELAY_MIN: Duration = Duration::from_millis(200);
 /// Maximum number of consecutive restarts of a component. One more failure terminates the peer.
@@ -24,7 +26,7 @@ impl FailureStreak {
     pub(crate) fn record(&mut self, is_restartable: bool, uptime: Duration) -> Option<Duration> {
         let earlier = if uptime < STABLE_AFTER { self.0 } else { 0 };
         self.0 = earlier.saturating_add(1);
-        (is_restartable && earlier < RESTARTS_MAX).then(|| DELAY_MIN * (1 << earlier))
+        (is_restartable && earlier < RESTARTS_MAX).then(|| Backoff::doubling(DELAY_MIN, Duration::MAX).delay(earlier))
     }
 }
 

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::core::backoff::Backoff;
 use crate::core::ids::NodeId;
 use crate::core::member::Member;
 use crate::gossip::membership::{GOSSIP_COMPONENT, MembershipConfig, OwnFacts};
@@ -116,7 +117,7 @@ impl Library {
                 () = cancel.cancelled() => return,
                 () = sleep(pause) => {}
             }
-            pause = (pause * 2).min(RESTART_MAX);
+            pause = Backoff::doubling(RESTART_MIN, RESTART_MAX).after(pause);
             restarts = restarts.saturating_add(1);
         }
     }

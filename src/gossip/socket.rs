@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::core::backoff::Backoff;
 use crate::core::ids::NodeId;
 use crate::transport::endpoint::{Endpoint, IncomingStream};
 use crate::transport::stream::Stream;
@@ -235,7 +236,7 @@ impl OutboundTask {
                 Err(error) => tracing::debug!(%error, address = %self.to, "cannot open gossip stream"),
             }
             sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = Backoff::doubling(PAUSE_MIN, PAUSE_MAX).after(pause);
             while self.packets.try_recv().is_ok() {} // digests of before the pause
         }
     }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::backoff::Backoff;
+
 /// `[restart]` of a job file: retries on the same peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -44,11 +46,8 @@ impl RestartPolicy {
 
     /// Returns the delay after the given number of failures in the window, counting from 1.
     pub fn delay(&self, failures: u32) -> Duration {
-        let doubled = self
-            .delay_ms
-            .saturating_mul(2u64.saturating_pow(failures.saturating_sub(1)))
-            .min(self.delay_max_ms);
-        Duration::from_millis(doubled)
+        let backoff = Backoff::doubling(Duration::from_millis(self.delay_ms), Duration::from_millis(self.delay_max_ms));
+        backoff.delay(failures.saturating_sub(1))
     }
 
     /// Returns the sum of all retry delays. `interval_ms` must be longer than this, or `attempts` failures could never occur

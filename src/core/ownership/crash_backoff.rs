@@ -6,22 +6,25 @@
 
 use std::time::Duration;
 
+use crate::core::backoff::Backoff;
+
 /// If an owner ran the job for longer than this, its death is not attributed to the job.
 pub(crate) const DEATH_AFTER_MAX: Duration = Duration::from_secs(120);
 
 /// The number of consecutive owner deaths that triggers the backoff. A single death may be just a machine failure.
 const DEATHS_MIN: u32 = 2;
-/// The initial backoff. It is short because two machines may fail by coincidence, not because of the job.
-const HOLD_MIN: Duration = Duration::from_secs(10);
-/// Each further owner death multiplies the backoff by this factor.
-const HOLD_GROWTH: u32 = 3;
-/// The maximum backoff. With it, a job that crashes every peer it runs on takes down at most one peer per hour.
-const HOLD_MAX: Duration = Duration::from_secs(3600);
+/// The first delay is short because two machines may fail by coincidence, not because of the job. At the maximum, a job that
+/// crashes every peer it runs on takes down at most one peer per hour.
+const HOLD: Backoff = Backoff {
+    min: Duration::from_secs(10),
+    max: Duration::from_secs(3600),
+    factor: 3,
+};
 
 /// Returns how long the next owner waits before it begins to work; `None` if it need not wait.
 pub(crate) fn hold_after(deaths: u32) -> Option<Duration> {
     let more = deaths.checked_sub(DEATHS_MIN)?;
-    Some(HOLD_MIN.saturating_mul(HOLD_GROWTH.saturating_pow(more)).min(HOLD_MAX))
+    Some(HOLD.delay(more))
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::core::backoff::Backoff;
 use crate::core::job::policy::{Policy, RestartPolicy};
 
 /// The initial period for which a peer avoids a task. Long enough for the next-ranked peer (1 s per rank) to acquire the fence; a
@@ -182,7 +183,7 @@ impl Attempts {
     }
 
     fn moved(&mut self, avoid_min: Duration, avoid_max: Duration) -> Next {
-        let avoid = avoid_min.saturating_mul(2u32.saturating_pow(self.moves)).min(avoid_max);
+        let avoid = Backoff::doubling(avoid_min, avoid_max).delay(self.moves);
         self.moves = self.moves.saturating_add(1);
         self.failures.clear();
         Next::Move(avoid)

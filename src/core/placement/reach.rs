@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::core::backoff::Backoff;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::spec::{DatabaseSpec, JobSpec, SinkSpec, address};
 use crate::core::placement::attribute_name::reach_of;
@@ -176,7 +177,7 @@ impl ReachTable {
         if is_open {
             (entry.reached_at, entry.failures, entry.due) = (Some(now), 0, now + AGAIN);
         } else {
-            let wait = RETRY_MIN.saturating_mul(1 << entry.failures.min(8)).min(RETRY_MAX);
+            let wait = Backoff::doubling(RETRY_MIN, RETRY_MAX).delay(entry.failures);
             (entry.failures, entry.due) = (entry.failures.saturating_add(1), now + wait);
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::core::backoff::Backoff;
 use crate::core::disposition::Disposition;
 use crate::core::error_code::ErrorCode;
 use crate::core::ids::{Generation, NodeId};
@@ -92,7 +93,7 @@ impl SourceChoice {
             PAUSE_MAX
         };
         let pause = match self.last_failure(node) {
-            Some(last) if !is_good => (last.pause * 2).min(pause_max),
+            Some(last) if !is_good => Backoff::doubling(PAUSE_MIN, pause_max).after(last.pause),
             _ => PAUSE_MIN,
         };
         self.failures.push(Failure {

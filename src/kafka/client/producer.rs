@@ -17,6 +17,7 @@ use krafka::producer::{RecordMetadata, TransactionState, TransactionalProducer};
 use krafka::{CloseOptions, Compression, Headers, Kafka, KrafkaError, Record};
 use tokio::time::sleep;
 
+use crate::core::backoff::Backoff;
 use crate::core::kafka::hanging::HangingTransaction;
 use crate::kafka::client::call::{CALL_TIME_MAX, CLOSE_TIME_MAX, RETRY_DELAY, with_topic, within};
 use crate::kafka::client::error::ClientError;
@@ -227,7 +228,7 @@ impl KafkaProducer {
             .is_empty()
         {
             sleep(pause).await;
-            pause = MARKER_PAUSE_MAX.min(pause * 2);
+            pause = Backoff::doubling(MARKER_PAUSE_MIN, MARKER_PAUSE_MAX).after(pause);
         }
         self.partitions.clear();
         Ok(())
