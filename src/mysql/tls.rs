@@ -7,16 +7,13 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::core::job::spec::{DatabaseSpec, TlsMode};
-use crate::core::stable_hash::hex256;
 use crate::mysql::error::Error;
+use crate::transport::verifier::{CertificatePolicy, CertificateVerifier, NameCheck};
 
 /// `host:port` of each server that has offered TLS to this process. It grows by one entry per database that a job uses.
 static OFFERED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
@@ -50,24 +47,18 @@ pub(super) fn client(spec: &DatabaseSpec, identity: Option<&str>) -> Result<Arc<
         reason,
     };
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let proof = match (&spec.tls_certificate, spec.tls) {
-        (Some(pinned), _) => Proof::Pinned(pinned.clone()),
-        (None, TlsMode::Disabled | TlsMode::Preferred | TlsMode::Required) => Proof::None,
-        (None, TlsMode::VerifyCa | TlsMode::VerifyIdentity) => {
-            let roots = Arc::new(roots(spec.tls_ca.as_deref()).map_err(impossible)?);
-            let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
-            Proof::Signed {
-                verifier: verifier.build().map_err(|error| impossible(error.to_string()))?,
-                names_host: spec.tls == TlsMode::VerifyIdentity,
-            }
-        }
+    let roots = || roots(spec.tls_ca.as_deref()).map_err(impossible);
+    let policy = match (&spec.tls_certificate, spec.tls) {
+        (Some(pinned), _) => CertificatePolicy::Pinned(pinned.clone()),
+        (None, TlsMode::Disabled | TlsMode::Preferred | TlsMode::Required) => CertificatePolicy::Any,
+        (None, TlsMode::VerifyCa) => CertificatePolicy::Signed(roots()?, NameCheck::Any),
+        (None, TlsMode::VerifyIdentity) => CertificatePolicy::Signed(roots()?, NameCheck::Host),
     };
-    let algorithms = provider.signature_verification_algorithms;
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| impossible(error.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { algorithms, proof }));
+        .with_custom_certificate_verifier(CertificateVerifier::new(policy, None));
     let Some(pem) = identity.map(str::as_bytes) else {
         return Ok(Arc::new(config.with_no_client_auth()));
     };
@@ -92,77 +83,8 @@ fn roots(pem: Option<&str>) -> Result<RootCertStore, String> {
         let certificate = certificate.map_err(|error| format!("`ca` cannot be read: {error}"))?;
         roots.add(certificate).map_err(|error| format!("`ca`: {error}"))?;
     }
+    if roots.is_empty() {
+        return Err("`ca` contains no certificate".to_owned());
+    }
     Ok(roots)
-}
-
-#[derive(Debug)]
-enum Proof {
-    /// No verification: the connection is only encrypted.
-    None,
-    /// The certificate has this SHA-256 fingerprint, in hex.
-    Pinned(String),
-    /// The certificate is signed by a trusted CA.
-    Signed {
-        verifier: Arc<WebPkiServerVerifier>,
-        /// Whether the certificate must also match the host name.
-        names_host: bool,
-    },
-}
-
-#[derive(Debug)]
-struct Verifier {
-    algorithms: WebPkiSupportedAlgorithms,
-    proof: Proof,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        match &self.proof {
-            Proof::None => Ok(ServerCertVerified::assertion()),
-            Proof::Pinned(pinned) if *pinned == hex256(end_entity) => Ok(ServerCertVerified::assertion()),
-            Proof::Pinned(_) => Err(rustls::Error::General(format!(
-                "the server presented the certificate sha256:{}, which is not the one that the job pins",
-                hex256(end_entity)
-            ))),
-            Proof::Signed { verifier, names_host } => {
-                let verified = verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now);
-                match verified {
-                    // The host name is checked last, so all other checks have passed.
-                    Err(rustls::Error::InvalidCertificate(
-                        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-                    )) if !names_host => Ok(ServerCertVerified::assertion()),
-                    verified => verified,
-                }
-            }
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }

@@ -8,18 +8,15 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::ring;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::core::stable_hash::hex256;
 use crate::transport::key::{ClusterKey, KeyError};
-use crate::transport::tls::SERVER_NAME;
+use crate::transport::verifier::{CertificatePolicy, CertificateVerifier, NameCheck, SERVER_NAME};
 
 /// ALPN protocol of the listeners.
 const PROTOCOL: &[u8] = b"http/1.1";
@@ -192,106 +189,40 @@ pub enum Proof {
 /// [`KeyError::Make`] if a CA cannot be used.
 pub fn client_config(proof: &Proof) -> Result<Arc<ClientConfig>, KeyError> {
     let provider = Arc::new(ring::default_provider());
-    let config = ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
+    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.map_err(|error| unmade(&error))?;
-    let mut config = match proof {
-        Proof::Public => {
-            let roots = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect::<RootCertStore>();
-            config.with_root_certificates(roots)
-        }
-        proof => {
-            let verifier = PeerVerifier {
-                proof: proof.clone(),
-                provider,
-            };
-            config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
-        }
-    }
-    .with_no_client_auth();
+    let mut config = config
+        .dangerous()
+        .with_custom_certificate_verifier(verifier(proof))
+        .with_no_client_auth();
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     Ok(Arc::new(config))
 }
 
-/// Accepts a certificate from one of the chosen CAs if it is valid for the requested name or for `cluster.peer`. Accepts a pinned
-/// certificate regardless of its name.
-#[derive(Debug)]
-struct PeerVerifier {
-    proof: Proof,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for PeerVerifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let authorities = match &self.proof {
-            Proof::Authorities(authorities) => authorities.clone(),
-            Proof::Fingerprint(pinned) if hex256(end_entity) == *pinned => return Ok(ServerCertVerified::assertion()),
-            Proof::Fingerprint(pinned) => {
-                let shown = intermediates.iter().filter(|certificate| hex256(certificate) == *pinned);
-                shown.map(|certificate| certificate.clone().into_owned()).collect()
-            }
-            Proof::Public => Vec::new(),
-        };
-        let mut roots = RootCertStore::empty();
-        let (usable, _) = roots.add_parsable_certificates(authorities);
-        if usable == 0 {
-            return Err(CertificateError::UnknownIssuer.into());
+fn verifier(proof: &Proof) -> Arc<CertificateVerifier> {
+    let policy = match proof {
+        Proof::Authorities(authorities) => {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(authorities.iter().cloned());
+            CertificatePolicy::Signed(roots, NameCheck::HostOrCluster)
         }
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&self.provider)).build();
-        let verifier = verifier.map_err(|error| Error::General(error.to_string()))?;
-        let verify = |name: &ServerName<'_>| verifier.verify_server_cert(end_entity, intermediates, name, ocsp_response, now);
-        let of_cluster = ServerName::try_from(SERVER_NAME).expect("the constant is a DNS name");
-        verify(server_name).or_else(|error| verify(&of_cluster).map_err(|_| error))
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
+        Proof::Fingerprint(pinned) => CertificatePolicy::PinnedOrIssuer(pinned.clone()),
+        Proof::Public => CertificatePolicy::Signed(webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect(), NameCheck::Host),
+    };
+    CertificateVerifier::new(policy, None)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use rustls::Error;
+    use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
+    use rustls_pki_types::{ServerName, UnixTime};
 
-    fn verify(shown: &CertifiedKey, name: &str, proof: Proof) -> Result<ServerCertVerified, Error> {
-        let verifier = PeerVerifier {
-            proof,
-            provider: Arc::new(ring::default_provider()),
-        };
+    use super::*;
+    use crate::core::stable_hash::hex256;
+
+    fn verify(shown: &CertifiedKey, name: &str, proof: &Proof) -> Result<ServerCertVerified, Error> {
+        let verifier = verifier(proof);
         let name = ServerName::try_from(name.to_owned()).expect("a name");
         verifier.verify_server_cert(&shown.cert[0], &shown.cert[1..], &name, &[], UnixTime::now())
     }
@@ -303,22 +234,22 @@ mod tests {
         let shown = certificate.shown();
         let of = |key: &ClusterKey| Proof::Authorities(key.authorities().to_vec());
         for name in ["db7", "10.0.0.7", "a-name-in-front-of-it.example"] {
-            verify(&shown, name, of(&key)).expect(name);
-            assert!(verify(&shown, name, of(&other)).is_err(), "{name}");
+            verify(&shown, name, &of(&key)).expect(name);
+            assert!(verify(&shown, name, &of(&other)).is_err(), "{name}");
             for pinned in &shown.cert {
-                verify(&shown, name, Proof::Fingerprint(hex256(pinned))).expect(name);
+                verify(&shown, name, &Proof::Fingerprint(hex256(pinned))).expect(name);
             }
-            assert!(verify(&shown, name, Proof::Fingerprint(hex256(b"x"))).is_err(), "{name}");
+            assert!(verify(&shown, name, &Proof::Fingerprint(hex256(b"x"))).is_err(), "{name}");
         }
         // After a rotation, clients can verify the certificate with either the old or the new copy of the CA.
         let rotated = key.rotated().expect("a key");
         certificate.take_up(&rotated).expect("is taken up");
-        verify(&certificate.shown(), "db7", of(&key)).expect("an old copy");
-        verify(&certificate.shown(), "db7", of(&rotated)).expect("a new copy");
+        verify(&certificate.shown(), "db7", &of(&key)).expect("an old copy");
+        verify(&certificate.shown(), "db7", &of(&rotated)).expect("a new copy");
         assert!(!rotated.certificates().contains("PRIVATE"));
         assert_eq!(rotated.certificates().matches("BEGIN CERTIFICATE").count(), 2);
         certificate.take_up(&other).expect("is taken up");
-        assert!(verify(&certificate.shown(), "db7", of(&key)).is_err());
+        assert!(verify(&certificate.shown(), "db7", &of(&key)).is_err());
         certificate.server_config().expect("a configuration");
     }
 

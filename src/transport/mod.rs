@@ -17,3 +17,4 @@ pub(crate) mod revocation;
 mod send_window;
 pub mod stream;
 pub(crate) mod tls;
+pub(crate) mod verifier;

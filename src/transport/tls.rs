@@ -7,24 +7,21 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
-use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{DistinguishedName, RootCertStore, SignatureScheme};
+use rustls_pki_types::CertificateDer;
 
 use crate::core::ids::NodeId;
 use crate::transport::error::TransportError;
 use crate::transport::key::{ClusterKey, KeyError, Leaf, node_id_in};
+use crate::transport::verifier::{CertificatePolicy, CertificateVerifier, NameCheck};
 
 /// ALPN protocol name. Clients of any other protocol are rejected during the handshake.
 const PROTOCOL: &[u8] = b"peer/1";
-
-/// Server name (SNI) that the client sends. Peers ignore it and take the identity from the certificate.
-pub(crate) const SERVER_NAME: &str = "cluster.peer";
 
 pub(crate) struct TlsConfigs {
     pub client: rustls::ClientConfig,
@@ -64,14 +61,11 @@ pub(crate) fn configs(key: &ClusterKey, node_id: &NodeId) -> Result<TlsConfigs, 
 
 fn client(
     provider: &Arc<CryptoProvider>,
-    roots: &Arc<RootCertStore>,
+    roots: &RootCertStore,
     leaves: Arc<Leaves>,
 ) -> Result<rustls::ClientConfig, rustls::Error> {
-    let verifier = Arc::new(ClusterVerifier {
-        roots: roots.clone(),
-        subjects: roots.subjects(),
-        algorithms: provider.signature_verification_algorithms,
-    });
+    let policy = CertificatePolicy::Signed(roots.clone(), NameCheck::Any);
+    let verifier = CertificateVerifier::new(policy, Some(roots.subjects()));
     Ok(rustls::ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -135,55 +129,4 @@ pub(crate) fn peer_of(connection: &quinn::Connection) -> Result<NodeId, Transpor
 pub(super) fn chain_of(connection: &quinn::Connection) -> Vec<CertificateDer<'static>> {
     let chain = connection.peer_identity().and_then(|any| any.downcast().ok());
     chain.map_or_else(Vec::new, |chain| *chain)
-}
-
-/// Accepts any server certificate signed by one of the cluster's CAs, regardless of the name in it.
-#[derive(Debug)]
-struct ClusterVerifier {
-    roots: Arc<RootCertStore>,
-    /// Subject names of the roots, which the other end uses to choose its certificate.
-    subjects: Vec<DistinguishedName>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for ClusterVerifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        let algorithms = self.algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, algorithms)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
-
-    fn root_hint_subjects(&self) -> Option<&[DistinguishedName]> {
-        Some(&self.subjects)
-    }
 }

@@ -1,0 +1,155 @@
+//! Verifies a server's certificate, for connections to other peers, to a peer's HTTPS listener and to databases.
+//!
+//! Under every policy, the server must also prove in the handshake that it has the certificate's private key.
+
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::server::ParsedCertificate;
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+
+use crate::core::stable_hash::hex256;
+
+/// Server name (SNI) that a peer sends to other peers. Every HTTPS certificate from a cluster's CA is also valid for it.
+pub(crate) const SERVER_NAME: &str = "cluster.peer";
+
+/// Which certificates are accepted. Fingerprints are SHA-256, in lower-case hex.
+#[derive(Debug)]
+pub(crate) enum CertificatePolicy {
+    /// Any certificate: the connection is only encrypted.
+    Any,
+    /// Only the certificate with this fingerprint.
+    Pinned(String),
+    /// The certificate with this fingerprint, or one that it has signed and that passes [`NameCheck::HostOrCluster`].
+    PinnedOrIssuer(String),
+    /// A certificate that one of these CAs has signed.
+    Signed(RootCertStore, NameCheck),
+}
+
+/// The name for which a signed certificate must be valid.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NameCheck {
+    Any,
+    Host,
+    /// The host, or [`SERVER_NAME`].
+    HostOrCluster,
+}
+
+#[derive(Debug)]
+pub(crate) struct CertificateVerifier {
+    policy: CertificatePolicy,
+    root_hints: Option<Vec<DistinguishedName>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl CertificateVerifier {
+    /// `root_hints` are the names of CAs to announce, so that a server with several certificates can choose one.
+    pub(crate) fn new(policy: CertificatePolicy, root_hints: Option<Vec<DistinguishedName>>) -> Arc<Self> {
+        Arc::new(Self {
+            policy,
+            root_hints,
+            algorithms: ring::default_provider().signature_verification_algorithms,
+        })
+    }
+}
+
+impl ServerCertVerifier for CertificateVerifier {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let verify_signed = |roots: &RootCertStore, name_check: NameCheck| {
+            let certificate = ParsedCertificate::try_from(end_entity)?;
+            verify_server_cert_signed_by_trust_anchor(&certificate, roots, intermediates, now, self.algorithms.all)?;
+            let cluster = ServerName::try_from(SERVER_NAME).expect("the constant is a DNS name");
+            match name_check {
+                NameCheck::Any => Ok(()),
+                NameCheck::HostOrCluster if verify_server_name(&certificate, &cluster).is_ok() => Ok(()),
+                NameCheck::Host | NameCheck::HostOrCluster => verify_server_name(&certificate, server_name),
+            }
+        };
+        let verified = match &self.policy {
+            CertificatePolicy::Any => Ok(()),
+            CertificatePolicy::Pinned(pinned) | CertificatePolicy::PinnedOrIssuer(pinned) if *pinned == hex256(end_entity) => {
+                Ok(())
+            }
+            CertificatePolicy::Pinned(_) => Err(Error::General(format!(
+                "the server presented the certificate sha256:{}, which is not the one that the job pins",
+                hex256(end_entity)
+            ))),
+            CertificatePolicy::PinnedOrIssuer(pinned) => {
+                let mut roots = RootCertStore::empty();
+                roots.add_parsable_certificates(intermediates.iter().filter(|issuer| hex256(issuer) == *pinned).cloned());
+                verify_signed(&roots, NameCheck::HostOrCluster)
+            }
+            CertificatePolicy::Signed(roots, name_check) => verify_signed(roots, *name_check),
+        };
+        verified.map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+
+    fn root_hint_subjects(&self) -> Option<&[DistinguishedName]> {
+        self.root_hints.as_deref()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::key::ClusterKey;
+
+    #[test]
+    fn each_policy_checks_the_issuer_and_name_that_it_requires() {
+        let key = ClusterKey::generate().expect("a key");
+        let leaf = key.https_leaf(vec!["db7".into(), SERVER_NAME.into()]).expect("a certificate");
+        let chain = [leaf.chain, vec![leaf.authority.clone()]].concat();
+        let accepts = |policy, host: &'static str| {
+            let host = ServerName::try_from(host).expect("a name");
+            CertificateVerifier::new(policy, None)
+                .verify_server_cert(&chain[0], &chain[1..], &host, &[], UnixTime::now())
+                .is_ok()
+        };
+        let signed = |key: &ClusterKey, name_check| {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(key.authorities().to_vec());
+            CertificatePolicy::Signed(roots, name_check)
+        };
+        assert!(accepts(signed(&key, NameCheck::Host), "db7"));
+        assert!(!accepts(signed(&key, NameCheck::Host), "db8"));
+        assert!(accepts(signed(&key, NameCheck::Any), "db8"));
+        assert!(!accepts(
+            signed(&ClusterKey::generate().expect("a key"), NameCheck::Any),
+            "db7"
+        ));
+        assert!(accepts(CertificatePolicy::Pinned(hex256(&chain[0])), "db8"));
+        assert!(!accepts(CertificatePolicy::Pinned(hex256(&leaf.authority)), "db7"));
+    }
+}
