@@ -1,4 +1,4 @@
-//! Layer 4: the long-lived components of a peer: supervision, the job table, placement, tasks, and requests between peers.
+//! The long-lived components of a peer: supervision, the job table, placement, tasks, and requests between peers.
 
 pub(crate) mod access;
 pub(crate) mod binlog_watch;

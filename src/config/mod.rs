@@ -1,4 +1,4 @@
-//! Layer 1: parses and validates the configuration files.
+//! Parses and validates the configuration files.
 
 pub(crate) mod access;
 pub mod cluster;

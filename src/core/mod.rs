@@ -1,4 +1,4 @@
-//! Layer 0: pure decision logic, with no I/O, clock, randomness, logging or async code.
+//! Pure decision logic, with no I/O, clock, randomness, logging or async code.
 
 pub mod access;
 pub(crate) mod alert;

@@ -1,4 +1,4 @@
-//! Layer 3: the data path, one file per stage.
+//! The data path, one file per stage.
 
 pub mod byte_channel;
 pub mod error;

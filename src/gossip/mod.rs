@@ -1,4 +1,4 @@
-//! Layer 2: membership and the exchange of the job table.
+//! Membership and the exchange of the job table.
 
 pub(crate) mod attributes;
 pub(crate) mod error;

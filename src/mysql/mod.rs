@@ -1,4 +1,4 @@
-//! Layer 2: everything that talks to a database.
+//! Everything that talks to a database.
 
 mod address_check;
 mod answer_guard;

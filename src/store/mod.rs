@@ -1,4 +1,4 @@
-//! Layer 2: the files under `data_dir`: the database `peer.redb`, `run.json`, relay logs and spill files.
+//! The files under `data_dir`: the database `peer.redb`, `run.json`, relay logs and spill files.
 
 pub(crate) mod access_store;
 pub mod database;

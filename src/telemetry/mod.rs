@@ -1,4 +1,4 @@
-//! Layer 1: logging, terminal output and the metrics catalogue.
+//! Logging, terminal output and the metrics catalogue.
 
 pub(crate) mod log;
 pub(crate) mod log_format;

@@ -1,4 +1,4 @@
-//! Layer 2: QUIC between peers: identity, framed streams, rate.
+//! QUIC between peers: identity, framed streams, rate.
 
 pub mod accept;
 mod adaptive_window;

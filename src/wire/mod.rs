@@ -1,4 +1,4 @@
-//! Layer 1: the versioned wire format, covering frames, batches, compression and size limits. It does no I/O.
+//! The versioned wire format, covering frames, batches, compression and size limits. It does no I/O.
 
 pub mod batch;
 pub(crate) mod codec;
