@@ -27,7 +27,6 @@ use crate::core::wall_time::rfc3339;
 
 /// Delay after a round of notifications. It doubles with each consecutive failure.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The pause stops doubling after this many failures, when it is 32 s.
 const PAUSE_MAX: Duration = Duration::from_secs(32);
 /// Maximum wait between rounds if the job table does not change. It bounds how late a due reminder or an expired mute is noticed.
 const IDLE_MAX: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ export const mayDrain = ({ caller }) => caller.role === 'admin' && !caller.jobs;
 
 const step = (verb, name, collection = 'jobs') => ({
   path: `${collection}/${encodeURIComponent(name)}/${verb}`,
-  command: `peer ${verb} ${name}`,
+  command: `peer ${collection === 'members' ? 'node ' : ''}${verb} ${name}`,
 });
 
 /** The peer refuses this step if the job's holds are no longer those that the dialog was opened for. */

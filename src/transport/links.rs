@@ -12,7 +12,7 @@ use quinn::Connection;
 
 use crate::transport::error::TransportError;
 use crate::transport::handshakes::Handshakes;
-use crate::transport::tls::SERVER_NAME;
+use crate::transport::verifier::SERVER_NAME;
 
 /// The connection to one address. The lock is held while connecting, so others wait for the same attempt.
 type Slot = Arc<tokio::sync::Mutex<Option<Connection>>>;
