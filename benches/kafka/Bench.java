@@ -1,5 +1,5 @@
 // peer against Debezium, from the same binlog into the same broker. `scripts/bench kafka` starts the servers, the peers
-// and this program; docs/benchmarks.md says what the figures mean.
+// and this program; docs/reference/benchmarks.md says what the figures mean.
 //
 // Needs io.debezium:debezium-embedded:3.7.1.Final
 // Needs io.debezium:debezium-connector-mysql:3.7.1.Final

@@ -1,4 +1,4 @@
-//! `peer cluster mirror`: keeps the job table of a standby cluster current (docs/snapshots.md#standby-clusters).
+//! `peer cluster mirror`: keeps the job table of a standby cluster current (docs/operations/snapshots.md#standby-clusters).
 //!
 //! It takes snapshots of one cluster and hands them to the other. `core::mirror` decides what becomes of each job.
 

@@ -251,14 +251,14 @@ fn shown_by(endpoints: &[String], name: &str) -> Result<Vec<String>, CommandErro
             Ok(None) => {
                 format!(
                     "{endpoint} has no TLS: an account can log in only while the server has its password cached \
-                    (docs/secrets.md)"
+                    (docs/operations/secrets.md)"
                 )
             }
             Err(error) => {
                 let error = error.message().reveal().to_owned();
                 format!(
                     "{error}\n  the server's certificate is not known yet: run `peer secret trust {name}` when the server is \
-                     reachable\n  for a Kafka broker, this failure is expected and harmless (docs/kafka.md)"
+                     reachable\n  for a Kafka broker, this failure is expected and harmless (docs/guides/kafka.md)"
                 )
             }
         });

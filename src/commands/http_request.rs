@@ -297,7 +297,7 @@ impl HttpRequest {
             (_, BodyUse::Text(_)) => "the arguments of the command as text in the body",
             (_, BodyUse::Json(_) | BodyUse::Fields { .. }) => "the arguments of the command as JSON in the body",
         };
-        let fix = "see docs/http.md for the request, and `peer help COMMAND` for its arguments";
+        let fix = "see docs/reference/http-api.md for the request, and `peer help COMMAND` for its arguments";
         CommandError::usage(&self.route.to_string(), &found.to_string(), expected, fix)
     }
 }

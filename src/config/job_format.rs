@@ -1,4 +1,4 @@
-//! The keys of `[sink]` that say how rows become Kafka records (docs/kafka-formats.md).
+//! The keys of `[sink]` that say how rows become Kafka records (docs/reference/kafka-formats.md).
 //!
 //! Called for a sink of the kind `kafka`. Whether tables have the named columns is checked by `core::format::encoder`.
 

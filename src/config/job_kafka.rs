@@ -1,4 +1,4 @@
-//! `[sink]` of job.toml with `kind = "kafka"`: brokers, login, topics and transactions (docs/kafka.md).
+//! `[sink]` of job.toml with `kind = "kafka"`: brokers, login, topics and transactions (docs/guides/kafka.md).
 //!
 //! Called by `config::job`. What the records look like is read by `config::job_format`.
 

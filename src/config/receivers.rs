@@ -1,4 +1,4 @@
-//! `[receiver.NAME]` of cluster.toml: where this machine sends alerts (docs/alerts.md#receivers).
+//! `[receiver.NAME]` of cluster.toml: where this machine sends alerts (docs/monitoring/alerts.md#receivers).
 //!
 //! `config::cluster` reads it, `alerting` uses it.
 //! A URL, a header or a command may hold a credential, so faults never quote them.

@@ -1,4 +1,4 @@
-//! A snapshot of the cluster's own state, its file format, and the rules for restoring it (docs/snapshots.md).
+//! A snapshot of the cluster's own state, its file format, and the rules for restoring it (docs/operations/snapshots.md).
 //!
 //! A snapshot contains no positions, because the targets store those. `commands::cluster::snapshot` takes and restores snapshots,
 //! and `cli::snapshot` handles the files.

@@ -1,4 +1,4 @@
-//! Converts DTLE's job files, which are Nomad jobs in HCL or JSON, to job.toml (docs/dtle.md).
+//! Converts DTLE's job files, which are Nomad jobs in HCL or JSON, to job.toml (docs/guides/dtle.md).
 //!
 //! `hcl` and `document` parse the two syntaxes into one tree, which has the structure of Nomad's JSON. `placement` and `options`
 //! generate job.toml from that tree, and `config::job` validates the result like any other job file. Nothing here opens a file or
@@ -87,7 +87,7 @@ fn with_key_note(mut faults: Faults) -> Faults {
     for fault in faults.0.iter_mut().filter(|fault| !fault.fix.is_empty()) {
         fault.fix = fault
             .fix
-            .map(|fix| format!("{fix} (keys are shown as in job.toml; docs/dtle.md lists the corresponding DTLE options)"));
+            .map(|fix| format!("{fix} (keys are shown as in job.toml; docs/guides/dtle.md lists the corresponding DTLE options)"));
     }
     faults
 }

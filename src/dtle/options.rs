@@ -54,7 +54,7 @@ const IGNORED: [(&str, &str); 7] = [
 const REFUSED: [(&str, &str); 5] = [
     (
         "TwoWaySync",
-        "write one job for each direction, both with loop = \"guard\" (docs/two-way.md)",
+        "write one job for each direction, both with loop = \"guard\" (docs/guides/two-way.md)",
     ),
     (
         "SetGtidNext",
@@ -62,7 +62,7 @@ const REFUSED: [(&str, &str); 5] = [
     ),
     (
         "WaitOnJob",
-        "remove this option; `peer switch` starts the failback job during a switch (docs/switch.md)",
+        "remove this option; `peer switch` starts the failback job during a switch (docs/guides/cutover.md)",
     ),
     (
         "SrcOracleConfig",
@@ -254,7 +254,7 @@ fn kafka_sink(mut kafka: Fields<'_>, options: &mut Fields<'_>, conversion: &mut 
         file.at(topic.line).key("topic_prefix", topic.value);
     }
     let differs = "records use the Debezium 2.5 format instead of 0.8, and keys are assigned to different partitions than in DTLE \
-         (docs/dtle.md)";
+         (docs/guides/dtle.md)";
     conversion.ignore(kafka.line, "KafkaConfig", differs);
     if let Some(converter) = kafka
         .text("Converter", conversion)

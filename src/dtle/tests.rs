@@ -213,7 +213,7 @@ fn a_number_may_be_written_as_nomad_prints_it() {
 fn the_example_is_valid_and_is_in_the_documentation() {
     let example = include_str!("../../examples/jobs/dtle.hcl");
     assert_eq!(imported(example).notes, []);
-    assert!(include_str!("../../docs/dtle.md").contains(example));
+    assert!(include_str!("../../docs/guides/dtle.md").contains(example));
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! A leader election stored in a user's schema, so that a program can verify its leadership token inside its own transactions
-//! (docs/elect.md).
+//! (docs/guides/leader-election.md).
 //!
 //! `peer_election` holds the queue of candidates. `peer_leader` holds the leader's token. Programs lock that row, so it is
 //! written only when the token changes; otherwise renewals would have to wait for those programs.

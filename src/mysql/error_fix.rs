@@ -76,7 +76,7 @@ impl Error {
             }
             Self::RowMismatch { row, .. } if row.kind == ConflictKind::Concurrent => {
                 "`peer conflicts JOB` shows both rows; if `on_conflict` is `pause`, choose a different policy for both jobs and \
-                 resume them. No policy resolves a change that cascades or lacks columns: see docs/two-way.md"
+                 resume them. No policy resolves a change that cascades or lacks columns: see docs/guides/two-way.md"
                     .into()
             }
             Self::RowMismatch { gtid, .. } => mismatch_fix(gtid).into(),
@@ -258,7 +258,7 @@ pub(crate) fn way_out(code: u16, message: &str, table: Option<&TableName>) -> St
         ),
         _ => format!(
             "on the target, fix the problem that the error message describes. Alternatively, change how {table} is replicated \
-             (docs/tables.md), or exclude the table with [[exclude]]"
+             (docs/guides/tables.md), or exclude the table with [[exclude]]"
         ),
     }
 }

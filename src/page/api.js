@@ -1,4 +1,4 @@
-// Requests to the peer that serves the page (docs/http.md).
+// Requests to the peer that serves the page (docs/reference/http-api.md).
 //
 // A token stays in this tab's session storage and is sent as a header. There is no cookie, so no other page can borrow it.
 

@@ -14,7 +14,7 @@ seeds: []
 # An existing Secret whose cluster.key entry holds the key that `peer keygen` generated.
 keySecret: peer-key
 
-# Optional. An existing Secret whose entries become environment variables: the PEER_SECRET_* variables of docs/secrets.md.
+# Optional. An existing Secret whose entries become environment variables: the PEER_SECRET_* variables of docs/operations/secrets.md.
 passwordSecret: ""
 
 # Use the node's address instead of the pod's. Enable this if the other sites can reach nodes but not pods.

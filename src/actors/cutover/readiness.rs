@@ -251,7 +251,7 @@ impl Readiness<'_> {
     }
 
     /// Rejects the switch if an account, routine or event could still write to a server that the switch relies on being read-only
-    /// (docs/switch.md#writes-that-bypass-read_only).
+    /// (docs/guides/cutover.md#writes-that-bypass-read_only).
     fn check_fences(&mut self, source: &ServerAnswer, target: &ServerAnswer) {
         let options = self.cutover.options.clone();
         if options.wait_for_quiet {

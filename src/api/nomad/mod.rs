@@ -1,5 +1,5 @@
 //! Implements the parts of Nomad's and Consul's HTTP APIs that DTLE users rely on. They are served on a separate listener
-//! (docs/dtle.md#the-nomad-command).
+//! (docs/guides/dtle.md#the-nomad-command).
 //!
 //! Callers, tokens and roles are those of `api::http`. Each change is an ordinary command, so it is checked and audited like any other.
 

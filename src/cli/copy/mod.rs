@@ -1,4 +1,4 @@
-//! `peer copy`: copies a schema in one process (docs/copy.md).
+//! `peer copy`: copies a schema in one process (docs/guides/copy.md).
 //!
 //! The command submits an ordinary job to a peer inside this process, and controls the job with ordinary commands. The progress
 //! is stored on the target under the job's name. That name is derived from the source server and both schemas, so a second run

@@ -1,4 +1,4 @@
-//! `revoke`: bans one peer from the cluster, while the other peers keep their keys (docs/security.md).
+//! `revoke`: bans one peer from the cluster, while the other peers keep their keys (docs/operations/security.md).
 
 use std::fmt::Write;
 
@@ -170,7 +170,7 @@ impl AnswerText for RevocationView {
                 }
                 _ => "If the cluster key was ever on the peer's machine, rotate the cluster key twice.\n",
             });
-            text.push_str("If the machine is lost, change the database passwords that were stored on it (docs/security.md).\n");
+            text.push_str("If the machine is lost, change the database passwords that were stored on it (docs/operations/security.md).\n");
         }
         text
     }

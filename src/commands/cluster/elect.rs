@@ -1,4 +1,4 @@
-//! `cluster elect`: leader election for users' own programs (docs/elect.md).
+//! `cluster elect`: leader election for users' own programs (docs/guides/leader-election.md).
 //!
 //! The peer applies one step for a candidate, such as a renewal, and returns the queue of candidates. The candidate's loop and
 //! its COMMAND run in the command-line process (`cli::elect`).

@@ -1,4 +1,4 @@
-//! `alerts`: list incidents, set thresholds, test the receivers, and mute alerts for a while (docs/alerts.md).
+//! `alerts`: list incidents, set thresholds, test the receivers, and mute alerts for a while (docs/monitoring/alerts.md).
 
 use std::collections::BTreeMap;
 

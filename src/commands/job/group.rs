@@ -1,4 +1,4 @@
-//! `group`: manages database groups (docs/groups.md). A group is a name for a primary and its replicas. Switching a group points
+//! `group`: manages database groups (docs/guides/database-groups.md). A group is a name for a primary and its replicas. Switching a group points
 //! all jobs that use it to another member.
 //!
 //! A switch changes only where jobs connect, and nothing on any server. Before switching, the command logs in with each job's

@@ -88,7 +88,7 @@ impl PeerCommand for ResolveConflict {
         {
             let (found, fix) = (
                 "both sites changed the row, and each of the two jobs resolves the conflict only on its own target",
-                "set matching policies for both jobs (docs/two-way.md)",
+                "set matching policies for both jobs (docs/guides/two-way.md)",
             );
             return Err(CommandError::exists(Fault::new(
                 ErrorCode::RowConflict,

@@ -158,7 +158,7 @@ fn not_again(spec: &JobSpec, table: &Own, other: &str) -> Fault {
             // With the loop guard, do not advise deleting rows on the target: the deletes would replicate to the source.
             true => format!(
                 "leave the table's rule unchanged, and repair differences with `peer verify {} --repair apply` \
-                 (docs/two-way.md)",
+                 (docs/guides/two-way.md)",
                 spec.name
             ),
             false => format!(

@@ -1,4 +1,4 @@
-//! `switch`: the cut-over from a job's source to its target (docs/switch.md).
+//! `switch`: the cut-over from a job's source to its target (docs/guides/cutover.md).
 //!
 //! The command runs the checks and records the cut-over in the job table. `actors::cutover` executes it, even if the caller
 //! disconnects.

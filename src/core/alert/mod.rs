@@ -1,4 +1,4 @@
-//! Alerts: which problems become incidents, and who is notified when (docs/alerts.md).
+//! Alerts: which problems become incidents, and who is notified when (docs/monitoring/alerts.md).
 //!
 //! Settings, incidents and receipts are registers of the job table. `alerting` measures and sends.
 

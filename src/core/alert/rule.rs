@@ -142,7 +142,7 @@ mod tests {
         for (rule, name, default_ms) in RULES {
             assert_eq!(serde_json::json!(rule), rule.as_str());
             let row = format!("| `{name}` | {} |", show_time(Duration::from_millis(default_ms)));
-            assert!(include_str!("../../../docs/alerts.md").contains(&row), "{row}");
+            assert!(include_str!("../../../docs/monitoring/alerts.md").contains(&row), "{row}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A cut-over: applications move from the source of a job to its target (docs/switch.md).
+//! A cut-over: applications move from the source of a job to its target (docs/guides/cutover.md).
 
 pub(crate) mod decision;
 pub(crate) mod definers;

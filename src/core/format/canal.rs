@@ -1,4 +1,4 @@
-//! Canal's flat message, with one row in each record (docs/kafka-formats.md#canal).
+//! Canal's flat message, with one row in each record (docs/reference/kafka-formats.md#canal).
 //!
 //! JSON fields are in alphabetical order, matching Canal's output. Every column value other than NULL is a string, and records
 //! have no key.

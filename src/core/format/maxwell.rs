@@ -1,4 +1,4 @@
-//! Maxwell's JSON (docs/kafka-formats.md#maxwell).
+//! Maxwell's JSON (docs/reference/kafka-formats.md#maxwell).
 //!
 //! The last row of a transaction carries `"commit":true`, so each row is held back until the next row or the commit arrives.
 

@@ -1,4 +1,4 @@
-//! Rows as Kafka records, in the JSON formats of Debezium, Canal and Maxwell (docs/kafka-formats.md).
+//! Rows as Kafka records, in the JSON formats of Debezium, Canal and Maxwell (docs/reference/kafka-formats.md).
 //!
 //! `encoder` is the entry point, and handles what is common to all formats: topic, partition, order and size limit. Each
 //! format is an `envelope::Envelope`.

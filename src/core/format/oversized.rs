@@ -1,4 +1,4 @@
-//! Shrinks a row's record to fit its topic's size limit (docs/kafka-formats.md#oversized-rows).
+//! Shrinks a row's record to fit its topic's size limit (docs/reference/kafka-formats.md#oversized-rows).
 //!
 //! The row is shortened before it is written, so that the record stays valid in its format and under its schema.
 

@@ -152,7 +152,7 @@ impl RecordTable {
 
     /// Returns the table's warnings that apply to every format.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = FormatWarning> {
-        let fix = "convert the column to utf8mb4 if it contains any of the characters listed in docs/kafka-formats.md";
+        let fix = "convert the column to utf8mb4 if it contains any of the characters listed in docs/reference/kafka-formats.md";
         let of_charsets = self.columns.iter().filter_map(RecordColumn::charset_warning);
         of_charsets
             .map(move |what| (self.name().clone(), what, fix.into()))

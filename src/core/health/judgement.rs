@@ -85,7 +85,7 @@ pub struct JobHealth {
     pub judged_lag_ms: Option<u64>,
 }
 
-/// A job's state from an operator's point of view, most urgent first (docs/page.md#when-a-job-needs-attention).
+/// A job's state from an operator's point of view, most urgent first (docs/monitoring/web-page.md#when-a-job-needs-attention).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobSituation {

@@ -1,4 +1,4 @@
-//! Job health: the single place that determines what is wrong with a job (docs/status.md#health).
+//! Job health: the single place that determines what is wrong with a job (docs/reference/status.md#health).
 //!
 //! `summary` collects the facts and `judgement::judge` judges them. Status, jobs, the overview, metrics and alerts only render the result.
 

@@ -1,5 +1,5 @@
 //! Checks the two jobs of a two-way pair, which name each other as `reverse_job`. Their settings must agree, so that both sites
-//! resolve each conflict in the same way (docs/two-way.md).
+//! resolve each conflict in the same way (docs/guides/two-way.md).
 //!
 //! Checked whenever one of the jobs is checked or gets a new version.
 

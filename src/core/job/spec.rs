@@ -110,7 +110,7 @@ impl JobSpec {
                 format!("{what} for job {}", self.name),
                 "a job that writes to Kafka",
                 "a job that writes to MySQL",
-                "do not use this feature with this job; docs/kafka.md lists what is supported with Kafka",
+                "do not use this feature with this job; docs/guides/kafka.md lists what is supported with Kafka",
             )
         })
     }

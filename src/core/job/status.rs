@@ -100,7 +100,7 @@ pub struct SinkStatus {
     pub binlog_pos: u64,
     /// Replication lag, as defined in docs/algorithms/lag.md; `None` before the first heartbeat.
     pub lag_ms: Option<u64>,
-    /// Whether the target has caught up with the source, as defined in docs/status.md.
+    /// Whether the target has caught up with the source, as defined in docs/reference/status.md.
     pub caught_up: bool,
     /// Whether the sink is stalled. This is true if `reason` is set, and also if a lagging job has made no progress for several
     /// seconds.

@@ -1,4 +1,4 @@
-//! The schemas that a job may access with a given secret (docs/secrets.md#restricting-a-secret).
+//! The schemas that a job may access with a given secret (docs/operations/secrets.md#restricting-a-secret).
 
 use std::fmt;
 

@@ -162,7 +162,7 @@ fn needed(table: &TableSchema, map: &TableMap) -> Vec<Fault> {
             ErrorCode::InvalidRowFilter,
             format!("`where` filter of table {}", table.name),
             reason,
-            "a condition on the row's columns (see docs/filters.md)",
+            "a condition on the row's columns (see docs/guides/row-filters.md)",
             "correct `where` in the table's [[tables]] entry",
         ));
     }

@@ -1,4 +1,4 @@
-//! Which of the servers in `hosts` a job reads (docs/failover.md).
+//! Which of the servers in `hosts` a job reads (docs/guides/source-failover.md).
 //!
 //! `mysql::source::replica_set` queries the servers and acts on the choice. `mysql::stages::source_start` then checks that the
 //! chosen server has every transaction that the target has applied.

@@ -1,4 +1,4 @@
-//! The one place that knows how MySQL 5.7, later MySQL and MariaDB differ (docs/servers.md).
+//! The one place that knows how MySQL 5.7, later MySQL and MariaDB differ (docs/reference/servers.md).
 //!
 //! A `Session` finds its server's flavor at login. Other modules ask the flavor for SQL or for a capability, and never
 //! compare versions.

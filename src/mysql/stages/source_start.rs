@@ -463,7 +463,7 @@ async fn check_history(session: &mut Session, progress: &Progress, form: Positio
             return Err(Error::Failover {
                 found: format!("{} lacks {} that the job has applied", session.address(), missing.described()).into(),
                 fix: "the job continues when that server has caught up; if the transactions are lost, see \
-                    docs/failover.md"
+                    docs/guides/source-failover.md"
                     .into(),
             });
         }

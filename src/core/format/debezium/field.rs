@@ -1,5 +1,5 @@
 //! A column in Debezium's records: its schema, and how its values are written under the job's type settings
-//! (docs/kafka-formats.md#types).
+//! (docs/reference/kafka-formats.md#types).
 
 use data_encoding::{BASE64, BASE64URL, HEXLOWER};
 

@@ -1,5 +1,5 @@
 //! The record format that Debezium's MySQL connector produces with Kafka Connect's JSON converter
-//! (docs/kafka-formats.md#debezium).
+//! (docs/reference/kafka-formats.md#debezium).
 //!
 //! The reference is the connector's real output in `tests/kafka/golden`.
 

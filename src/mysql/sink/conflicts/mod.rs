@@ -1,4 +1,4 @@
-//! Detects and resolves conflicts between a change and the row in the target (docs/conflicts.md).
+//! Detects and resolves conflicts between a change and the row in the target (docs/guides/conflicts.md).
 
 pub(crate) mod local_writes;
 pub(crate) mod resolver;

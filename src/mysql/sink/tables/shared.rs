@@ -175,7 +175,7 @@ pub(crate) fn whole_table_of_two_sites(ddl: &Ddl, table: &TableSchema) -> Error 
             the whole table"
             .into(),
         fix: "if the statement is a DROP or TRUNCATE, skip it with `peer skip`. For any other statement, purge all jobs in the \
-              ring and set them up again (docs/two-way.md)"
+              ring and set them up again (docs/guides/two-way.md)"
             .into(),
     }
 }
@@ -191,7 +191,7 @@ pub(crate) fn copy_over_own_site(ddl: &Ddl, table: &TableSchema) -> Error {
             )
         }),
         expected: "a change that gives the same rows on both sites".into(),
-        fix: "stop the writes on one site, purge the jobs of both directions, and set them up again (docs/two-way.md)".into(),
+        fix: "stop the writes on one site, purge the jobs of both directions, and set them up again (docs/guides/two-way.md)".into(),
     }
 }
 
