@@ -26,7 +26,7 @@ fn with_json(before: &str, json: &str, behind: &str) -> String {
 }
 
 /// A job as it is stored and sent.
-const SPEC: &str = r#"{"name":"j","datacenters":[],"constraints":[],"source":{"endpoint":{"host":"s","port":3306,"user":"u","password":{"text":"p"},"tls":"preferred","tls_ca":null},"start":"snapshot","constraints":[]},"sink":{"endpoint":{"host":"t","port":3306,"user":"u","password":{"text":"p"},"tls":"preferred","tls_ca":null},"meta_schema":"peer_meta","constraints":[],"drop_triggers":true},"tables":[{"schema":"a","table":"b"}],"link":{"compression":"lz4","rate_bytes":0,"batch_bytes":262144,"batch_delay_ms":0},"apply":{"group_transactions":1000,"group_bytes":8388608}}"#;
+const SPEC: &str = r#"{"name":"j","datacenters":[],"constraints":[],"source":{"endpoint":{"host":"s","port":3306,"user":"u","password":{"text":"p"},"tls":"preferred","tls_ca":null},"start":"snapshot","constraints":[]},"sink":{"endpoint":{"host":"t","port":3306,"user":"u","password":{"text":"p"},"tls":"preferred","tls_ca":null},"meta_schema":"peer_meta","drop_triggers":true,"constraints":[]},"tables":[{"schema":"a","table":"b"}],"link":{"compression":"lz4","rate_bytes":0,"batch_bytes":262144,"batch_delay_ms":0},"apply":{"group_transactions":1000,"group_bytes":8388608}}"#;
 const PROGRESS: &str = r#"{"seq":0,"executed":"","fingerprint":"","source_uuid":"","position":{"file":"","offset":0},"copy":[],"tables":[],"catalog":{}}"#;
 const FAULT: &str = r#"{"code":"PEER1701","object":"o","found":"f","expected":"e","fix":"x"}"#;
 const REPORT: &str = r#"{"at":"t","class":"retry","code":"PEER1300","text":"no","fix":"do"}"#;

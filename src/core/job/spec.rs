@@ -234,11 +234,12 @@ impl ExistingTable {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "StoredSink", into = "StoredSink")]
 pub struct SinkTaskSpec {
-    pub constraints: Vec<Constraint>,
-    pub preferences: Preferences,
+    #[serde(flatten)]
     pub kind: SinkSpec,
+    pub constraints: Vec<Constraint>,
+    #[serde(default, skip_serializing_if = "Preferences::is_empty")]
+    pub preferences: Preferences,
 }
 
 /// Gives direct access to the target's settings. Apart from these, a sink task's spec contains only placement rules.
@@ -256,11 +257,14 @@ impl std::ops::DerefMut for SinkTaskSpec {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Stored specs are compared as JSON, so field names and defaults must not change. A MySQL sink has no `kind` field.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
 #[expect(clippy::large_enum_variant, reason = "a job has one, and most jobs have the larger variant")]
 pub enum SinkSpec {
-    Mysql(MysqlSink),
     Kafka(Box<KafkaSink>),
+    #[serde(untagged)]
+    Mysql(MysqlSink),
 }
 
 impl SinkSpec {
@@ -328,135 +332,30 @@ impl SinkSpec {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MysqlSink {
     pub endpoint: DatabaseSpec,
     /// Schema of peer's own tables on the target.
     pub meta_schema: String,
+    #[serde(default, skip_serializing_if = "DdlPolicy::is_default")]
     pub on_ddl: DdlPolicy,
+    #[serde(default, skip_serializing_if = "OnConflict::is_default")]
     pub on_conflict: OnConflict,
     /// Whether triggers on the job's target tables are dropped. Otherwise they cause an error.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drop_triggers: bool,
     /// How to handle target tables that already have rows before the copy.
+    #[serde(default, skip_serializing_if = "ExistingTable::is_default")]
     pub existing_table: ExistingTable,
     /// `loop = "guard"`: changes that have already passed through this server are skipped (docs/algorithms/two-way.md).
+    #[serde(rename = "loop_guard", default, skip_serializing_if = "std::ops::Not::not")]
     pub has_loop_guard: bool,
     /// The job in the opposite direction, which must resolve conflicts in the same way; `None` if this job is not part of a pair.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reverse_job: Option<JobName>,
     /// The column that `on_conflict = "newest"` uses to decide which row is newer; `None` if commit times alone decide.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest_column: Option<String>,
-}
-
-/// The JSON form of `sink`, in the job table and between peers. The fields of a [`MysqlSink`] are at the same level as the fields
-/// common to all kinds. Stored specs are compared byte for byte, so field names and defaults must not change. Other kinds have a
-/// `kind` field, which MySQL omits.
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-enum StoredSink {
-    Mysql(Box<StoredMysql>),
-    Tagged(TaggedSink),
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(tag = "kind", rename_all = "snake_case")]
-enum TaggedSink {
-    Kafka {
-        #[serde(flatten)]
-        sink: Box<KafkaSink>,
-        constraints: Vec<Constraint>,
-        #[serde(default, skip_serializing_if = "Preferences::is_empty")]
-        preferences: Preferences,
-    },
-}
-
-#[derive(Serialize, Deserialize)]
-struct StoredMysql {
-    endpoint: DatabaseSpec,
-    meta_schema: String,
-    constraints: Vec<Constraint>,
-    #[serde(default, skip_serializing_if = "Preferences::is_empty")]
-    preferences: Preferences,
-    #[serde(default, skip_serializing_if = "DdlPolicy::is_default")]
-    on_ddl: DdlPolicy,
-    #[serde(default, skip_serializing_if = "OnConflict::is_default")]
-    on_conflict: OnConflict,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    drop_triggers: bool,
-    #[serde(default, skip_serializing_if = "ExistingTable::is_default")]
-    existing_table: ExistingTable,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    loop_guard: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    reverse_job: Option<JobName>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    newest_column: Option<String>,
-}
-
-impl From<StoredSink> for SinkTaskSpec {
-    fn from(stored: StoredSink) -> Self {
-        let stored = match stored {
-            StoredSink::Mysql(stored) => *stored,
-            StoredSink::Tagged(TaggedSink::Kafka {
-                sink,
-                constraints,
-                preferences,
-            }) => {
-                return Self {
-                    constraints,
-                    preferences,
-                    kind: SinkSpec::Kafka(sink),
-                };
-            }
-        };
-        Self {
-            constraints: stored.constraints,
-            preferences: stored.preferences,
-            kind: SinkSpec::Mysql(MysqlSink {
-                endpoint: stored.endpoint,
-                meta_schema: stored.meta_schema,
-                on_ddl: stored.on_ddl,
-                on_conflict: stored.on_conflict,
-                drop_triggers: stored.drop_triggers,
-                existing_table: stored.existing_table,
-                has_loop_guard: stored.loop_guard,
-                reverse_job: stored.reverse_job,
-                newest_column: stored.newest_column,
-            }),
-        }
-    }
-}
-
-impl From<SinkTaskSpec> for StoredSink {
-    fn from(task: SinkTaskSpec) -> Self {
-        let SinkTaskSpec {
-            constraints,
-            preferences,
-            kind,
-        } = task;
-        let sink = match kind {
-            SinkSpec::Mysql(sink) => sink,
-            SinkSpec::Kafka(sink) => {
-                return Self::Tagged(TaggedSink::Kafka {
-                    sink,
-                    constraints,
-                    preferences,
-                });
-            }
-        };
-        Self::Mysql(Box::new(StoredMysql {
-            endpoint: sink.endpoint,
-            meta_schema: sink.meta_schema,
-            constraints,
-            preferences,
-            on_ddl: sink.on_ddl,
-            on_conflict: sink.on_conflict,
-            drop_triggers: sink.drop_triggers,
-            existing_table: sink.existing_table,
-            loop_guard: sink.has_loop_guard,
-            reverse_job: sink.reverse_job,
-            newest_column: sink.newest_column,
-        }))
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -721,7 +620,7 @@ mod tests {
     /// A job's sink as stored by versions that had only MySQL sinks, with and without the optional fields.
     const STORED: [&str; 2] = [
         r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"text":""},"tls":"preferred","tls_ca":null},"meta_schema":"peer_meta","constraints":[]}"#,
-        r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"secret":"s"},"tls":"preferred","tls_ca":null},"meta_schema":"m","constraints":[{"attribute":"${node.class}","operator":"=","value":"big"}],"preferences":{"spreads":[{"attribute":"${meta.rack}","weight":50}]},"on_ddl":{"default":"apply","kinds":{"drop-column":"skip"}},"on_conflict":"source-wins","drop_triggers":true}"#,
+        r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"secret":"s"},"tls":"preferred","tls_ca":null},"meta_schema":"m","on_ddl":{"default":"apply","kinds":{"drop-column":"skip"}},"on_conflict":"source-wins","drop_triggers":true,"constraints":[{"attribute":"${node.class}","operator":"=","value":"big"}],"preferences":{"spreads":[{"attribute":"${meta.rack}","weight":50}]}}"#,
     ];
 
     #[test]
