@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::actors::peer_context::PeerContext;
+use crate::actors::targets;
 use crate::actors::tasks::better_placed::better_placed;
 use crate::actors::tasks::message::{StartSink, TasksMsg};
-use crate::actors::tasks::sink_task::{SinkTask, SinkTaskArgs, SinkTaskMsg};
 use crate::actors::tasks::source_choice::{source_chooser, source_leaver};
+use crate::actors::tasks::task_actor::{LocalTaskId, TaskActor, TaskActorMsg};
 use crate::core::ids::{Epoch, JobId, NodeId, SourceEpoch};
 use crate::core::job::record::{Claim, Dot, FirstCommit, LastProgress};
 use crate::core::job::spec::{JobSpec, Task};
@@ -30,7 +32,7 @@ const SINK_EVENTS_MAX: usize = 16;
 pub(crate) struct LocalSink {
     start: StartSink,
     /// `None` once the task has ended. The other fields are kept, so that `peer status` can still show the errors.
-    actor: Option<ActorRef<SinkTaskMsg>>,
+    actor: Option<ActorRef<TaskActorMsg>>,
     status: watch::Receiver<SinkStatus>,
     /// Sends spec changes to the running flow.
     live: watch::Sender<Arc<JobSpec>>,
@@ -44,6 +46,25 @@ pub(crate) struct LocalSink {
     starts: u64,
     /// The status summary that was last published by gossip. `None` if none was published, or if it was withdrawn.
     published: Option<TaskBrief>,
+}
+
+/// Runs the sink flow, and forwards its events to `tasks`.
+async fn run_flow(
+    args: SinkArgs,
+    mut events: mpsc::Receiver<SinkEvent>,
+    tasks: ActorRef<TasksMsg>,
+    stop: CancellationToken,
+) -> Result<(), FlowError> {
+    let job = args.job.clone();
+    let mut flow = std::pin::pin!(targets::run_sink(args, stop));
+    loop {
+        tokio::select! {
+            biased;
+            // Ignore a closed event channel, because it only means that the flow is about to end.
+            Some(event) = events.recv() => drop(tasks.cast(TasksMsg::SinkEvent { job: job.clone(), event })),
+            result = &mut flow => return result,
+        }
+    }
 }
 
 impl LocalSink {
@@ -103,13 +124,13 @@ impl LocalSink {
             verify_feed: me.verify_feeds().begin(&start.job),
             live: live_out,
         };
-        let args = SinkTaskArgs {
-            job: start.job.clone(),
-            flow,
-            events,
+        let task = TaskActor {
+            id: LocalTaskId::Sink(start.job.clone()),
             tasks: tasks.clone(),
         };
-        let (actor, _) = SinkTask::spawn_linked(None, SinkTask, args, tasks.get_cell()).await?;
+        let stop = CancellationToken::new();
+        let flow = Box::pin(run_flow(flow, events, tasks.clone(), stop.clone()));
+        let (actor, _) = TaskActor::spawn_linked(None, task, (flow, stop), tasks.get_cell()).await?;
         if let Some(old) = &old {
             let newest = old.errors.last().map_or("none", |error| error.class.as_str());
             TASK_RESTARTS.of(newest).increment(1);
@@ -144,7 +165,7 @@ impl LocalSink {
     pub(crate) fn stop(&self) -> bool {
         if let Some(actor) = &self.actor {
             // If the send fails, the actor has already stopped and `tasks` is about to be notified.
-            let _ = actor.cast(SinkTaskMsg::Stop);
+            let _ = actor.cast(TaskActorMsg::Stop);
         }
         self.is_running()
     }

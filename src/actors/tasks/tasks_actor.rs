@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
@@ -18,9 +19,9 @@ use crate::actors::peer_context::PeerContext;
 use crate::actors::placement_message::PlacementMsg;
 use crate::actors::tasks::local_sink::LocalSink;
 use crate::actors::tasks::message::{StartSink, SubscriptionId, TasksMsg};
-use crate::actors::tasks::source_task::{SourceTask, SourceTaskArgs, SourceTaskMsg};
 use crate::actors::tasks::standing_lag::StandingLags;
 use crate::actors::tasks::target_cleanup::clean_target;
+use crate::actors::tasks::task_actor::{LocalTaskId, TaskActor, TaskActorMsg};
 use crate::core::disposition::Disposition;
 use crate::core::ids::{JobId, JobName};
 use crate::core::job::record::{Claim, Dot};
@@ -32,7 +33,7 @@ use crate::core::redactable::Redactable;
 use crate::flow::error::FlowError;
 use crate::flow::sink::task::SinkEvent;
 use crate::gossip::keys::{Fact, Leaving};
-use crate::mysql::stages::source_flow::SourceArgs;
+use crate::mysql::stages::source_flow::{self, SourceArgs};
 
 /// Interval at which task status changes are published by gossip. A shorter interval keeps `peer jobs` on other peers more
 /// current, but increases gossip traffic.
@@ -58,7 +59,7 @@ pub(crate) struct TasksState {
 
 struct LocalSource {
     subscription: SubscriptionId,
-    actor: ActorRef<SourceTaskMsg>,
+    actor: ActorRef<TaskActorMsg>,
     status: watch::Receiver<SourceStatus>,
 }
 
@@ -114,18 +115,19 @@ impl TasksState {
                 warn!(job = %subscription.job, "subscription refused: a newer subscription is being served");
                 return Ok(());
             }
-            let _ = old.actor.cast(SourceTaskMsg::Stop);
+            let _ = old.actor.cast(TaskActorMsg::Stop);
         }
         if self.stopping.is_some() {
             return Ok(());
         }
         info!(job = %subscription.job, epoch = subscription.epoch.0, "source task started");
-        let args = SourceTaskArgs {
-            subscription: subscription.clone(),
-            flow,
+        let task = TaskActor {
+            id: LocalTaskId::Source(subscription.clone()),
             tasks: myself.clone(),
         };
-        let (actor, _) = SourceTask::spawn_linked(None, SourceTask, args, myself.get_cell()).await?;
+        let stop = CancellationToken::new();
+        let flow = Box::pin(source_flow::run(flow, stop.clone()));
+        let (actor, _) = TaskActor::spawn_linked(None, task, (flow, stop), myself.get_cell()).await?;
         self.sources.insert(
             subscription.job.clone(),
             LocalSource {
@@ -295,7 +297,7 @@ impl TasksState {
             self.stop_sink(&job, "the peer is stopping");
         }
         for source in self.sources.values() {
-            let _ = source.actor.cast(SourceTaskMsg::Stop);
+            let _ = source.actor.cast(TaskActorMsg::Stop);
         }
         self.answer_when_stopped();
     }
