@@ -20,6 +20,7 @@ use crate::core::access::caller::Caller;
 use crate::core::access::role::Role;
 use crate::core::check::grants::literal_prefix;
 use crate::core::check::overlap::Own;
+use crate::core::default_value::is_default;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
@@ -133,7 +134,7 @@ fn writes_the_same(spec: &JobSpec, old: &JobSpec) -> bool {
 async fn check_tables(peer: &PeerHandle, spec: &JobSpec) -> Result<(), CommandError> {
     let caller = peer.caller();
     let refuse = |found: String| Err(not_theirs(&spec.name, found, caller));
-    if !existing_table(spec).is_default() {
+    if !is_default(&existing_table(spec)) {
         return refuse("`existing_table` lets the job overwrite rows on the target".to_owned());
     }
     if drops_triggers(spec) {

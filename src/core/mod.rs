@@ -8,6 +8,7 @@ pub mod check;
 pub mod copy;
 pub(crate) mod cutover;
 pub mod ddl;
+pub(crate) mod default_value;
 pub mod disposition;
 pub(crate) mod election;
 pub mod error_code;

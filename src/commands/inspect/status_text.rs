@@ -247,12 +247,7 @@ fn concurrent_version(version: &ConcurrentView) -> String {
 }
 
 fn state(view: &StatusView) -> String {
-    let wish = match view.desired {
-        Desired::Run => "run",
-        Desired::Pause => "pause",
-        Desired::Stop => "stop",
-    };
-    format!("{} (desired: {wish})", view.state.as_str())
+    format!("{} (desired: {})", view.state.as_str(), view.desired.as_str())
 }
 
 fn owner(endpoint: Option<&str>, peer: Option<&str>) -> String {

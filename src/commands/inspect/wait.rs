@@ -42,7 +42,7 @@ pub struct WaitForGtids {
     #[arg(value_parser = job_name)]
     pub job: JobName,
     /// A position of the source: @@gtid_executed, @@gtid_binlog_pos of MariaDB, or FILE:OFFSET without GTIDs
-    #[arg(long, alias = "position", value_name = "SET", value_parser = gtid_set)]
+    #[arg(long, value_name = "SET", value_parser = gtid_set)]
     #[serde(deserialize_with = "read_gtid_set")]
     pub gtid: GtidSet,
     /// Maximum time to wait; at most 5 s in the shell and over HTTP

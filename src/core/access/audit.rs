@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::core::access::caller::Caller;
+use crate::core::default_value::is_default;
 use crate::core::ids::{JobName, NodeId};
 use crate::core::printable::one_line;
 
@@ -39,7 +40,7 @@ pub struct AuditEntry {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub refused: String,
     /// Number of refusals before this entry that were not logged because of rate limiting.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub left_out: u64,
     /// Whether another peer sent the request. Such entries go to a separate list, so that they cannot push users' commands out of
     /// the log.
@@ -48,9 +49,6 @@ pub struct AuditEntry {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks with a reference")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
-}
 
 impl AuditEntry {
     pub fn of(caller: &Caller, command: &str, arguments: &str, reason: &str) -> Self {

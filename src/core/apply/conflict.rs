@@ -53,11 +53,6 @@ impl OnConflict {
         }
     }
 
-    /// Whether this is the default value, which is omitted when the job is serialized.
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
     /// Returns the policy's name as a conflict record's `decision`. It equals the name in job.toml, except that `pause` is
     /// recorded as `paused`.
     pub fn decision(self) -> &'static str {
@@ -78,13 +73,6 @@ pub enum RowCheck {
     Key,
     /// Every column, byte by byte.
     Image,
-}
-
-impl RowCheck {
-    /// Whether this is the default value, which is omitted when the job is serialized.
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

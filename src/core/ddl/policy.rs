@@ -30,11 +30,6 @@ pub struct DdlPolicy {
 }
 
 impl DdlPolicy {
-    /// Whether this is the default policy, which applies every schema change.
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
     /// Returns the action for a kind of change. `DropColumn` falls back to the action for `AlterTable` unless it has its own.
     pub fn action(&self, kind: DdlKind) -> DdlAction {
         let wider = if kind == DdlKind::DropColumn {

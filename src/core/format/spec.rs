@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::default_value::is_default;
 use crate::core::format::topic::TopicTemplate;
 
 /// Lists of column names, keyed by `schema.table`. All names are as they appear in the records, after any renaming.
@@ -415,10 +416,6 @@ choice! {
         Text = "text",
         Null = "null",
     }
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 fn is_true(value: &bool) -> bool {

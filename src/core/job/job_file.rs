@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::core::ddl::policy::DdlAction;
+use crate::core::default_value::is_default;
 use crate::core::job::kafka_sink::KafkaSink;
 use crate::core::job::kafka_sink::LargeTransactionPolicy;
 use crate::core::job::kafka_sink::RecordCompression;
@@ -354,13 +355,13 @@ impl JobFile {
         self.table("apply");
         self.unless_default("group_transactions", apply.group_transactions, transactions);
         self.key_if("group_bytes", show_size(apply.group_bytes), apply.group_bytes != bytes);
-        self.key_if("check", apply.check, !apply.check.is_default() || spec.has_loop_guard());
+        self.key_if("check", apply.check, !is_default(&apply.check) || spec.has_loop_guard());
         self.unless_default("connections", apply.connections, ConnectionLimit::default());
         self.unless_default("max_threads_running", apply.max_threads_running, ThreadLimit::default());
     }
 
     fn policies(&mut self, spec: &JobSpec) {
-        if !spec.restart.is_default() {
+        if !is_default(&spec.restart) {
             self.table("restart");
             self.key("attempts", spec.restart.attempts);
             self.key("interval", show_ms(spec.restart.interval_ms));

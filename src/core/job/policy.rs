@@ -35,11 +35,6 @@ impl Default for RestartPolicy {
 }
 
 impl RestartPolicy {
-    /// Whether all values are the defaults, in which case the policy is omitted from the stored spec.
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
     pub fn interval(&self) -> Duration {
         Duration::from_millis(self.interval_ms)
     }
@@ -74,13 +69,6 @@ impl Default for ReschedulePolicy {
             attempts: None,
             interval_ms: 1_800_000,
         }
-    }
-}
-
-impl ReschedulePolicy {
-    /// Whether all values are the defaults, in which case the policy is omitted from the stored spec.
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
     }
 }
 

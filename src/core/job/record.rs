@@ -11,6 +11,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::core::default_value::is_default;
 use crate::core::ids::ClusterId;
 use crate::core::ids::{Epoch, Generation, Incarnation, JobId, JobInstanceId, JobName, NodeId, SourceEpoch};
 use crate::core::job::failure::{Cause, Move};
@@ -234,12 +235,12 @@ pub struct Claim {
     /// The spec entry that the owner is running.
     pub spec: Dot,
     /// Number of times that the claim was rewritten for the same epoch and source, because the owner adopted another spec entry.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub rewrites: u64,
     /// When it was acquired, as text for display.
     pub at: String,
     /// Number of times that the sink has moved between peers. Omitted from the stored JSON while 0.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub moves: u64,
     /// `None` until the job's first commit. If this is set and the target has no position, the position has been lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -400,10 +401,6 @@ impl JobRecord {
     pub fn version(&self) -> u64 {
         self.newest_spec().map_or(0, |(_, entry)| entry.version)
     }
-}
-
-fn is_zero(count: &u64) -> bool {
-    *count == 0
 }
 
 /// Returns JSON with sorted keys and no spaces: equal values give equal text in every build.

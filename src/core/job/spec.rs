@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::core::apply::conflict::{ConflictPolicy, OnConflict, RowCheck};
 use crate::core::ddl::policy::DdlPolicy;
+use crate::core::default_value::is_default;
 use crate::core::error_code::ErrorCode;
 use crate::core::fault::Fault;
 use crate::core::ids::JobName;
@@ -40,10 +41,10 @@ pub struct JobSpec {
     #[serde(default, skip_serializing_if = "Preferences::is_empty")]
     pub preferences: Preferences,
     /// Policy for retrying failures on the same peer.
-    #[serde(default, skip_serializing_if = "RestartPolicy::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub restart: RestartPolicy,
     /// Policy for moving the job to other peers after failures.
-    #[serde(default, skip_serializing_if = "ReschedulePolicy::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub reschedule: ReschedulePolicy,
     /// Rules that select tables and transform them. Omitted from the stored JSON if the job only lists exact table names.
     #[serde(default, skip_serializing_if = "Selection::is_empty")]
@@ -162,7 +163,7 @@ pub struct SourceSpec {
     pub constraints: Vec<Constraint>,
     #[serde(default, skip_serializing_if = "Preferences::is_empty")]
     pub preferences: Preferences,
-    #[serde(default, skip_serializing_if = "SnapshotSpec::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub snapshot: SnapshotSpec,
     /// Maximum size of the relay log on the source task's peer, in bytes; `None` if the job has no relay log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -190,7 +191,7 @@ pub struct SnapshotSpec {
     /// Rows per chunk; 0 sizes each chunk so that the source reads it in about 200 ms.
     pub chunk_rows: u64,
     /// The copy is throttled while the source's `Threads_running` exceeds this limit.
-    #[serde(default, skip_serializing_if = "ThreadLimit::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub max_threads_running: ThreadLimit,
 }
 
@@ -202,13 +203,6 @@ impl Default for SnapshotSpec {
             chunk_rows: 0,
             max_threads_running: ThreadLimit::default(),
         }
-    }
-}
-
-impl SnapshotSpec {
-    /// Whether this is the default, which is omitted from the stored JSON.
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
     }
 }
 
@@ -224,13 +218,6 @@ pub enum ExistingTable {
     Drop,
     /// Existing rows are kept, unless a source row has the same key.
     Merge,
-}
-
-impl ExistingTable {
-    /// Whether this is the default, which is omitted from the stored JSON.
-    pub fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -337,15 +324,15 @@ pub struct MysqlSink {
     pub endpoint: DatabaseSpec,
     /// Schema of peer's own tables on the target.
     pub meta_schema: String,
-    #[serde(default, skip_serializing_if = "DdlPolicy::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub on_ddl: DdlPolicy,
-    #[serde(default, skip_serializing_if = "OnConflict::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub on_conflict: OnConflict,
     /// Whether triggers on the job's target tables are dropped. Otherwise they cause an error.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drop_triggers: bool,
     /// How to handle target tables that already have rows before the copy.
-    #[serde(default, skip_serializing_if = "ExistingTable::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub existing_table: ExistingTable,
     /// `loop = "guard"`: changes that have already passed through this server are skipped (docs/algorithms/two-way.md).
     #[serde(rename = "loop_guard", default, skip_serializing_if = "std::ops::Not::not")]
@@ -560,12 +547,12 @@ pub struct ApplySpec {
     /// Maximum total size of the source transactions in one target transaction, in bytes.
     pub group_bytes: u64,
     /// Which columns of the existing target row are compared. Omitted from the stored JSON if only the key is compared.
-    #[serde(default, skip_serializing_if = "RowCheck::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub check: RowCheck,
-    #[serde(default, skip_serializing_if = "ConnectionLimit::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub connections: ConnectionLimit,
     /// The job uses fewer connections while other clients have more than this many running threads on the target.
-    #[serde(default, skip_serializing_if = "ThreadLimit::is_default")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub max_threads_running: ThreadLimit,
 }
 
@@ -587,12 +574,6 @@ impl Default for ConnectionLimit {
     }
 }
 
-impl ConnectionLimit {
-    fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
 /// The value of `Threads_running` above which a server counts as busy; 0 disables the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ThreadLimit(pub u64);
@@ -606,10 +587,6 @@ impl Default for ThreadLimit {
 impl ThreadLimit {
     pub fn is_exceeded_by(self, threads: u64) -> bool {
         self.0 > 0 && threads > self.0
-    }
-
-    fn is_default(&self) -> bool {
-        *self == Self::default()
     }
 }
 

@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::default_value::is_default;
 use crate::core::ids::{Epoch, Incarnation};
 use crate::core::job::status::{ErrorReport, SinkPhase, SinkStatus, SourceStatus};
 use crate::core::redactable::{Redactable, redactable};
@@ -122,14 +123,11 @@ pub struct VerifyBrief {
     /// When the last full comparison finished, as RFC 3339 UTC; `None` if none has finished yet.
     pub compared_at: Option<String>,
     /// Number of tables that the last full comparison could not compare.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub failed_tables: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the form that serde asks for")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
-}
 
 const BRIEF_ERROR_BYTES_MAX: usize = 200;
 

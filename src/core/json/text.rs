@@ -253,26 +253,8 @@ fn opaque(text: &str) -> Option<JsonTree> {
 }
 
 fn base64(text: &str) -> Option<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(text.len() / 4 * 3);
-    let (mut bits, mut count) = (0u32, 0);
     // The server inserts line breaks into long base64 text.
-    for digit in text.bytes().filter(|byte| !matches!(byte, b'=' | b'\n')) {
-        let value = match digit {
-            b'A'..=b'Z' => digit - b'A',
-            b'a'..=b'z' => digit - b'a' + 26,
-            b'0'..=b'9' => digit - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return None,
-        };
-        bits = bits << 6 | u32::from(value);
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            bytes.push((bits >> count & 0xff) as u8);
-        }
-    }
-    Some(bytes)
+    data_encoding::BASE64.decode(text.replace('\n', "").as_bytes()).ok()
 }
 
 #[cfg(test)]

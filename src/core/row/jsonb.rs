@@ -242,7 +242,7 @@ impl Walker {
             TYPE_TIME => self.time(time(value)?),
             kind => {
                 write!(self.text, "\"base64:type{kind}:").expect("writing to a String cannot fail");
-                self.base64(value);
+                data_encoding::BASE64.encode_append(value, &mut self.text);
                 self.text.push('"');
             }
         }
@@ -266,18 +266,6 @@ impl Walker {
             v.hours, v.minutes, v.seconds, v.micros
         )
         .expect("writing to a String cannot fail");
-    }
-
-    fn base64(&mut self, bytes: &[u8]) {
-        const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-        for three in bytes.chunks(3) {
-            let bits = (0..3).fold(0, |bits, at| bits << 8 | usize::from(three.get(at).copied().unwrap_or(0)));
-            for digit in 0..4 {
-                let is_padding = digit > three.len();
-                let index = bits >> (18 - 6 * digit) & 63;
-                self.text.push(if is_padding { '=' } else { char::from(DIGITS[index]) });
-            }
-        }
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use crate::core::default_value::is_default;
 use crate::core::redactable::{Redactable, redactable};
 use crate::core::table::schema::TableName;
 use crate::core::verify::report::VerifyReport;
@@ -85,7 +86,7 @@ pub struct PassResult {
     pub rows: u64,
     pub differences: u64,
     /// Tables whose comparison failed, or whose definitions differ.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub failed_tables: u64,
     /// The first failed table, and the reason. `None` if no table failed.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,9 +94,6 @@ pub struct PassResult {
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the form that serde asks for")]
-fn is_zero(number: &u64) -> bool {
-    *number == 0
-}
 
 impl PassResult {
     pub fn of(pass: &VerifyReport, ended_at: String, ended_ms: u64) -> Self {

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::core::default_value::is_default;
 use crate::core::redactable::Redactable;
 use crate::core::row::change::Key;
 use crate::core::table::schema::TableName;
@@ -74,15 +75,11 @@ pub struct VerifyReport {
     /// The tables, in their order.
     pub tables: Vec<TableResult>,
     /// Total characters of the listed rows.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     pub named_chars: usize,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "the form that serde asks for")]
-fn is_zero(number: &usize) -> bool {
-    *number == 0
-}
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TableResult {
