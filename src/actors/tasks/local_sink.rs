@@ -22,7 +22,8 @@ use crate::core::job::spec::{JobSpec, Task};
 use crate::core::job::status::{ErrorReport, SinkPhase, SinkStatus};
 use crate::core::job::task_report::{ERRORS_MAX, TaskBrief, TaskReport};
 use crate::core::member::name_of;
-use crate::flow::sink::task::SinkArgs;
+use crate::flow::error::FlowError;
+use crate::flow::sink::task::{SinkArgs, SinkEvent};
 use crate::gossip::keys::{Fact, TaskFact};
 use crate::telemetry::metrics::TASK_RESTARTS;
 

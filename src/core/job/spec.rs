@@ -594,7 +594,7 @@ impl ThreadLimit {
 mod tests {
     use super::*;
 
-    /// A job's sink as stored by versions that had only MySQL sinks, with and without the optional fields.
+    /// A stored MySQL sink, with and without the optional fields.
     const STORED: [&str; 2] = [
         r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"text":""},"tls":"preferred","tls_ca":null},"meta_schema":"peer_meta","constraints":[]}"#,
         r#"{"endpoint":{"host":"10.0.0.2","port":3306,"user":"u","password":{"secret":"s"},"tls":"preferred","tls_ca":null},"meta_schema":"m","on_ddl":{"default":"apply","kinds":{"drop-column":"skip"}},"on_conflict":"source-wins","drop_triggers":true,"constraints":[{"attribute":"${node.class}","operator":"=","value":"big"}],"preferences":{"spreads":[{"attribute":"${meta.rack}","weight":50}]}}"#,
