@@ -85,9 +85,9 @@ pub(crate) fn import(text: &str, start: Option<&StartPoint>) -> Result<ImportedJ
 /// the user's DTLE file.
 fn with_key_note(mut faults: Faults) -> Faults {
     for fault in faults.0.iter_mut().filter(|fault| !fault.fix.is_empty()) {
-        fault.fix = fault
-            .fix
-            .map(|fix| format!("{fix} (keys are shown as in job.toml; docs/guides/dtle.md lists the corresponding DTLE options)"));
+        fault.fix = fault.fix.map(|fix| {
+            format!("{fix} (keys are shown as in job.toml; docs/guides/dtle.md lists the corresponding DTLE options)")
+        });
     }
     faults
 }

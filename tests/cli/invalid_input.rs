@@ -402,7 +402,7 @@ fn p10_a_damaged_data_dir_is_refused_and_left_as_it_is() {
 
 #[test]
 fn p10_wrong_usage_ends_with_2_and_no_peer_with_3() {
-    assert_refused(&peer_command().args(["status"]).output().unwrap(), 2, &["JOB"]);
+    assert_refused(&peer_command().args(["show"]).output().unwrap(), 2, &["JOB"]);
     assert_refused(
         &peer_command().args(["--address", "127.0.0.1:1", "members"]).output().unwrap(),
         3,

@@ -32,7 +32,7 @@ fn await_streaming(peer: &TestPeer) -> Value {
 
 /// Every refusal leaves all peers as they are.
 fn assert_refused(asked: &TestPeer, name: &str, word: &str) {
-    let refused = asked.json(&["leave", name, "--restart"]).expect_err("is refused");
+    let refused = asked.json(&["node", "leave", name, "--restart"]).expect_err("is refused");
     assert!(refused.contains(word), "{refused}");
 }
 
@@ -51,7 +51,7 @@ async fn a_peer_that_announced_its_restart_keeps_its_sinks() {
         let owner = before["sink"]["peer"].as_str().expect("an owner").to_owned();
         let asked = cluster.peers.iter().find(|peer| peer.name != owner).unwrap().name.clone();
         assert_refused(cluster.peer(&asked), "nobody", "nobody");
-        let answer = cluster.peer(&asked).json(&["leave", &owner, "--restart"]).unwrap();
+        let answer = cluster.peer(&asked).json(&["node", "leave", &owner, "--restart"]).unwrap();
         assert_eq!(
             (answer["name"].as_str(), answer["changed"].as_bool()),
             (Some(owner.as_str()), Some(true))
@@ -95,7 +95,7 @@ async fn a_peer_that_announced_its_restart_keeps_its_sinks() {
 
     // Asked for itself by name, for good: the sink moves.
     block_in_place(|| {
-        let answer = cluster.peer(&owner).json(&["leave", &owner]).unwrap();
+        let answer = cluster.peer(&owner).json(&["node", "leave", &owner]).unwrap();
         assert_eq!(
             (answer["action"].as_str(), answer["changed"].as_bool()),
             (Some("leave"), Some(true))

@@ -57,12 +57,12 @@ fn ask_another(cluster: &TestCluster, command: &str, name: &str) {
         .iter()
         .find(|peer| peer.name != name && peer.is_running())
         .unwrap();
-    let answer = asked.json(&[command, name]).unwrap();
+    let answer = asked.json(&["node", command, name]).unwrap();
     assert_eq!(
         (answer["name"].as_str(), answer["changed"].as_bool()),
         (Some(name), Some(true))
     );
-    let again = asked.json(&[command, name]).unwrap();
+    let again = asked.json(&["node", command, name]).unwrap();
     assert_eq!(again["changed"], false, "repeating is safe");
 }
 
@@ -127,7 +127,7 @@ async fn a_planned_move_loses_nothing() {
 
     let from = owner(&cluster, "source");
     tokio::task::block_in_place(|| {
-        cluster.peer(&from).json(&["leave"]).unwrap();
+        cluster.peer(&from).json(&["node", "leave"]).unwrap();
         let asked = cluster
             .peers
             .iter()

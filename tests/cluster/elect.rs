@@ -1,4 +1,4 @@
-//! `peer elect`: one program at a time, the oldest candidate first, each with a greater token.
+//! `peer cluster elect`: one program at a time, the oldest candidate first, each with a greater token.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use crate::support::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A run of `peer elect` with its output in a file; killed when dropped.
+/// A run of `peer cluster elect` with its output in a file; killed when dropped.
 struct Run(Child, PathBuf);
 
 impl Run {
@@ -55,9 +55,12 @@ impl Drop for Run {
 #[test]
 fn the_oldest_live_candidate_leads_for_as_long_as_a_majority_of_the_peers_lives() {
     let mut cluster = TestCluster::two_sites("elect");
-    let candidate = |at: usize, name| Run::candidate(cluster.peers[at].command(&["elect", "cron"]), "by-peers", name);
+    let candidate = |at: usize, name| Run::candidate(cluster.peers[at].command(&["cluster", "elect", "cron"]), "by-peers", name);
     let (first, mut second, mut third) = (candidate(0, "first"), candidate(1, "second"), candidate(2, "third"));
-    let observer = Run::start(&mut cluster.peers[2].command(&["elect", "cron", "--observe"]), "observer");
+    let observer = Run::start(
+        &mut cluster.peers[2].command(&["cluster", "elect", "cron", "--observe"]),
+        "observer",
+    );
     observer.await_words("first leads with token 1");
     first.await_words("runs with 1");
     drop(first);
@@ -71,7 +74,7 @@ fn the_oldest_live_candidate_leads_for_as_long_as_a_majority_of_the_peers_lives(
     cluster.restart_all();
     let last = cluster
         .any()
-        .cli(&["elect", "cron", "--", "sh", "-c", "exit $PEER_FENCING_TOKEN"]);
+        .cli(&["cluster", "elect", "cron", "--", "sh", "-c", "exit $PEER_FENCING_TOKEN"]);
     assert_eq!(last.status.code(), Some(4));
 }
 
@@ -81,6 +84,7 @@ fn in_a_database_the_token_of_the_leader_is_there_for_transactions_to_check() {
     let candidate = |name| {
         let mut command = peer_command();
         command.args([
+            "cluster",
             "elect",
             "cron",
             "--database",

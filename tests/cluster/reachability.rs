@@ -81,7 +81,7 @@ async fn a_job_starts_on_the_peer_that_reaches_its_target_and_says_so_while_ther
         // The own claim outlives the process, and so does what it reached: nothing moves, nothing waits for a try.
         let seed = cluster.any().run_field("peer");
         let epoch = status["sink"]["epoch"].as_u64().expect("an epoch");
-        cluster.peer_mut("bj-2").json(&["leave", "--restart"]).unwrap();
+        cluster.peer_mut("bj-2").json(&["node", "leave", "--restart"]).unwrap();
         assert!(cluster.peer_mut("bj-2").await_end().success());
         cluster.peer_mut("bj-2").restart(Some(&seed));
         let status = status_when(cluster.any(), "it goes on", streams);

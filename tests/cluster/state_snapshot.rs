@@ -31,7 +31,7 @@ fn write(peer: &TestPeer, name: &str, text: &str) -> String {
 
 fn save(peer: &TestPeer) -> String {
     let file = write(peer, "cluster.snap", "");
-    ask(peer, &format!("snapshot save {file}"));
+    ask(peer, &format!("cluster snapshot save {file}"));
     file
 }
 
@@ -60,9 +60,12 @@ fn a_restore_never_moves_a_position() {
     ask(bed.cluster.any(), &format!("set {job} apply.group_transactions=5"));
     let file = save(bed.cluster.any());
     let has_password = |file: &str| fs::read_to_string(file).unwrap().contains(&json!(PASSWORD).to_string());
-    ask(bed.cluster.any(), &format!("snapshot save {file}.plain --with-passwords"));
+    ask(
+        bed.cluster.any(),
+        &format!("cluster snapshot save {file}.plain --with-passwords"),
+    );
     assert!(!has_password(&file) && has_password(&format!("{file}.plain")));
-    let restore = |bed: &JobBed| ask(bed.cluster.any(), &format!("snapshot restore {file}"))["records"][&job].clone();
+    let restore = |bed: &JobBed| ask(bed.cluster.any(), &format!("cluster snapshot restore {file}"))["records"][&job].clone();
 
     // A position that went back, or a new copy, would bring row 1 again. One that went forward would miss row 3.
     bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
@@ -96,18 +99,18 @@ fn a_restore_lets_nobody_in_who_was_shut_out() {
         ask(peer, "token add ci --role operator")["token"].as_str().unwrap(),
     );
     let is_valid = |peer: &TestPeer| try_to(peer, &format!("jobs --token-file {token}")).is_ok();
-    ask(peer, "revoke early --force");
+    ask(peer, "node revoke early --force");
     let file = save(peer);
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    let refusal = try_to(peer, &format!("snapshot save {token}")).unwrap_err();
+    let refusal = try_to(peer, &format!("cluster snapshot save {token}")).unwrap_err();
     assert!(refusal.contains("not an intact snapshot"), "{refusal}");
     for verb in ["save", "restore"] {
-        let refusal = try_to(peer, &format!("snapshot {verb} {file} --token-file {token}")).unwrap_err();
+        let refusal = try_to(peer, &format!("cluster snapshot {verb} {file} --token-file {token}")).unwrap_err();
         assert!(refusal.contains("admin"), "{refusal}");
     }
-    let restore = |peer: &TestPeer, flags: &str| ask(peer, &format!("snapshot restore {file}{flags}"));
+    let restore = |peer: &TestPeer, flags: &str| ask(peer, &format!("cluster snapshot restore {file}{flags}"));
     ask(peer, "token remove ci");
-    ask(peer, "revoke late --force");
+    ask(peer, "node revoke late --force");
     assert_eq!(restore(peer, " --tokens")["revoked"], json!(["early", "late"]));
     assert!(!is_valid(peer));
 
@@ -129,6 +132,7 @@ fn the_agent_keeps_the_newest_files_and_a_damaged_one_is_refused() {
     ask(peer, "alerts set profile:batch lag=1h");
     let (other, folder) = (write(peer, "by-hand.snap", ""), peer.log_file().with_file_name(""));
     let mut agent = peer.command(&[
+        "cluster",
         "snapshot",
         "agent",
         folder.to_str().unwrap(),
@@ -148,7 +152,7 @@ fn the_agent_keeps_the_newest_files_and_a_damaged_one_is_refused() {
         "{files:?}"
     );
     assert_eq!(
-        ask(peer, &format!("snapshot inspect {}", files[2]))["settings"],
+        ask(peer, &format!("cluster snapshot inspect {}", files[2]))["settings"],
         json!(["alerts:profile:batch"])
     );
 
@@ -158,7 +162,7 @@ fn the_agent_keeps_the_newest_files_and_a_damaged_one_is_refused() {
         &fs::read_to_string(&files[2]).unwrap().replace("batch", "botch"),
     );
     for verb in ["inspect", "restore"] {
-        let refusal = try_to(peer, &format!("snapshot {verb} {damaged}")).unwrap_err();
+        let refusal = try_to(peer, &format!("cluster snapshot {verb} {damaged}")).unwrap_err();
         assert!(refusal.contains("PEER2110"), "{refusal}");
     }
 }
@@ -171,7 +175,7 @@ fn a_standby_cluster_continues_a_mirrored_job_and_fences_the_other_cluster_out()
     bed.await_rows(servers().target, "1a");
     let mut cluster = TestCluster::new("standby");
     let standby = cluster.add("standby", "dc1", &[]);
-    let mirror = format!("mirror --from {} --with-passwords", primary.data_dir().display());
+    let mirror = format!("cluster mirror --from {} --with-passwords", primary.data_dir().display());
     assert!(
         try_to(primary, &format!("{mirror} --once"))
             .unwrap_err()

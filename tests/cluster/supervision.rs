@@ -100,9 +100,9 @@ fn components(peer: &TestPeer) -> Vec<String> {
 fn assert_replicates(from: &TestPeer, to: &TestPeer) {
     let profile = format!("profile:from-{}", from.name);
     from.json(&["alerts", "set", &profile, "lag=2h"]).unwrap();
-    for command in ["alerts", "audit"] {
-        until(&format!("`peer {command}` on {} shows {profile}", to.name), DEADLINE, || {
-            to.json(&[command]).unwrap().to_string().contains(&profile).then_some(())
+    for command in [&["alerts"][..], &["cluster", "audit"]] {
+        until(&format!("{command:?} on {} shows {profile}", to.name), DEADLINE, || {
+            to.json(command).unwrap().to_string().contains(&profile).then_some(())
         });
     }
 }

@@ -144,7 +144,7 @@ fn p1_applications_move_to_a_newer_server_and_back_and_no_write_is_lost() {
     move_and_move_back();
 }
 
-/// docs/walk-throughs.md, "From MySQL 5.7 to 8.4, with failback".
+/// docs/guides/tutorials.md, "From MySQL 5.7 to 8.4, with failback".
 #[test]
 fn p1_from_5_7_without_gtids_to_8_4_with_failback() {
     servers::use_pair("5.7-nogtid", "8.4");

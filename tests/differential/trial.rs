@@ -381,7 +381,7 @@ impl Trial<'_> {
             Err(Verdict::Stop { text, .. }) if is_translated && is_limit(&text) => {
                 Err(Verdict::NoOracle(format!("the target cannot do it: {text}")))
             }
-            // MariaDB does not always log the values from which a job learns the time zone (docs/servers.md).
+            // MariaDB does not always log the values from which a job learns the time zone (docs/reference/servers.md).
             Err(Verdict::Stop { text, .. })
                 if is_mariadb && text.contains("without the generated column") && has_zoned_column =>
             {

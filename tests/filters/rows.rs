@@ -1,6 +1,6 @@
 //! `where` on real servers: the same rows in copy and stream, and the evaluator against the server as its oracle.
 //!
-//! The walk-through "one source split over two targets" of docs/walk-throughs.md is a story here.
+//! The walk-through "one source split over two targets" of docs/guides/tutorials.md is a story here.
 
 use crate::support;
 

@@ -1,10 +1,10 @@
-//! What docs/filters.md says a `where` may say: each example there is taken or refused as it says, and each function is named there.
+//! What docs/guides/row-filters.md says a `where` may say: each example there is taken or refused as it says, and each function is named there.
 
 use peer::core::filter::row_filter::RowFilter;
 use peer::core::filter::type_check::FUNCTIONS;
 use peer::core::table::schema::{Column, ColumnKind, TableName, TableSchema};
 
-const PAGE: &str = include_str!("../../docs/filters.md");
+const PAGE: &str = include_str!("../../docs/guides/row-filters.md");
 
 /// The table of the examples, as the page describes it.
 fn table() -> TableSchema {

@@ -1,6 +1,6 @@
 //! Where a job begins: at a GTID set, at a position of the binlog, anew after a purge; and what it says when it cannot.
 //!
-//! Two of the walk-throughs of docs/walk-throughs.md are stories here: two sources into one table, and purge and submit again.
+//! Two of the walk-throughs of docs/guides/tutorials.md are stories here: two sources into one table, and purge and submit again.
 
 use crate::support;
 

@@ -110,7 +110,7 @@ fn a_job_is_planned_moved_shown_and_alerted_of_like_any_other() {
     bed.on_source(&["SET binlog_row_image = MINIMAL", "DELETE FROM {}.t"]);
     bed.await_failure("PEER1508");
     until("the page has the alert", LIMIT, || {
-        (bed.peer(&["overview"]).ok()?["alerts"][0]["rule"] == "failed").then_some(())
+        (bed.peer(&["status"]).ok()?["alerts"][0]["rule"] == "failed").then_some(())
     });
 }
 

@@ -56,7 +56,7 @@ impl ConfigFolder {
 
     /// Writes a cluster.toml with the documented receivers, which lead to these servers and to the file `output`.
     fn examples(&self, web: &TestReceiver, mail: &TestReceiver, output: &str) -> String {
-        let (_, text) = include_str!("../../docs/alerts.md").split_once("```toml").unwrap();
+        let (_, text) = include_str!("../../docs/monitoring/alerts.md").split_once("```toml").unwrap();
         let mut text = text.split_once("```").unwrap().0.to_owned();
         for (pattern, local) in [
             ("https://[^/]+", format!("https://{}", web.address)),
@@ -239,17 +239,17 @@ fn a_token_sees_and_mutes_only_its_jobs() {
             .unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
-    assert!(with(&own, "mute muted 1h").contains("all muted for"));
-    assert!(peer.json(&["mute", "token:typo", "1h"]).is_err());
-    ask(peer, "mute token:other 1h");
+    assert!(with(&own, "alerts mute muted 1h").contains("all muted for"));
+    assert!(peer.json(&["alerts", "mute", "token:typo", "1h"]).is_err());
+    ask(peer, "alerts mute token:other 1h");
     ask(peer, "alerts set profile:strict unplaced=0");
     ask(peer, "alerts set muted profile=strict");
     await_log(peer, "incident opened");
     ask(peer, "alerts test");
     for line in [
-        "mute muted 0",
-        "mute * 1h",
-        "mute profile:strict 1h",
+        "alerts mute muted 0",
+        "alerts mute * 1h",
+        "alerts mute profile:strict 1h",
         "alerts set muted lag=off",
         "alerts test",
     ] {
@@ -260,8 +260,8 @@ fn a_token_sees_and_mutes_only_its_jobs() {
     let listed = with(&own, "alerts");
     assert!(listed.starts_with("muted     since") && !listed.contains("test"), "{listed}");
     assert!(web.messages("unplaced").is_empty());
-    assert!(with(&own, "overview").contains("Open alerts: 1, of which muted: 1."));
-    timed(&web, "FIRING: muted unplaced", || drop(with(&own, "mute muted 0")));
+    assert!(with(&own, "status").contains("Open alerts: 1, of which muted: 1."));
+    timed(&web, "FIRING: muted unplaced", || drop(with(&own, "alerts mute muted 0")));
 }
 
 #[test]
@@ -273,12 +273,12 @@ fn each_peer_sends_a_test_and_a_terminated_one_is_missed_until_it_is_forgotten()
         cluster.add(name, "dc1", &["--config", &config]);
     }
     cluster.await_members(2);
-    for line in ["mute * 1h", "alerts test"] {
+    for line in ["alerts mute * 1h", "alerts test"] {
         ask(cluster.peer("a"), line);
     }
     web.await_message("Sent by a.");
     web.await_message("Sent by b.");
-    for line in ["mute * 0", "alerts set * peer_gone=0", "leave b"] {
+    for line in ["alerts mute * 0", "alerts set * peer_gone=0", "node leave b"] {
         ask(cluster.peer("a"), line);
     }
     cluster.peer_mut("b").await_end();
@@ -288,7 +288,7 @@ fn each_peer_sends_a_test_and_a_terminated_one_is_missed_until_it_is_forgotten()
     });
     cluster.peer_mut("c").terminate();
     web.await_message("FIRING: peer:c peer_gone");
-    ask(cluster.peer("a"), "forget c");
+    ask(cluster.peer("a"), "node forget c");
     web.await_message("RESOLVED: peer:c peer_gone");
     assert!(web.messages("peer:b").is_empty());
 }
@@ -304,7 +304,7 @@ fn a_difference_that_an_operator_finds_is_an_incident_until_it_is_repaired() {
     peer.cli(&["verify", "verdict"]);
     await_log(peer, "verdict has rows that differ");
     until("the overview counts the job", Duration::from_secs(10), || {
-        (ask(peer, "overview")["jobs"][0]["health"] == "watch").then_some(())
+        (ask(peer, "status")["jobs"][0]["health"] == "watch").then_some(())
     });
     peer.cli(&["verify", "verdict", "--repair", "apply"]);
     await_log(peer, "incident resolved");

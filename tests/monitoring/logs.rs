@@ -21,10 +21,10 @@ fn assert_viewer_sees_no_value(bed: &JobBed, token: &str) {
     for words in [
         &["status", job][..],
         &["history", job],
-        &["overview"],
+        &["status"],
         &["jobs"],
         &["alerts"],
-        &["audit"],
+        &["cluster", "audit"],
     ] {
         let output = bed
             .cluster
@@ -46,7 +46,7 @@ fn log_of_failures(format: &str) -> String {
     bed.on_source(&["ALTER TABLE {}.t MODIFY v VARCHAR(20)"]);
     bed.cluster.add("one", "dc1", &["--log", format]);
     let peer = bed.cluster.any();
-    assert_eq!(peer.json(&["log", "trace"]).unwrap()["filter"], "trace");
+    assert_eq!(peer.json(&["node", "log", "trace"]).unwrap()["filter"], "trace");
     bed.submit();
     bed.await_state("streaming");
     let insert = format!("INSERT INTO {{}}.t VALUES ({VALUE}, '{VALUE}')");
@@ -57,7 +57,7 @@ fn log_of_failures(format: &str) -> String {
     let token = String::from_utf8(peer.cli(&["token", "add", "looks", "--role", "viewer"]).stdout).unwrap();
     assert_viewer_sees_no_value(&bed, token.trim());
 
-    peer.json(&["log", "error"]).unwrap();
+    peer.json(&["node", "log", "error"]).unwrap();
     bed.on_target(&["UPDATE {}.t SET id = 1"]);
     bed.act("restart");
     assert!(

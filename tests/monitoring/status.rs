@@ -164,9 +164,9 @@ fn a_dead_peer_is_forgotten_by_all_and_is_back_when_it_lives() {
         cluster.add(name, "dc1", &[]);
     }
     cluster.await_members(3);
-    let refused = cluster.peer("one").json(&["forget", "three"]).unwrap_err();
+    let refused = cluster.peer("one").json(&["node", "forget", "three"]).unwrap_err();
     assert!(refused.contains("PEER1713"), "{refused}");
-    let misspelt = cluster.peer("one").json(&["forget", "thre"]).unwrap_err();
+    let misspelt = cluster.peer("one").json(&["node", "forget", "thre"]).unwrap_err();
     assert!(misspelt.contains("did you mean `three`"), "{misspelt}");
     cluster.peer_mut("three").kill();
     let knows = |peer: &TestPeer, state: Option<&str>| {
@@ -181,7 +181,7 @@ fn a_dead_peer_is_forgotten_by_all_and_is_back_when_it_lives() {
     for name in ["one", "two"] {
         until("its death is known", LIMIT, || knows(cluster.peer(name), Some("dead")));
     }
-    cluster.peer("one").json(&["forget", "three"]).unwrap();
+    cluster.peer("one").json(&["node", "forget", "three"]).unwrap();
     for name in ["one", "two"] {
         until("it is off the list", LIMIT, || knows(cluster.peer(name), None));
     }

@@ -182,7 +182,7 @@ const CHECKS: &[RangeInclusive<u16>] = &[1351..=1369, 1801..=1869];
 
 #[test]
 fn the_page_of_all_checks_has_each_of_them_once_in_order() {
-    let page = fs::read_to_string(root().join("docs/check.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference/checks.md")).unwrap();
     let of_line = |line: &str| line.strip_prefix("| [").map(|rest| codes_in(rest).next().unwrap_or_default());
     let found: Vec<u16> = page.lines().filter_map(of_line).collect();
     let is_check = |(code, page): (u16, String)| {
@@ -190,5 +190,5 @@ fn the_page_of_all_checks_has_each_of_them_once_in_order() {
         (is_titled || CHECKS.iter().any(|range| range.contains(&code))).then_some(code)
     };
     let expected: Vec<u16> = pages().into_iter().filter_map(is_check).collect();
-    assert_eq!(found, expected, "docs/check.md");
+    assert_eq!(found, expected, "docs/reference/checks.md");
 }

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::{Command, CommandFactory, Parser};
-use peer::cli::args::{Cli, CliCommand};
+use peer::cli::args::{Cli, CliCommand, definition};
 use peer::config::job::parse_job;
 use peer::telemetry::metrics::{COUNTERS, GAUGES, SCRAPE_GAUGES};
 use serde_json::Value;
@@ -37,7 +37,7 @@ for a specific file. Every key can change in a job that has never run.
 |---|---|
 | live | The change takes effect without stopping the tasks. |
 | restart | Both tasks restart and continue from their position. |
-| copy tables | New and changed tables are [copied](../changing-a-job.md), while the other tables keep replicating. |
+| copy tables | New and changed tables are [copied](../guides/changing-a-job.md), while the other tables keep replicating. |
 | new copy | The update is refused. Purge the job and submit it again. |
 | refused | The update is refused. Unless the description says otherwise, purge the job or use a different name. |
 | new job | The file describes a different job. |
@@ -49,7 +49,7 @@ const COMMANDS_HEAD: &str = "# Command reference
 
 <!-- Generated from the help texts by tests/project/reference.rs. Edit the help texts, not this page. -->
 
-`peer help COMMAND` prints the same text. The options of `peer` itself are accepted by every command, and are listed only once.
+`peer help COMMAND` prints the same text. It also shows the global options that apply, which this page lists only once.
 ";
 
 const METRICS_HEAD: &str = "# Metrics reference
@@ -91,7 +91,9 @@ fn the_job_file_page_is_up_to_date() {
 #[test]
 fn the_commands_page_is_up_to_date() {
     let mut page = COMMANDS_HEAD.to_owned();
-    page.push_str(&help_section("peer", &without_env_values(Cli::command())));
+    page.push_str(&help_section("peer", &definition()));
+    let options = without_env_values(Cli::command()).help_template("{options}");
+    page.push_str(&help_section("Global options", &options));
     let mut root = without_env_values(Cli::command()).mut_args(|arg| if arg.is_global_set() { arg.hide(true) } else { arg });
     root.build();
     add_subcommands(&mut page, "peer", &root);

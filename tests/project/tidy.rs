@@ -317,7 +317,15 @@ fn has_anchor(document: &str, anchor: &str) -> bool {
 fn what_the_documents_cite_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut documents = vec![root.join("README.md")];
-    for folder in ["docs", "docs/algorithms", "docs/decisions", "docs/operations"] {
+    for folder in [
+        "docs",
+        "docs/algorithms",
+        "docs/decisions",
+        "docs/guides",
+        "docs/monitoring",
+        "docs/operations",
+        "docs/reference",
+    ] {
         documents.extend(fs::read_dir(root.join(folder)).unwrap().map(|entry| entry.unwrap().path()));
     }
     let exists = |path: &str| {

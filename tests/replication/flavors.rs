@@ -1,4 +1,4 @@
-//! Sources and targets other than MySQL 8 with GTIDs (docs/servers.md). `kills.rs` has the kill test of each.
+//! Sources and targets other than MySQL 8 with GTIDs (docs/reference/servers.md). `kills.rs` has the kill test of each.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ fn insert_orders(rows: u32) -> String {
     )
 }
 
-/// docs/walk-throughs.md, "From MariaDB to MySQL".
+/// docs/guides/tutorials.md, "From MariaDB to MySQL".
 #[test]
 fn from_mariadb_to_mysql() {
     let bed = between_with("mariadb-11", &["--log-bin-compress", "--log-bin-compress-min-len=10"], "8.4");
@@ -398,7 +398,7 @@ fn positions_serve_every_command(source: &str) {
     bed.ask(&[
         "wait",
         "flavors",
-        "--position",
+        "--gtid",
         &bed.runtime.block_on(bed.source.executed()).to_string(),
     ]);
     assert_eq!(

@@ -58,7 +58,7 @@ fn tokens_and_the_audit_are_the_same_on_all_peers_and_tls_is_spoken_off_loopback
     assert!(seen.status.success(), "{}", text(&seen));
     let unproven = with_token(&far, &token, &["jobs"]);
     assert!(text(&unproven).contains("PEER2208"), "{}", text(&unproven));
-    let refused = with_token(&far, &token, &["drain", "sh-1", "--ca", &key]);
+    let refused = with_token(&far, &token, &["node", "drain", "sh-1", "--ca", &key]);
     assert!(
         text(&refused).contains("token ci from 127.0.0.1, whose role is operator"),
         "{}",
@@ -68,7 +68,7 @@ fn tokens_and_the_audit_are_the_same_on_all_peers_and_tls_is_spoken_off_loopback
     assert!(text(&outside).contains("PEER2203"), "{}", text(&outside));
 
     // The audit of one peer has what the other was asked.
-    let audit = near.json(&["audit"]).unwrap();
+    let audit = near.json(&["cluster", "audit"]).unwrap();
     let entries: Vec<String> = audit["entries"]
         .as_array()
         .unwrap()
@@ -87,7 +87,7 @@ fn tokens_and_the_audit_are_the_same_on_all_peers_and_tls_is_spoken_off_loopback
     // What one peer was asked is still known when it is gone.
     cluster.peer_mut("bj-1").kill();
     let near = cluster.peer("sh-1");
-    let audit = near.json(&["audit"]).unwrap();
+    let audit = near.json(&["cluster", "audit"]).unwrap();
     assert!(
         audit.to_string().contains("bj-1 token ci") || audit.to_string().contains("\"peer\":\"bj-1\""),
         "{audit}"
@@ -192,20 +192,20 @@ fn the_command_line_and_the_shell_find_the_socket_and_the_peer_knows_who_is_ther
         .output()
         .expect("runs");
     assert!(text(&by_folder).contains("sh-1*"), "{}", text(&by_folder));
-    let drained = run(&["drain", "sh-1", "--reason", "new disk"]);
+    let drained = run(&["node", "drain", "sh-1", "--reason", "new disk"]);
     assert!(drained.status.success(), "{}", text(&drained));
     let user = Command::new("id").arg("-un").output().expect("runs");
     let expected = format!(
         "{} on sh-1 from the socket: drain sh-1\n  reason:  new disk",
         text(&user).trim()
     );
-    let audit = run(&["audit"]);
+    let audit = run(&["cluster", "audit"]);
     assert!(text(&audit).contains(&expected), "{}", text(&audit));
 
     let mut shell = peer_command();
     shell.arg("shell").env("PEER_DATA_DIR", &data);
     let script = data.join("script");
-    std::fs::write(&script, "members\nundrain sh-1\n").unwrap();
+    std::fs::write(&script, "members\nnode undrain sh-1\n").unwrap();
     let answered = shell.stdin(std::fs::File::open(&script).unwrap()).output().expect("runs");
     assert!(
         text(&answered).contains("sh-1*") && !text(&answered).contains("PEER"),

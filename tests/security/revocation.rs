@@ -42,10 +42,14 @@ async fn p8_a_revoked_key_is_refused_on_open_and_new_connections_by_every_peer_a
     let thief = thief(&stolen);
     let mut open = thief.open(address(&cluster, "one"), StreamKind::Control).await.unwrap();
 
-    for mistake in [&["revoke", "lost"][..], &["revoke", "one"], &["revoke", "lost", "--undo"]] {
+    for mistake in [
+        &["node", "revoke", "lost"][..],
+        &["node", "revoke", "one"],
+        &["node", "revoke", "lost", "--undo"],
+    ] {
         assert!(cluster.any().json(mistake).unwrap_err().contains("PEER2212"), "{mistake:?}");
     }
-    let answer = cluster.any().json(&["revoke", "lost", "--force"]).unwrap();
+    let answer = cluster.any().json(&["node", "revoke", "lost", "--force"]).unwrap();
     assert_eq!(answer["silent"], json!(["absent"]));
     assert_eq!(open.recv::<Response>().await.unwrap_err().fault().code, "PEER1210");
     assert_refused(&thief, address(&cluster, "one")).await;
@@ -57,7 +61,7 @@ async fn p8_a_revoked_key_is_refused_on_open_and_new_connections_by_every_peer_a
     });
     assert_refused(&thief, address(&cluster, "absent")).await;
 
-    cluster.any().json(&["revoke", "lost", "--undo"]).unwrap();
+    cluster.any().json(&["node", "revoke", "lost", "--undo"]).unwrap();
     assert_eq!(
         thief.ask(address(&cluster, "one"), &Request::Ping).await.unwrap(),
         Response::Pong
@@ -73,7 +77,7 @@ fn a_revoked_peer_ends_and_its_job_moves() {
     bed.await_seen(bed.cluster.peer("two"), "the second peer knows the job", |status| {
         status["state"] == "streaming"
     });
-    let answer = bed.cluster.peer("two").cli(&["revoke", "one"]);
+    let answer = bed.cluster.peer("two").cli(&["node", "revoke", "one"]);
     let text = String::from_utf8_lossy(&answer.stdout);
     assert!(text.contains("Warning: the peer's machine has the cluster key"), "{text}");
     assert_eq!(bed.cluster.peer_mut("one").await_end().code(), Some(1));

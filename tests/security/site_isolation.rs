@@ -127,7 +127,7 @@ fn x1_forged_requests_neither_write_to_the_source_nor_read_another_schema() {
         };
         assert_eq!(report.code, "PEER2089");
     });
-    let audit = bed.cluster.peer("sh").json(&["audit"]).unwrap().to_string();
+    let audit = bed.cluster.peer("sh").json(&["cluster", "audit"]).unwrap().to_string();
     assert!(
         audit.contains("switch-hold") && audit.contains("the key of intruder"),
         "{audit}"

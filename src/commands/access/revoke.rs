@@ -170,7 +170,9 @@ impl AnswerText for RevocationView {
                 }
                 _ => "If the cluster key was ever on the peer's machine, rotate the cluster key twice.\n",
             });
-            text.push_str("If the machine is lost, change the database passwords that were stored on it (docs/operations/security.md).\n");
+            text.push_str(
+                "If the machine is lost, change the database passwords that were stored on it (docs/operations/security.md).\n",
+            );
         }
         text
     }

@@ -86,7 +86,7 @@ async fn something_that_is_not_a_peer_is_no_peer() {
 #[tokio::test]
 async fn wrong_usage_is_exit_code_2() {
     for args in [
-        &["status"][..],
+        &["status", "--watch"][..],
         &["explode"],
         &["members", "now"],
         &["join"],

@@ -70,11 +70,11 @@ async fn a_job_is_submitted_inline() {
 async fn an_error_in_the_shell_says_what_to_do_and_the_session_goes_on() {
     let listeners = TestListeners::open().await;
     let text = listeners
-        .nc("explode\nstatus\nstatus nope\nsnapshot save a.snap\npurge orders\n# a comment\nversion\nquit\n")
+        .nc("explode\nshow\nstatus nope\ncluster snapshot save a.snap\npurge orders\n# a comment\nversion\nquit\n")
         .await;
     for expected in [
         "no such command",
-        "status JOB",
+        "show JOB",
         "PEER1051",
         "cannot read or write files",
         "--yes",

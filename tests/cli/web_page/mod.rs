@@ -105,11 +105,11 @@ fn a_conflict_is_shown_with_its_row(bed: &JobBed, browser: &mut Browser) {
     browser.shows("Applied up to");
     for (args, start) in [
         (
-            &["overview"][..],
+            &["status"][..],
             "Jobs that need attention: 1 of 1.\n\npage has been paused since",
         ),
-        (&["overview", "--lags"], "JOB"),
-        (&["overview", "--series", "page"], "MINUTES AGO"),
+        (&["status", "--lags"], "JOB"),
+        (&["status", "--series", "page"], "MINUTES AGO"),
     ] {
         let text = String::from_utf8(bed.cluster.any().cli(args).stdout).unwrap();
         assert!(text.starts_with(start), "{args:?}: {text}");
@@ -204,7 +204,7 @@ fn an_edit_does_not_undo_a_concurrent_update(bed: &JobBed, browser: &mut Browser
 
 fn an_error_page_has_lists_and_links(bed: &JobBed, browser: &mut Browser) {
     browser.open(&url(bed.cluster.any(), "#/errors/PEER1362"));
-    assert!(!browser.shows("docs/tables.md").contains("]("));
+    assert!(!browser.shows("docs/guides/tables.md").contains("]("));
     browser.until("['ul', 'ol'].every((list) => document.querySelector(`article ${list} li`))");
 }
 
@@ -214,7 +214,10 @@ fn a_hidden_tab_counts_an_alert_in_its_title(bed: &JobBed, browser: &mut Browser
     browser.evaluate("Object.defineProperty(document, 'hidden', {value: true})");
     browser.evaluate("{ const now = performance.now.bind(performance); performance.now = () => now() * 20 }");
     bed.cluster.any().json(&["alerts", "set", "page", "paused=0"]).unwrap();
-    bed.cluster.any().json(&["mute", "page", "1h", "--rule", "lag"]).unwrap();
+    bed.cluster
+        .any()
+        .json(&["alerts", "mute", "page", "1h", "--rule", "lag"])
+        .unwrap();
     bed.act("pause");
     browser.until("document.title.startsWith('(1) ')");
     browser.evaluate("location.reload()");

@@ -1,4 +1,4 @@
-//! Where peer may differ from the golden files. docs/kafka-formats.md explains each exception under its name.
+//! Where peer may differ from the golden files. docs/reference/kafka-formats.md explains each exception under its name.
 
 use peer::core::table::schema::TableName;
 

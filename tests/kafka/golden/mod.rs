@@ -181,8 +181,8 @@ async fn kf01_kf17_records_are_those_of_debezium_but_for_the_listed_differences(
         exceptions::LISTED.iter().map(|(name, _)| *name).collect(),
         "every exception is needed"
     );
-    let page = include_str!("../../../docs/kafka-formats.md");
-    assert!(page.contains(&table), "docs/kafka-formats.md shows another table");
+    let page = include_str!("../../../docs/reference/kafka-formats.md");
+    assert!(page.contains(&table), "docs/reference/kafka-formats.md shows another table");
     assert_eq!(
         met.iter().find(|name| !page.contains(&format!("\n| {name} |"))),
         None,

@@ -76,7 +76,7 @@ async fn every_case_arrives(way: Way) {
         cases.retain(|case| case.name != "xa");
     }
     if servers().source.dialect().await == Dialect::MariaDb {
-        // Its row images must be complete (docs/servers.md).
+        // Its row images must be complete (docs/reference/servers.md).
         cases.retain(|case| !["MINIMAL", "NOBLOB"].iter().any(|image| format!("{case:?}").contains(image)));
     }
     // Neither an older source nor an older target knows the type.
@@ -84,7 +84,7 @@ async fn every_case_arrives(way: Way) {
         cases.retain(|case| case.name != "vectors");
     }
     if servers().target.is_before_9().await {
-        // They hold a TIME of 838 hours in JSON, which no statement makes there (docs/tables.md).
+        // They hold a TIME of 838 hours in JSON, which no statement makes there (docs/guides/tables.md).
         cases.retain(|case| !["json_scalars", "json_from_columns"].contains(&case.name));
     }
     check(servers().source, &cases, &[way]).await;

@@ -328,7 +328,7 @@ fn json(depth: u32, random: &mut StdRng) -> String {
         6 => format!("CAST(CAST({} AS DECIMAL(30,0)) AS JSON)", random.random::<i64>()),
         7 => format!("CAST(CAST({} AS DATE) AS JSON)", moment(random)),
         8 => format!("CAST(CAST({} AS DATETIME(6)) AS JSON)", moment(random)),
-        // Of a day: a row without a key that holds a longer one is not found again on MySQL 8.0 (docs/tables.md).
+        // Of a day: a row without a key that holds a longer one is not found again on MySQL 8.0 (docs/guides/tables.md).
         9 => format!("CAST(CAST({} AS TIME(6)) AS JSON)", moment(random)),
         10 => {
             let bytes = value(

@@ -38,7 +38,7 @@ impl Table {
             };
             parts.push(format!("`{}` {} {null}{hidden}", column.name, column.sql));
         }
-        // What a session's zone or mode changes is left out: the target computes it again (docs/tables.md).
+        // What a session's zone or mode changes is left out: the target computes it again (docs/guides/tables.md).
         let is_sure = |column: &&Column| {
             matches!(
                 column.kind,

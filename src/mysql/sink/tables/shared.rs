@@ -191,7 +191,8 @@ pub(crate) fn copy_over_own_site(ddl: &Ddl, table: &TableSchema) -> Error {
             )
         }),
         expected: "a change that gives the same rows on both sites".into(),
-        fix: "stop the writes on one site, purge the jobs of both directions, and set them up again (docs/guides/two-way.md)".into(),
+        fix: "stop the writes on one site, purge the jobs of both directions, and set them up again (docs/guides/two-way.md)"
+            .into(),
     }
 }
 

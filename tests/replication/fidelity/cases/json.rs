@@ -200,7 +200,7 @@ fn random_doubles() -> Case {
         .write("UPDATE t SET j = JSON_ARRAY_APPEND(j, '$', 1e0 / id) WHERE id % 2 = 0")
 }
 
-/// MySQL 8.0 makes another time of these (docs/tables.md).
+/// MySQL 8.0 makes another time of these (docs/guides/tables.md).
 fn long_times() -> Case {
     let times = ["31:59:59.999999", "32:00:00", "-50:01:02.000003", "432:10:06", "-630:59:59"];
     let mut case = Case::new("json_long_times").table("CREATE TABLE t (id INT PRIMARY KEY, j JSON)");
