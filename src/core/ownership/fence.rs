@@ -2,7 +2,7 @@
 //! an owner.
 //!
 //! These plain values are passed between `flow::sink`, which every kind of sink implements, and the code that starts,
-//! monitors or ends a job's owner. The rules for epochs are specified in `fence_model`.
+//! monitors or ends a job's owner. The rules for epochs are specified in docs/algorithms/fenced-commit.md.
 
 use std::time::Duration;
 

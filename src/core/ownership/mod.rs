@@ -3,7 +3,6 @@
 pub mod announced_restart;
 pub(crate) mod crash_backoff;
 pub mod fence;
-pub mod fence_model;
 pub mod first_sync;
 pub mod nomination;
 pub(crate) mod nomination_event;

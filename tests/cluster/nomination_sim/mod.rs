@@ -1,6 +1,6 @@
 //! Peers, one job and one target, seeded: what nomination and the fence promise while everything fails, and after it.
 //!
-//! Drives the pure `core::ownership::nomination` and `core::ownership::fence_model` over a simulated network and clock. Faults: pause, kill,
+//! Drives the pure `core::ownership::nomination` and `fence_model` over a simulated network and clock. Faults: pause, kill,
 //! announced restart, partition both ways and one way, loss of the target, late gossip, drain, failover of the target to a
 //! replica that lacks the last transactions, hold, resume and edit by people. After a breach the seed, the command that plays
 //! it again and its last steps are printed. Each promise is also broken on purpose, and must be found broken.
@@ -24,6 +24,7 @@
 //! take the sink back, once, after its back-off. "Everything works" leaves out a peer that is gone for ever.
 
 mod faults;
+mod fence_model;
 mod flows;
 use crate::support::random;
 mod target;

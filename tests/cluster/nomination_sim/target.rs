@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use peer::core::ids::{Epoch, NodeId, Seq};
-use peer::core::ownership::fence_model::{CommitError, FenceModel};
+use super::fence_model::{CommitError, FenceModel};
 
 /// Transactions a replica may lag behind: what a failover can lose.
 const LOSS_MAX: usize = 30;

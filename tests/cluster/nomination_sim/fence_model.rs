@@ -4,7 +4,7 @@
 //! Models how the target behaves when owners acquire the fence, commit and release it. Simulations use the model in place of a
 //! database, and the SQL of `mysql::sink::ownership::fence` must behave like it. Each method is one atomic step of the target.
 
-use crate::core::ids::{Epoch, NodeId, Seq};
+use peer::core::ids::{Epoch, NodeId, Seq};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FenceModel {
