@@ -55,8 +55,8 @@ pub(crate) enum Mode {
 /// How long a peer waits for its tasks to move after it receives a stop signal. Sinks stop on their own, so this matters only for
 /// source tasks whose sink runs elsewhere. The wait is short because it delays the shutdown.
 const END_HAND_OVER_MAX: Duration = Duration::from_secs(2);
-/// How long `peer node leave` waits for the tasks to move. It is longer, because the operator cares more about the handover than about
-/// a quick exit.
+/// How long `peer node leave` waits for the tasks to move. It is longer, because the operator cares more about the handover than
+/// about a quick exit.
 const LEAVE_HAND_OVER_MAX: Duration = Duration::from_secs(30);
 
 /// How long the listeners may take to finish in-flight requests at shutdown.

@@ -1,7 +1,8 @@
 //! This peer's drain state (stored on disk and published by gossip), and any pending request to leave the cluster or restart.
 //!
-//! `peer node drain`, `undrain` and `leave` set this state, directly or through another peer. This module does not move tasks itself.
-//! Placement stops the sinks of a draining peer, and a sink whose source task runs on a draining peer moves that task elsewhere.
+//! `peer node drain`, `undrain` and `leave` set this state, directly or through another peer. This module does not move tasks
+//! itself. Placement stops the sinks of a draining peer, and a sink whose source task runs on a draining peer moves that task
+//! elsewhere.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! `peer convert`: prints a DTLE job as job.toml, optionally starting at the position where DTLE stopped (docs/guides/dtle.md#taking-over-a-running-job).
+//! `peer convert`: prints a DTLE job as job.toml, optionally starting at the position where DTLE stopped
+//! (docs/guides/dtle.md#taking-over-a-running-job).
 
 use std::time::Duration;
 

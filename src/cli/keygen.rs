@@ -18,7 +18,8 @@ pub struct Keygen {
     /// The file to write; it must not exist, except with --rotate [default: cluster.key, or NAME.key with --peer]
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Create a key for this peer only, which `peer node revoke` can revoke. The peer's machine then does not need the cluster key
+    /// Create a key for this peer only, which `peer node revoke` can revoke. The peer's machine then does not need the cluster
+    /// key
     #[arg(long, value_name = "NAME", value_parser = peer_name, conflicts_with_all = ["rotate", "certificates"])]
     peer: Option<String>,
     /// The cluster key that signs the peer's key [default: cluster.key]

@@ -19,8 +19,8 @@ use crate::core::job::record::JobRecord;
 use crate::core::snapshot::{ClusterSnapshot, SNAPSHOT_BYTES_MAX, SnapshotOrigin};
 use crate::telemetry::terminal;
 
-/// Minimum interval between snapshots, because the timestamps in the file names of `peer cluster snapshot agent` have a resolution of one
-/// second.
+/// Minimum interval between snapshots, because the timestamps in the file names of `peer cluster snapshot agent` have a
+/// resolution of one second.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 

@@ -422,7 +422,8 @@ impl Parts {
         self.handle.drain().leave_asked().await
     }
 
-    /// Returns the kind of departure to announce if this peer stops without `peer node leave`: unplanned, unless the peer was drained.
+    /// Returns the kind of departure to announce if this peer stops without `peer node leave`: unplanned, unless the peer was
+    /// drained.
     pub(super) fn leaving_unasked(&self) -> Leaving {
         let is_drained = self
             .handle

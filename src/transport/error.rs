@@ -203,7 +203,8 @@ fn refusal(object: String, code: ErrorCode, text: &str) -> Fault {
         ErrorCode::PeerIdentityMismatch => ("the node id in the peer's certificate", "give each peer its own data_dir"),
         ErrorCode::PeerRevoked => (
             "a peer that is not revoked",
-            "run `peer cluster audit` on a member to see who revoked the peer and why; `peer node revoke NAME --undo` readmits it",
+            "run `peer cluster audit` on a member to see who revoked the peer and why; `peer node revoke \
+             NAME --undo` readmits it",
         ),
         _ => {
             return Fault::new(

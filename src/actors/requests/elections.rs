@@ -1,5 +1,5 @@
-//! Leader elections for `peer cluster elect`, decided by a majority of the peers. This module proposes each candidate's request (a step)
-//! to the other peers, and votes on their proposals.
+//! Leader elections for `peer cluster elect`, decided by a majority of the peers. This module proposes each candidate's request
+//! (a step) to the other peers, and votes on their proposals.
 //!
 //! The rules are in `core::election::paxos`. Peers keep no session state for a candidate, so a candidate may contact any peer.
 
@@ -77,7 +77,8 @@ impl Elections {
             format!("election {election}"),
             "too few peers have voted",
             expected,
-            "start the peers that `peer members` shows as dead; if they are permanently gone, remove them with `peer node forget` and \
+            "start the peers that `peer members` shows as dead; if they are permanently gone, remove \
+             them with `peer node forget` and \
              use a new election name",
         ))
     }

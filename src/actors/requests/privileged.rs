@@ -1,4 +1,5 @@
-//! Authorizes and audits requests from other peers that use this machine's secrets (docs/operations/security.md#isolation-between-sites).
+//! Authorizes and audits requests from other peers that use this machine's secrets
+//! (docs/operations/security.md#isolation-between-sites).
 
 use std::sync::Arc;
 use std::time::Duration;

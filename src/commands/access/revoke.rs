@@ -71,7 +71,8 @@ impl PeerCommand for RevokePeer {
         let mut reached = peer.access().exchange_with_all().await;
         stored.map_err(|error| CommandError::failed(error.fault()))?;
         if !self.undo && !peer.access().revocations.list().has_name(&self.peer) {
-            let fix = "`peer members` lists the revoked names; remove those that you do not recognize with `peer node revoke NAME --undo`";
+            let fix = "`peer members` lists the revoked names; remove those that you do not recognize \
+             with `peer node revoke NAME --undo`";
             return Err(CommandError::local(
                 "revocation",
                 "the revocation list is full",

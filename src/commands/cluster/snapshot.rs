@@ -1,4 +1,5 @@
-//! `cluster snapshot`: saves the cluster's state, and restores any parts of that state that the cluster has lost (docs/operations/snapshots.md).
+//! `cluster snapshot`: saves the cluster's state, and restores any parts of that state that the cluster has lost
+//! (docs/operations/snapshots.md).
 //!
 //! A peer only sends and receives the text of a snapshot. Files are read and written by the command line (`cli::snapshot`).
 

@@ -1,5 +1,5 @@
-//! `group`: manages database groups (docs/guides/database-groups.md). A group is a name for a primary and its replicas. Switching a group points
-//! all jobs that use it to another member.
+//! `group`: manages database groups (docs/guides/database-groups.md). A group is a name for a primary and its replicas. Switching
+//! a group points all jobs that use it to another member.
 //!
 //! A switch changes only where jobs connect, and nothing on any server. Before switching, the command logs in with each job's
 //! account to check the old and the new primary.

@@ -1,6 +1,7 @@
 //! Thresholds, profiles and mutes. A subject inherits from its profile, and then from the cluster.
 //!
-//! `peer alerts set` and `peer alerts mute` write these settings. A job's settings are stored in its record, so a purge removes them.
+//! `peer alerts set` and `peer alerts mute` write these settings. A job's settings are stored in its record, so a purge removes
+//! them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

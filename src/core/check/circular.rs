@@ -1,7 +1,7 @@
 //! Circular replication: jobs that replicate a table's rows from a server and back to the same server.
 //!
-//! Unless all jobs in such a ring have `loop = "guard"` (docs/guides/two-way.md), the ring multiplies the rows of keyless tables and
-//! causes duplicate keys in other tables. Such a ring is therefore refused when a job is checked or submitted. The check is
+//! Unless all jobs in such a ring have `loop = "guard"` (docs/guides/two-way.md), the ring multiplies the rows of keyless tables
+//! and causes duplicate keys in other tables. Such a ring is therefore refused when a job is checked or submitted. The check is
 //! repeated when the job's tasks start, because two concurrently submitted jobs do not see each other. This cluster's jobs are
 //! read from the job table. Other clusters' jobs are read from the meta tables on the source (`mysql::preflight::other_jobs`). A
 //! chain of jobs that does not return to its first server is allowed. Pure.
@@ -343,7 +343,8 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
         "a loop guard in every job of the loop, because each change would otherwise circulate forever",
         format!(
             "set loop = \"guard\" under [sink] in all of these jobs, which must share a cluster and a meta_schema \
-             (docs/guides/two-way.md). Alternatively, exclude the table from one of the jobs with [[exclude]]. If the direction of \
+             (docs/guides/two-way.md). Alternatively, exclude the table from one of the jobs with \
+              [[exclude]]. If the direction of \
              replication has changed, run `peer purge {other}` instead"
         ),
     )

@@ -1,5 +1,6 @@
 //! Decides whether a statement may run on the target. The statement comes from the source, possibly by way of a peer at another
-//! site. Neither is trusted, so only statements that define tables are allowed (docs/operations/security.md#isolation-between-sites).
+//! site. Neither is trusted, so only statements that define tables are allowed
+//! (docs/operations/security.md#isolation-between-sites).
 
 use crate::core::ddl::statement::{self, DdlStatement, TableBody};
 use crate::core::sql::token::{FOREIGN, Reading, SqlToken, byte_offsets, characters, is_unambiguous, spanned, tokens};

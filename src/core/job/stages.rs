@@ -1,4 +1,5 @@
-//! The backlog of each stage of a running job, and which stage is the bottleneck (docs/monitoring/web-page.md#finding-the-bottleneck).
+//! The backlog of each stage of a running job, and which stage is the bottleneck
+//! (docs/monitoring/web-page.md#finding-the-bottleneck).
 //!
 //! Computed by `peer status` from the reports of both tasks. The reports are up to a second apart, so the counts are approximate.
 

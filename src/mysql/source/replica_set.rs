@@ -1,4 +1,5 @@
-//! Chooses which server in a job's `hosts` to read, and detects when the job should move to another (docs/guides/source-failover.md).
+//! Chooses which server in a job's `hosts` to read, and detects when the job should move to another
+//! (docs/guides/source-failover.md).
 //!
 //! It only queries the servers; promoting a replica is left to the user's own tools. `core::stream::failover` makes the choice.
 

@@ -1,4 +1,5 @@
-//! Translates table definitions between MySQL 5.7, later MySQL and MariaDB (docs/reference/servers.md#translation-of-table-definitions).
+//! Translates table definitions between MySQL 5.7, later MySQL and MariaDB
+//! (docs/reference/servers.md#translation-of-table-definitions).
 //!
 //! The source task removes the syntax that only its server understands or ignores. For a MySQL target, MariaDB's types and
 //! collations are then replaced. Every replacement has the same encoding in the binary log as the original, so no row is ever
