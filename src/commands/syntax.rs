@@ -31,7 +31,7 @@ pub enum CommandSyntax {
 #[derive(Clone, Debug, PartialEq, Args)]
 #[command(after_help = "Example: peer status orders --watch")]
 pub struct StatusArgs {
-    /// Name of the job [default: an overview of all jobs]
+    /// Name of the job; omit it for an overview of all jobs
     #[arg(value_parser = job_name)]
     pub job: Option<JobName>,
     /// Follow the job live, until Ctrl-C

@@ -388,7 +388,7 @@ fn key_cells(schema: &Value, key: &str, property: &Value, is_required: bool) -> 
 fn description(node: &Value) -> String {
     let text = node["description"].as_str().expect("every key and table has a description");
     match node["x-see"].as_str() {
-        Some(page) => format!("{text} See [{}]({page}).", page.trim_start_matches("../")),
+        Some(page) => format!("{text} See [{}]({page}).", page.rsplit('/').next().unwrap()),
         None => text.to_owned(),
     }
 }

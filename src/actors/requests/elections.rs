@@ -78,8 +78,7 @@ impl Elections {
             "too few peers have voted",
             expected,
             "start the peers that `peer members` shows as dead; if they are permanently gone, remove \
-             them with `peer node forget` and \
-             use a new election name",
+             them with `peer node forget` and use a new election name",
         ))
     }
 

@@ -199,8 +199,7 @@ fn refused(name: &str, error: TokenChangeError) -> CommandError {
             "the cluster has reached its limit on token names; the names of removed tokens count toward the limit",
             "fewer token names than the limit, unless you reuse the name of a removed token",
             "reuse a name that `peer cluster audit` shows as removed. The name of a token created with \
-             `--ttl` is released one day after \
-             the token expires",
+             `--ttl` is released one day after the token expires",
         ),
     };
     let kind = match error {

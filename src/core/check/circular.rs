@@ -344,8 +344,7 @@ fn unguarded(job: &str, rings: Vec<&Ring>) -> Finding {
         format!(
             "set loop = \"guard\" under [sink] in all of these jobs, which must share a cluster and a meta_schema \
              (docs/guides/two-way.md). Alternatively, exclude the table from one of the jobs with \
-              [[exclude]]. If the direction of \
-             replication has changed, run `peer purge {other}` instead"
+             [[exclude]]. If the direction of replication has changed, run `peer purge {other}` instead"
         ),
     )
 }
