@@ -11,7 +11,7 @@ use crate::commands::text::{
     LABEL_WIDTH, LIST_MAX, UNKNOWN, bytes, count, duration_ms, or_unknown, plural, put, put_wrapped, table, wrapped,
 };
 use crate::core::apply::commit_sizes::Sizes;
-use crate::core::health::summary::{Desired, JobPhase};
+use crate::core::health::summary::JobPhase;
 use crate::core::job::status::{ErrorReport, PreparedStatus, TableProgress};
 use crate::core::job::task_report::RetryReport;
 use crate::core::printable::shortened;
@@ -482,6 +482,7 @@ mod tests {
     use crate::core::apply::commit_sizes::RecentCommits;
     use crate::core::apply::row_by_row::{Reason, RowByRow};
     use crate::core::error_code::ErrorCode;
+    use crate::core::health::summary::Desired;
     use crate::core::job::status::{CopyHeld, LargeTransaction, SinkStatus};
     use crate::core::verify::continuous::PassResult;
 

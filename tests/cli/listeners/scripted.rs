@@ -347,7 +347,7 @@ impl Scripted {
             Command::Wait(_) | Command::Move(_) | Command::Switch(_) | Command::Group(_) | Command::Elect(_) => {
                 return Err(CommandError::not_ready("`wait`", "it is not scripted"));
             }
-            Command::Alerts(_) | Command::Mute(_) | Command::Log(_) | Command::Snapshot(_) => {
+            Command::Alerts(_) | Command::Log(_) | Command::Snapshot(_) => {
                 return Err(CommandError::not_ready("`alerts`", "it is not scripted"));
             }
             Command::Revoke(_) => CommandAnswer::Revoke(Default::default()),
