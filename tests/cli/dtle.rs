@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::job_bed::JobBed;
-use crate::support::programs::{Daemon, program};
+use crate::support::programs::{Daemon, program, tool};
 use crate::support::servers::{self, Server, servers};
 use crate::support::wait::until;
 
@@ -138,7 +138,7 @@ impl Nomad {
 
     fn curl(&self, method: &str, path: &str, more: &[&str]) -> String {
         output_of(
-            Command::new("curl")
+            Command::new(tool(&["curl"]))
                 .args(["-s", "--noproxy", "*", "-X", method, &format!("{}{path}", self.address)])
                 .args(more),
         )

@@ -9,6 +9,7 @@ use std::time::Duration;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use support::job_bed::JobBed;
+use support::programs::tool;
 use support::servers::{self, Server, servers};
 use support::wait::has_all;
 use tokio_util::sync::CancellationToken;
@@ -372,6 +373,7 @@ async fn write_family(server: Server, schema: String, stable: u32, stop: Cancell
 #[test]
 fn p2_the_real_pt_online_schema_change_alters_a_busy_parent_without_a_new_copy() {
     const PARENT_ROWS: u32 = 200_000;
+    let program = tool(&["pt-online-schema-change"]);
     let mut bed = JobBed::from_source("ptosc", &[], servers::start_series("8.0", "ptosc", &[]));
     let child = |name, action| {
         format!("CREATE TABLE {{}}.{name} (id INT PRIMARY KEY, t INT, FOREIGN KEY (t) REFERENCES {{}}.t (id) ON DELETE {action})")
@@ -400,7 +402,7 @@ fn p2_the_real_pt_online_schema_change_alters_a_busy_parent_without_a_new_copy()
             .spawn(write_family(bed.source, bed.schema.base.clone(), last, stop.clone()));
         let mut sent = 0;
         let lowest = lowest_count(&bed, &format!("id <= {PARENT_ROWS}"), || {
-            let output = Command::new("pt-online-schema-change")
+            let output = Command::new(&program)
                 .args(["--execute", "--recursion-method=none", "--no-version-check", "--force"])
                 .args(["--alter-foreign-keys-method", "rebuild_constraints", "--alter", alter])
                 .arg(format!("h=127.0.0.1,P={},u=root,D={},t=t", bed.source.port, bed.schema.base))

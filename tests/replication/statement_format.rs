@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use support::accounts;
 use support::job_bed::JobBed;
+use support::programs::tool;
 use support::servers::{Role, servers, start_as};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -51,9 +52,11 @@ fn p11_pt_table_checksum_does_not_stop_a_job() {
     bed.cluster.add("one", "dc1", &[]);
     bed.submit();
     bed.await_state("streaming");
+    // Both programs are in the same package.
+    let program = tool(&["pt-online-schema-change"]).with_file_name("pt-table-checksum");
     // The second run deletes the checksums of the first.
     for _ in 0..2 {
-        let output = Command::new("pt-table-checksum")
+        let output = Command::new(&program)
             .args([
                 "--recursion-method=none",
                 "--no-version-check",

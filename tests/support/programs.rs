@@ -1,11 +1,24 @@
-//! Third-party programs that `scripts/test` has installed from conda-forge.
+//! Third-party programs, which `scripts/tool` installs when they are first needed.
 
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
+
+use super::guard;
+
+/// Returns the path of a program. The arguments are its name and, unless it is a system package, its version.
+pub fn tool(args: &[&str]) -> PathBuf {
+    let output = Command::new(guard::script("tool"))
+        .args(args)
+        .stderr(Stdio::inherit())
+        .output()
+        .expect("scripts/tool runs");
+    assert!(output.status.success(), "cannot install {args:?}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    printed.lines().last().expect("scripts/tool prints a path").into()
+}
 
 pub fn program(name: &str, version: &str) -> Command {
-    let cache = std::env::var_os("XDG_CACHE_HOME").map_or_else(|| std::env::home_dir().unwrap().join(".cache"), PathBuf::from);
-    Command::new(cache.join(format!("peer/{name}-{version}/bin/{name}")))
+    Command::new(tool(&[name, version]))
 }
 
 /// Kills the process when it is dropped.

@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::support::programs::tool;
 use crate::support::{guard, wait};
 
 /// How long the browser may take to answer, and the page to show something, on a machine that runs many tests.
 const WAIT_MAX: Duration = Duration::from_secs(90);
 /// Chromium reads requests from descriptor 3 and answers on 4. Its sandbox does not work for root.
-const LAUNCH: &str = r#"exec "${PEER_TEST_CHROMIUM:-chromium-headless-shell}" --headless --no-sandbox --disable-gpu --no-proxy-server \
+const LAUNCH: &str = r#"exec "$1" --headless --no-sandbox --disable-gpu --no-proxy-server \
     --accept-lang=en --remote-debugging-pipe --user-data-dir="$(mktemp -d -p "$0")" 3<&0 4>&1 </dev/null >/dev/null 2>&1"#;
 /// What a person can reach: an open dialog covers the rest.
 const REACHABLE: &str = "(document.querySelector('dialog') ?? document)";
@@ -29,7 +30,7 @@ pub struct Browser {
 impl Browser {
     pub fn start() -> Self {
         let mut command = Command::new("sh");
-        command.args(["-c", LAUNCH]).arg(guard::folder());
+        command.args(["-c", LAUNCH]).arg(guard::folder()).arg(tool(&["chromium"]));
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(process.stdout.take().unwrap());
         let (sender, messages) = channel();
