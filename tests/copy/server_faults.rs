@@ -82,8 +82,14 @@ async fn a_held_commit_that_was_dropped_before_the_chunk_opened_is_waited_for(se
     assert_eq!(early.by_key.len(), 5, "read without the wait, the row is missing");
     {
         let mut waiting = std::pin::pin!(bed.wait_for_w0());
-        let waited = tokio::time::timeout(Duration::from_secs(2), &mut waiting).await;
-        assert!(waited.is_err(), "W0 holds a transaction that is not visible");
+        let sql = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE INFO LIKE 'SELECT WAIT_FOR_EXECUTED%' AND TIME > 0";
+        let blocked = until_async("the reader waits on the server", Duration::from_secs(20), || async {
+            (server.number(sql).await > 0).then_some(())
+        });
+        tokio::select! {
+            () = &mut waiting => panic!("the wait ended before the transaction was visible"),
+            () = blocked => {}
+        }
         release(server, &mut held).await;
         waiting.await;
     }

@@ -10,7 +10,7 @@ use peer::mysql::sink::preflight::check_target;
 
 use super::fixture::{Bed, now_us};
 use crate::support::job_bed::JobBed;
-use crate::support::servers::servers;
+use crate::support::servers::{servers, use_pair};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -108,11 +108,9 @@ async fn what_a_peer_that_died_has_left_is_dropped_by_the_next_check() {
 
 #[test]
 fn a_job_that_passed_its_check_makes_and_fills_the_tables_that_were_tried() {
+    // MySQL 8.0 allows MD5() in a generated column, and 9.7 does not.
+    use_pair("8.0", "9.7");
     let mut bed = JobBed::new("passed", &[]);
-    if !bed.runtime.block_on(bed.source.is_before_9()) {
-        // Such a source refuses itself what this test is about.
-        return;
-    }
     bed.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, e VARCHAR(50), h CHAR(32) AS (MD5(e)) VIRTUAL, n INT AS (e) VIRTUAL, at TIMESTAMP NULL, \
          d DATE AS (DATE(at)) STORED, KEY (h), CONSTRAINT late CHECK (at >= '2020-01-01 00:00:00'))",

@@ -316,6 +316,7 @@ fn a_copy_waits_for_a_logged_commit(source: &str, plugin: &str) {
     ]);
     let file = schema_file(&bed, &[]);
     bed.ask(&["check", &file]);
+    bed.runtime.block_on(bed.source.log_queries());
     bed.on_source(&["SET GLOBAL rpl_semi_sync_master_enabled = ON"]);
     let (server, insert) = (bed.source, bed.filled("INSERT INTO {}.t VALUES (2, 'held')"));
     let held = bed.runtime.spawn(async move { server.run(&[&insert]).await });
@@ -324,8 +325,9 @@ fn a_copy_waits_for_a_logged_commit(source: &str, plugin: &str) {
         (bed.text(&server, waiting) == "1").then_some(())
     });
     bed.ask(&["submit", &file]);
-    // An absence has no event to wait for. Without the wait, this copy takes half a second.
-    std::thread::sleep(Duration::from_secs(5));
+    // The job polls one of these status variables for as long as a logged commit is invisible.
+    bed.runtime
+        .block_on(server.await_queries("^SHOW.*STATUS.*(Ongoing|snapshot)", 200));
     assert_ne!(bed.status()["state"], "streaming");
     bed.on_source(&["SET GLOBAL rpl_semi_sync_master_enabled = OFF"]);
     bed.runtime.block_on(held).unwrap();

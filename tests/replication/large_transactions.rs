@@ -158,6 +158,7 @@ fn p7_memory_stays_bounded_with_a_transaction_of_300_mb_and_a_stalled_target() {
         "INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {ROWS}) \
          SELECT /*+ SET_VAR(cte_max_recursion_depth = 100000) */ i, REPEAT(SHA2(i, 256), 156) FROM n"
     )]);
+    // The target stays stalled while the buffers fill up.
     std::thread::sleep(Duration::from_secs(3));
     drop(stalled);
     until("all rows are on the target", Duration::from_secs(60), || {

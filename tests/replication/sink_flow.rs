@@ -5,6 +5,7 @@ use crate::support;
 use std::collections::HashMap;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
 use peer::core::disposition::Disposition;
 use peer::core::ids::{Epoch, Generation, NodeId};
@@ -203,10 +204,7 @@ async fn a_job_is_held_when_two_peers_ended_right_after_they_took_it() {
         reason.contains("the last 2 peers") && reason.contains(&format!("`peer restart {}`", bench.args.job.name)),
         "{reason}"
     );
-    assert!(
-        timeout(Duration::from_secs(3), bench.sources.recv()).await.is_err(),
-        "no source is asked"
-    );
+    assert!(bench.sources.recv().now_or_never().is_none(), "no source is asked");
 
     // What `peer restart` does.
     bench.stop.cancel();
@@ -237,7 +235,8 @@ async fn a_large_transaction_becomes_visible_as_one() {
         source.send(&[txn_part(11, at == 0, false, changes)]).await;
     }
     bench.until("the copy", |status| status.phase == SinkPhase::Streaming).await;
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let is_half_applied = |status: &SinkStatus| status.transaction.as_ref().is_some_and(|large| large.rows >= 1000);
+    bench.until("half of the rows are applied", is_half_applied).await;
     assert_eq!(bed.rows().await.len(), 3, "nothing of it is visible before its end");
     source.send(&[txn_part(11, false, true, vec![added(99)])]).await;
     bench.until_applied(&executed(11)).await;

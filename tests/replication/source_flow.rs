@@ -5,6 +5,7 @@ use crate::support;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use peer::config::job::parse_job;
 use peer::core::disposition::Disposition;
 use peer::core::ids::{ClusterId, Incarnation, JobId, Seq};
@@ -32,7 +33,7 @@ use support::accounts;
 use support::endpoint::wire;
 use support::job::{JobFile, job_spec};
 use support::schema::TestSchema;
-use support::servers::servers;
+use support::servers::{servers, use_pair};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -268,6 +269,8 @@ async fn a_source_that_lost_transactions_of_the_target_is_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_the_source_again_may_catch_up_with_what_the_other_one_did() {
+    use_pair("8.0", "9.7");
+    servers().source.log_queries().await;
     let schema = schema_with("failback", &["CREATE TABLE {s}.a (id INT PRIMARY KEY)"]).await;
     let spec = job_spec(&schema, &["a"]);
     let mut progress = progress_now(&spec, copied).await;
@@ -275,10 +278,9 @@ async fn a_server_that_is_the_source_again_may_catch_up_with_what_the_other_one_
     let other = format!("00000000-0000-4000-8000-{:012x}:1", std::process::id());
     progress.executed.union(&GtidSet::parse(&other).expect("a set"));
     let mut subscription = subscribe(spec, progress).await;
-    assert!(
-        timeout(Duration::from_secs(2), subscription.next()).await.is_err(),
-        "it waits for the server"
-    );
+    // The flow polls the executed set for as long as the server lacks a transaction.
+    servers().source.await_queries("gtid_executed", 15).await;
+    assert!(subscription.next().now_or_never().is_none(), "it waits for the server");
     let next = format!("SET GTID_NEXT = '{other}'");
     servers().source.run(&[&next, "BEGIN", "COMMIT"]).await;
     assert!(matches!(subscription.item().await, Item::Table { .. }));

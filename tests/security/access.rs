@@ -220,17 +220,20 @@ fn as_nobody(address: &str, request: &str) -> String {
     let script = format!(
         "exec 3<>/dev/tcp/{host}/{port}; printf '{request}\\r\\nHost: {address}\\r\\nConnection: close\\r\\n\\r\\n' >&3; cat <&3"
     );
-    let mut command = Command::new("bash");
-    command.args(["-c", &script]).current_dir("/").uid(65534).gid(65534);
+    let mut command;
+    if nix::unistd::geteuid().is_root() {
+        command = Command::new("bash");
+        command.uid(65534).gid(65534);
+    } else {
+        command = Command::new("sudo");
+        command.args(["--non-interactive", "--user=nobody", "bash"]);
+    }
+    command.args(["-c", &script]).current_dir("/");
     text(&command.output().expect("bash runs"))
 }
 
 #[test]
 fn another_user_of_the_machine_needs_a_token() {
-    if !nix::unistd::geteuid().is_root() {
-        println!("not tried: only root can become another user");
-        return;
-    }
     let mut cluster = TestCluster::new("nobody");
     cluster.add("sh-1", "shanghai", &[]);
     let http = cluster.any().run_field("http");

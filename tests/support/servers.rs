@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder};
@@ -12,6 +13,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
 use super::guard;
+use super::wait::until_async;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Server {
@@ -92,7 +94,7 @@ impl Role {
     }
 }
 
-/// Starts a private server of the newest version with ordinary settings. It ends with the test.
+/// Starts a private server of the target's series with ordinary settings. It ends with the test.
 pub fn start(name: &str, flags: &[&str]) -> Server {
     launch(&[], &folder_of(name), flags)
 }
@@ -290,6 +292,26 @@ impl Server {
             .await;
         let (_, value): (String, u64) = row.expect("the server answers").expect("the server has this counter");
         value
+    }
+
+    /// Turns on the general query log for `await_queries`. Use it only on a private server.
+    pub async fn log_queries(&self) {
+        self.run(&["SET GLOBAL log_output = 'TABLE'", "SET GLOBAL general_log = ON"])
+            .await;
+    }
+
+    /// Waits until accounts other than root have sent `count` statements that match a regular expression, ignoring case.
+    pub async fn await_queries(&self, pattern: &str, count: u64) {
+        let sql = format!(
+            "SELECT COUNT(*) FROM mysql.general_log WHERE user_host NOT LIKE 'root%' \
+             AND CONVERT(argument USING latin1) REGEXP '{pattern}'"
+        );
+        until_async(
+            &format!("{count} statements match {pattern}"),
+            Duration::from_secs(20),
+            || async { (self.number(&sql).await >= count).then_some(()) },
+        )
+        .await;
     }
 
     /// One number.

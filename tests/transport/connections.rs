@@ -53,10 +53,9 @@ async fn refused(from: EndpointConfig, to: EndpointConfig) -> TransportError {
     let (to, mut incoming) = bind(to);
     let (from, _from_incoming) = bind(from);
     let error = from.open(to.local_addr(), StreamKind::Control).await.expect_err("refused");
-    assert!(
-        timeout(Duration::from_millis(100), incoming.recv()).await.is_err(),
-        "nothing was let in"
-    );
+    // Streams are queued in order, so a stream that was wrongly accepted would come before this one.
+    let (_opened, first) = soon(pair(&to, &to, &mut incoming)).await;
+    assert_eq!(&first.peer, to.node_id(), "the refused stream was accepted");
     error
 }
 

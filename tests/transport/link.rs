@@ -28,6 +28,7 @@ use peer::flow::source::sender::{self, Outgoing, SenderArgs};
 use peer::transport::endpoint::{Endpoint, IncomingStreams};
 use peer::transport::rate_limit::RateLimit;
 use support::endpoint::wire;
+use support::wait::until_async;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -68,6 +69,8 @@ struct Link {
     durable: watch::Receiver<Durable>,
     live: watch::Sender<Arc<JobSpec>>,
     budget: WindowBudget,
+    /// Returns how long the sender has waited for credit.
+    credit_wait_ms: Box<dyn Fn() -> u64 + Send + Sync>,
     stages: JoinSet<Result<(), FlowError>>,
     _wire: (Endpoint, Endpoint, IncomingStreams, IncomingStreams),
 }
@@ -116,6 +119,7 @@ async fn link(options: Options) -> Link {
         next_scope: watch::Sender::default(),
         resumption: watch::Sender::default(),
     };
+    let sender_meter = Arc::clone(&send.meter);
     stages.spawn(sender::run(send, CancellationToken::new()));
     let receive = ReceiverArgs {
         peer: NodeId("source".into()),
@@ -144,6 +148,7 @@ async fn link(options: Options) -> Link {
         durable,
         live,
         budget,
+        credit_wait_ms: Box::new(move || sender_meter.read(0).credit.total_ms),
         stages,
         _wire: wire.endpoints,
     }
@@ -295,8 +300,10 @@ async fn a_stalled_consumer_bounds_the_bytes_in_flight() {
         .await
         .expect("the window is used")
         .expect("the sender runs");
-    // A sender that ignored the window would exceed it during this time.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    until_async("the sender is blocked on credit", Duration::from_secs(20), || async {
+        ((link.credit_wait_ms)() >= 500).then_some(())
+    })
+    .await;
     let sent = *link.sent.borrow();
     assert!(
         sent.bytes_wire <= WINDOW,
