@@ -7,7 +7,7 @@ use tokio::task::block_in_place;
 
 use crate::support::guard;
 use crate::support::job::JobFile;
-use crate::support::peers::TestCluster;
+use crate::support::peers::PeerGroup;
 use crate::support::schema::TestSchema;
 use crate::support::servers::servers;
 use crate::support::wait::until;
@@ -36,7 +36,7 @@ async fn median_delay(tables: usize) -> Duration {
         );
         source.query_drop(sql).await.unwrap();
     }
-    let mut cluster = TestCluster::new(JOB);
+    let mut cluster = PeerGroup::new(JOB);
     block_in_place(|| cluster.add("one", "dc1", &[]));
     let job = JobFile {
         source_site: None,

@@ -6,7 +6,7 @@ use tokio::task::block_in_place;
 
 use crate::support::guard;
 use crate::support::job::JobFile;
-use crate::support::peers::TestCluster;
+use crate::support::peers::PeerGroup;
 use crate::support::schema::TestSchema;
 use crate::support::servers::servers;
 use crate::support::traffic::Traffic;
@@ -21,7 +21,7 @@ pub async fn run() {
         schema.base
     );
     servers().source.run(&[&create]).await;
-    let mut cluster = block_in_place(|| TestCluster::two_by_two(JOB));
+    let mut cluster = block_in_place(|| PeerGroup::in_two_sites(JOB, 2, 2));
     let file = guard::folder().join("pauses.toml");
     std::fs::write(&file, JobFile::new(JOB).text(&schema, &["t"])).unwrap();
     cluster.any().json(&["submit", file.to_str().unwrap()]).unwrap();
@@ -54,7 +54,7 @@ pub async fn run() {
 }
 
 /// Waits until the job streams with this task on a peer other than `former`, and returns that peer's name.
-fn await_owner(cluster: &TestCluster, task: &str, former: &str) -> String {
+fn await_owner(cluster: &PeerGroup, task: &str, former: &str) -> String {
     block_in_place(|| {
         until(&format!("the {task} task runs"), Duration::from_secs(30), || {
             let status = cluster.any().status(JOB).ok()?;

@@ -13,14 +13,14 @@ use crate::bed::run;
 use crate::report::{BASELINE, UNDER_TEST};
 use crate::support::guard;
 use crate::support::long_line::{Bottleneck, Line, LongLine};
-use crate::support::peers::{TestCluster, TestPeer, binary_under_test};
+use crate::support::peers::{PeerGroup, TestPeer, binary_under_test};
 use crate::support::servers::servers;
 use crate::support::wait::until;
 
 /// One build of `peer`, with a peer in the source's site and one in the target's.
 pub struct Build {
     name: &'static str,
-    cluster: TestCluster,
+    cluster: PeerGroup,
     is_zstd: bool,
     /// The line between the two peers; `None` if they reach each other directly.
     line: Option<LongLine>,
@@ -44,7 +44,7 @@ pub fn in_turn<T>(contestants: &[T], run: usize) -> impl Iterator<Item = &T> {
 
 impl Build {
     pub fn start(name: &'static str, binary: PathBuf, options: &Options, line: Option<Line>) -> Self {
-        let mut cluster = TestCluster::of_build(name, binary);
+        let mut cluster = PeerGroup::of_build(name, binary);
         let sockets = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a free port"));
         let [source, sink] = sockets.map(|socket| socket.local_addr().expect("an address"));
         let line = line.map(|line| LongLine::between(sink, source, line));
@@ -75,7 +75,7 @@ impl Build {
     }
 
     pub fn pids(&self) -> Vec<u32> {
-        self.cluster.peers.iter().map(TestPeer::pid).collect()
+        self.cluster.members.iter().map(TestPeer::pid).collect()
     }
 
     /// Where its jobs keep their progress on the target. The tables there may differ between versions.

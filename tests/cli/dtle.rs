@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::job_bed::JobBed;
+use crate::support::cluster::TestCluster;
 use crate::support::programs::{Daemon, program, tool};
 use crate::support::servers::{self, Server, servers};
 use crate::support::wait::until;
@@ -27,22 +27,26 @@ fn output_of(command: &mut Command) -> (Option<i32>, String) {
 
 /// A cluster whose first peer, `one` in `dc1`, serves Nomad's API.
 struct Nomad {
-    bed: JobBed,
+    cluster: TestCluster,
     version: &'static str,
     address: String,
 }
 
 impl Nomad {
     fn new(word: &str, version: &'static str) -> Self {
-        let mut bed = JobBed::new(word, &["t"]);
-        let address = format!("http://{}", bed.cluster.add("one", "dc1", &LISTENER).run_field("nomad"));
-        Self { bed, version, address }
+        let mut cluster = TestCluster::builder(word).tables(&["t"]).build();
+        let address = format!("http://{}", cluster.peers.add("one", "dc1", &LISTENER).run_field("nomad"));
+        Self {
+            cluster,
+            version,
+            address,
+        }
     }
 
     /// Creates an account that has never logged in, so that the server asks for the password itself.
     fn connection(&self, server: Server) -> String {
-        let user = self.bed.schema.base.clone();
-        self.bed.run(
+        let user = self.cluster.schema.base.clone();
+        self.cluster.run(
             &server,
             &[
                 &format!("CREATE USER IF NOT EXISTS {user} IDENTIFIED BY '{PASSWORD}'"),
@@ -54,7 +58,7 @@ impl Nomad {
 
     /// Writes a job in the newer dialect. `table` has further options of the table `t`, and `group` further lines of the target's group.
     fn hcl(&self, id: &str, (source, target): (Server, Server), options: &str, table: &str, group: &str) -> String {
-        let (source, target, schema) = (self.connection(source), self.connection(target), &self.bed.schema.base);
+        let (source, target, schema) = (self.connection(source), self.connection(target), &self.cluster.schema.base);
         let text = format!(
             r#"job "{id}" {{
   datacenters = ["dc1", "dc2"]
@@ -90,7 +94,7 @@ impl Nomad {
             [source, servers().target].map(|server| serde_json::from_str::<Value>(&self.connection(server)).unwrap());
         let group =
             |name: &str, config: Value| json!({ "Name": name, "Tasks": [{ "Name": name, "Driver": "dtle", "Config": config }] });
-        let tables = json!([{ "TableSchema": self.bed.schema.base, "Tables": [{ "TableName": "t" }] }]);
+        let tables = json!([{ "TableSchema": self.cluster.schema.base, "Tables": [{ "TableName": "t" }] }]);
         let groups = [
             group(
                 "src",
@@ -109,11 +113,11 @@ impl Nomad {
 
     /// Returns a job name that no other test has in the shared target.
     fn id(&self, word: &str) -> String {
-        format!("{word}-{}", self.bed.schema.base)
+        format!("{word}-{}", self.cluster.schema.base)
     }
 
     fn write(&self, name: &str, text: &str) -> String {
-        let path = self.bed.cluster.peer("one").log_file().with_file_name(name);
+        let path = self.cluster.peers.peer("one").log_file().with_file_name(name);
         fs::write(&path, text).unwrap();
         path.display().to_string()
     }
@@ -146,7 +150,7 @@ impl Nomad {
     }
 
     fn await_streaming(&self, id: &str) -> Value {
-        self.bed.await_other(id, "streaming")
+        self.cluster.await_other(id, "streaming")
     }
 }
 
@@ -158,8 +162,8 @@ fn pair() -> (Server, Server) {
 fn one_table_goes_from_source_to_target() {
     for version in NOMADS {
         let nomad = Nomad::new("onetoone", version);
-        let (bed, id) = (&nomad.bed, nomad.id("Demo"));
-        bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+        let (cluster, id) = (&nomad.cluster, nomad.id("Demo"));
+        cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
         let bad = nomad.hcl(&id, pair(), "SetGtidNext = true", "", "");
         nomad.expect(&format!("job validate {bad}"), 1, &["SetGtidNext"]);
         nomad.expect(&format!("job run {bad}"), 1, &["SetGtidNext"]);
@@ -174,7 +178,7 @@ fn one_table_goes_from_source_to_target() {
         let certificate = servers().target.certificate();
         nomad.expect(&format!("job run {file}"), 0, &[&certificate, "DTLE's format", "complete"]);
         nomad.await_streaming(&id);
-        bed.await_rows(servers().target, "1a");
+        cluster.await_rows(servers().target, "1a");
         until("gossip has the state", LIMIT, || {
             nomad
                 .curl("GET", &format!("/v1/job/{id}/allocations"), &[])
@@ -226,10 +230,10 @@ fn one_table_goes_from_source_to_target() {
         nomad.expect(&format!("job status {id}"), 0, &["dead (stopped)"]);
         nomad.expect(&format!("job stop -purge {id}"), 0, &[]);
         assert_eq!(nomad.curl("GET", &format!("/v1/job/{id}"), &[]), "job not found");
-        bed.on_target(&["DELETE FROM {}.t"]);
-        bed.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+        cluster.on_target(&["DELETE FROM {}.t"]);
+        cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
         nomad.expect(&format!("job run {file}"), 0, &[]);
-        bed.await_rows(servers().target, "2b");
+        cluster.await_rows(servers().target, "2b");
         assert!(
             nomad
                 .curl("DELETE", &format!("/v1/job/{id}?purge=true"), &[])
@@ -237,7 +241,7 @@ fn one_table_goes_from_source_to_target() {
         );
         assert_eq!(nomad.curl("DELETE", &forget, &[]), "true");
         nomad.expect(&format!("job run {file}"), 0, &[]);
-        bed.await_rows(servers().target, "1a,2b");
+        cluster.await_rows(servers().target, "1a,2b");
     }
 }
 
@@ -246,9 +250,9 @@ fn two_sources_feed_one_table_without_a_key() {
     let second = servers::start("aggregated", &[]);
     for version in NOMADS {
         let nomad = Nomad::new("aggregated", version);
-        let bed = &nomad.bed;
-        for server in [bed.source, second, servers().target] {
-            bed.run(
+        let cluster = &nomad.cluster;
+        for server in [cluster.source, second, servers().target] {
+            cluster.run(
                 &server,
                 &[
                     "CREATE DATABASE IF NOT EXISTS {}",
@@ -258,9 +262,9 @@ fn two_sources_feed_one_table_without_a_key() {
             );
         }
         let mut files = Vec::new();
-        for (word, source) in [("src1", bed.source), ("src2", second)] {
-            bed.run(&source, &["INSERT INTO {}.t VALUES (0, 'before')"]);
-            let gtid = bed.text(&source, "SELECT @@gtid_executed");
+        for (word, source) in [("src1", cluster.source), ("src2", second)] {
+            cluster.run(&source, &["INSERT INTO {}.t VALUES (0, 'before')"]);
+            let gtid = cluster.text(&source, "SELECT @@gtid_executed");
             files.push(format!("@{}", nomad.json(&nomad.id(word), source, &gtid)));
             let answer = nomad.curl("POST", "/v1/jobs", &["-d", files.last().unwrap()]);
             assert!(
@@ -268,12 +272,12 @@ fn two_sources_feed_one_table_without_a_key() {
                 "{answer}"
             );
         }
-        bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (3, 'c')", "DELETE FROM {}.t WHERE id = 3"]);
-        bed.run(
+        cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (3, 'c')", "DELETE FROM {}.t WHERE id = 3"]);
+        cluster.run(
             &second,
             &["INSERT INTO {}.t VALUES (2, 'x')", "UPDATE {}.t SET v = 'b' WHERE id = 2"],
         );
-        bed.await_rows(servers().target, "1a,2b");
+        cluster.await_rows(servers().target, "1a,2b");
         for file in &files {
             assert!(
                 nomad.curl("POST", "/v1/jobs", &["-d", file]).contains("\"JobModifyIndex\":1"),
@@ -283,8 +287,8 @@ fn two_sources_feed_one_table_without_a_key() {
         nomad.expect("job status", 0, &[&nomad.id("src1"), &nomad.id("src2")]);
         let twin = nomad.json(
             &nomad.id("twin"),
-            bed.source,
-            &bed.text(&bed.source, "SELECT @@gtid_executed"),
+            cluster.source,
+            &cluster.text(&cluster.source, "SELECT @@gtid_executed"),
         );
         assert!(
             nomad
@@ -293,12 +297,12 @@ fn two_sources_feed_one_table_without_a_key() {
             "it would write every row twice"
         );
         // A repair by the first job must not delete the rows of the second.
-        let repaired = bed
-            .cluster
+        let repaired = cluster
+            .peers
             .any()
             .cli(&["verify", &nomad.id("src1"), "--repair", "apply", "--json"]);
         assert!(String::from_utf8_lossy(&repaired.stdout).contains("(merge)"), "{repaired:?}");
-        bed.await_rows(servers().target, "1a,2b");
+        cluster.await_rows(servers().target, "1a,2b");
     }
 }
 
@@ -307,12 +311,12 @@ fn one_table_is_split_between_two_targets() {
     let second = servers::start("split", &[]);
     for version in NOMADS {
         let nomad = Nomad::new("split", version);
-        let bed = &nomad.bed;
-        bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (10, 'b')"]);
+        let cluster = &nomad.cluster;
+        cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (10, 'b')"]);
         for (word, target, filter) in [("low", servers().target, "id < 10"), ("high", second, "id >= 10")] {
             let file = nomad.hcl(
                 &nomad.id(word),
-                (bed.source, target),
+                (cluster.source, target),
                 "",
                 &format!("Where = \"{filter}\""),
                 "",
@@ -320,18 +324,18 @@ fn one_table_is_split_between_two_targets() {
             nomad.expect(&format!("job run {file}"), 0, &[]);
             nomad.await_streaming(&nomad.id(word));
         }
-        bed.on_source(&["INSERT INTO {}.t VALUES (9, 'c')", "UPDATE {}.t SET id = 11 WHERE id = 1"]);
-        bed.await_rows(servers().target, "9c");
-        bed.await_rows(second, "10b,11a");
+        cluster.on_source(&["INSERT INTO {}.t VALUES (9, 'c')", "UPDATE {}.t SET id = 11 WHERE id = 1"]);
+        cluster.await_rows(servers().target, "9c");
+        cluster.await_rows(second, "10b,11a");
     }
 }
 
 fn fails_over_within_its_site(version: &'static str) {
     let mut nomad = Nomad::new("site", version);
     for name in ["two", "three"] {
-        nomad.bed.cluster.add(name, "dc2", &[]);
+        nomad.cluster.peers.add(name, "dc2", &[]);
     }
-    nomad.bed.cluster.await_members(3);
+    nomad.cluster.peers.await_members(3);
     let id = nomad.id("site");
     let file = nomad.hcl(
         &id,
@@ -342,23 +346,23 @@ fn fails_over_within_its_site(version: &'static str) {
     );
     nomad.expect(&format!("job run {file}"), 0, &[]);
     for (row, expected) in [(1, "1a"), (2, "1a,2a")] {
-        nomad.bed.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({row}, 'a')")]);
+        nomad.cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({row}, 'a')")]);
         let owner = until("a live peer of the site runs the sink", LIMIT, || {
             let status = nomad
-                .bed
                 .cluster
+                .peers
                 .peer("one")
                 .status(&id)
                 .ok()
                 .filter(|status| status["state"] == "streaming")?;
             status["sink"]["peer"]
                 .as_str()
-                .filter(|owner| nomad.bed.cluster.peer(owner).is_running())
+                .filter(|owner| nomad.cluster.peers.peer(owner).is_running())
                 .map(str::to_owned)
         });
         assert_ne!(owner, "one");
-        nomad.bed.await_rows(servers().target, expected);
-        nomad.bed.cluster.peer_mut(&owner).kill();
+        nomad.cluster.await_rows(servers().target, expected);
+        nomad.cluster.peers.peer_mut(&owner).kill();
     }
     let explained = ["Placement Failure", "dc2", "peer is dead"];
     until("the failure is explained", LIMIT, || {
@@ -383,9 +387,9 @@ fn tokens_and_roles_apply_to_nomads_api() {
     let nomad = Nomad::new("roles", NOMADS[1]);
     let id = nomad.id("job");
     let file = nomad.hcl(&id, pair(), "", "", "");
-    nomad.bed.ask(&["submit", &file]);
+    nomad.cluster.ask(&["submit", &file]);
     let token = |flags: &[&str]| {
-        nomad.bed.ask(&[&["token", "add"], flags].concat())["token"]
+        nomad.cluster.ask(&[&["token", "add"], flags].concat())["token"]
             .as_str()
             .unwrap()
             .to_owned()
@@ -420,14 +424,14 @@ fn tokens_and_roles_apply_to_nomads_api() {
             .curl("DELETE", &format!("/v1/kv/dtle/{id}"), &["-H", "Origin: http://evil.example"])
             .contains("PEER1057")
     );
-    assert_eq!(nomad.bed.ask(&["status", &id])["state"], "stopped");
+    assert_eq!(nomad.cluster.ask(&["status", &id])["state"], "stopped");
 }
 
 #[test]
 fn a_stopped_job_of_dtle_is_taken_over_with_the_gaps_in_its_position() {
     let (source, target) = (servers::start("handed-over", &[]), servers::start("taken-over", &[]));
     let nomad = Nomad::new("takeover", NOMADS[1]);
-    let (bed, file) = (&nomad.bed, nomad.hcl("moved", (source, target), "", "", ""));
+    let (cluster, file) = (&nomad.cluster, nomad.hcl("moved", (source, target), "", "", ""));
     let ports = [(); 3]
         .map(|()| TcpListener::bind("127.0.0.1:0").unwrap())
         .map(|port| port.local_addr().unwrap().port());
@@ -444,15 +448,15 @@ fn a_stopped_job_of_dtle_is_taken_over_with_the_gaps_in_its_position() {
     );
     let consul = format!("127.0.0.1:{}", ports[0]);
     for server in [source, target] {
-        bed.run(&server, &["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT, v TEXT)"]);
+        cluster.run(&server, &["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT, v TEXT)"]);
     }
-    let saved = bed.text(&source, "SELECT @@gtid_executed");
+    let saved = cluster.text(&source, "SELECT @@gtid_executed");
     let (uuid, last) = (
         saved.split(':').next().unwrap(),
         saved.rsplit('-').next().unwrap().parse::<u64>().unwrap(),
     );
-    (1..=4).for_each(|id| bed.run(&source, &[&format!("INSERT INTO {{}}.t VALUES ({id}, 'a')")]));
-    bed.run(&target, &[
+    (1..=4).for_each(|id| cluster.run(&source, &[&format!("INSERT INTO {{}}.t VALUES ({id}, 'a')")]));
+    cluster.run(&target, &[
         "INSERT INTO {}.t VALUES (1, 'a'), (3, 'a')",
         "CREATE DATABASE dtle",
         "CREATE TABLE dtle.gtid_executed_v4 (job_name VARCHAR(64), source_uuid BINARY(16), gtid BIGINT, gtid_set LONGTEXT)",
@@ -470,11 +474,14 @@ fn a_stopped_job_of_dtle_is_taken_over_with_the_gaps_in_its_position() {
         })
     };
     let convert = || {
-        let mut command = bed
-            .cluster
+        let mut command = cluster
+            .peers
             .any()
             .command(&["convert", &file, "--take-over", "--consul", &consul]);
-        command.env("XDG_CONFIG_HOME", bed.cluster.any().data_dir()).output().unwrap()
+        command
+            .env("XDG_CONFIG_HOME", cluster.peers.any().data_dir())
+            .output()
+            .unwrap()
     };
     put("dtle/other/Gtid");
     assert!(String::from_utf8_lossy(&convert().stderr).contains("has not finished its copy"));
@@ -489,8 +496,8 @@ fn a_stopped_job_of_dtle_is_taken_over_with_the_gaps_in_its_position() {
             &format!("{section}certificate = \"sha256:{}\"\n", server.certificate()),
         );
     }
-    bed.ask(&["submit", &nomad.write("moved.toml", &text)]);
-    bed.await_rows(target, "1a,2a,3a,4a");
+    cluster.ask(&["submit", &nomad.write("moved.toml", &text)]);
+    cluster.await_rows(target, "1a,2a,3a,4a");
     nomad.await_streaming("moved");
-    bed.ask(&["verify", "moved"]);
+    cluster.ask(&["verify", "moved"]);
 }

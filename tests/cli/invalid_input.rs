@@ -9,7 +9,7 @@ use std::time::Duration;
 use support::accounts;
 use support::guard;
 use support::job::JobFile;
-use support::peers::{TestCluster, TestPeer, peer_command};
+use support::peers::{PeerGroup, TestPeer, peer_command};
 use support::schema::TestSchema;
 use support::servers::{self, servers};
 use support::wait::until;
@@ -54,10 +54,10 @@ fn start_refused(args: &str) -> Output {
     child.wait_with_output().unwrap()
 }
 
-fn one_peer(word: &str) -> TestCluster {
-    let mut cluster = TestCluster::new(word);
-    cluster.add("one", "dc1", &[]);
-    cluster
+fn one_peer(word: &str) -> PeerGroup {
+    let mut peers = PeerGroup::new(word);
+    peers.add("one", "dc1", &[]);
+    peers
 }
 
 /// One peer may run both tasks.
@@ -90,8 +90,8 @@ fn p10_every_fault_of_cluster_toml_is_named_at_once() {
 
 #[test]
 fn p10_every_fault_of_job_toml_is_named_at_once_and_nothing_is_accepted() {
-    let cluster = one_peer("faultyjob");
-    let peer = cluster.any();
+    let peers = one_peer("faultyjob");
+    let peer = peers.any();
     let file = write(
         "faulty-job.toml",
         "name = \"Bad Name\"\ncolour = 1\n[source]\nkind = \"mysql\"\nhost = \"h\"\nport = 99999\nuser = \"u\"\npassword = \"p\"\n\
@@ -120,33 +120,33 @@ fn p10_every_fault_of_job_toml_is_named_at_once_and_nothing_is_accepted() {
 fn p10_a_wrong_password_fails_the_job_and_says_which_account() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("password"));
-    let cluster = one_peer("password");
+    let peers = one_peer("password");
     let text = anywhere("password").text(&schema, &["t"]);
     let wrong = accounts::login_with(servers().source, accounts::SOURCE, "wrong-secret");
     let text = accounts::with_login(&text, accounts::SOURCE, &wrong);
     let file = write("password.toml", &text);
-    let output = submit_and_wait(cluster.any(), &file, "20s");
+    let output = submit_and_wait(peers.any(), &file, "20s");
     assert_refused(&output, 1, &[accounts::SOURCE, &servers().source.port.to_string()]);
     assert!(
         !talk(&output).contains("wrong-secret"),
         "a password is printed: {}",
         talk(&output)
     );
-    assert!(!cluster.any().log().contains("wrong-secret"), "a password is in the log");
+    assert!(!peers.any().log().contains("wrong-secret"), "a password is in the log");
 }
 
 #[test]
 fn p10_an_unreachable_database_is_named_while_the_job_waits_for_it() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("unreachable"));
-    let cluster = one_peer("unreachable");
+    let peers = one_peer("unreachable");
     let text = anywhere("unreachable")
         .text(&schema, &["t"])
         .replace(&format!("port = {}", servers().target.port), "port = 1");
     let file = write("unreachable.toml", &text);
-    let output = submit_and_wait(cluster.any(), &file, "4s");
+    let output = submit_and_wait(peers.any(), &file, "4s");
     assert_refused(&output, 1, &["127.0.0.1:1", "PEER1301"]);
-    let status = cluster.any().status("unreachable").unwrap();
+    let status = peers.any().status("unreachable").unwrap();
     assert_eq!(status["state"], "starting", "{status:#}");
     assert_eq!(status["errors"][0]["code"], "PEER1301", "{status:#}");
 }
@@ -155,9 +155,9 @@ fn p10_an_unreachable_database_is_named_while_the_job_waits_for_it() {
 fn p10_a_missing_table_is_named() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("missing"));
-    let cluster = one_peer("missing");
+    let peers = one_peer("missing");
     let file = write("missing.toml", &anywhere("missing").text(&schema, &["no_such_table"]));
-    let output = submit_and_wait(cluster.any(), &file, "20s");
+    let output = submit_and_wait(peers.any(), &file, "20s");
     assert_refused(&output, 1, &["no_such_table"]);
 }
 
@@ -176,12 +176,12 @@ fn p10_a_source_without_a_row_binlog_is_refused() {
         &format!("CREATE DATABASE {base}"),
         &format!("CREATE TABLE {base}.t (id INT PRIMARY KEY)"),
     ]));
-    let cluster = one_peer("nogtid");
+    let peers = one_peer("nogtid");
     let text = accounts::at_server(&anywhere("nogtid").text(&schema, &["t"]), servers().source, odd);
     let file = write("nogtid.toml", &text);
-    let output = submit_and_wait(cluster.any(), &file, "20s");
+    let output = submit_and_wait(peers.any(), &file, "20s");
     assert_refused(&output, 1, &["binlog_format"]);
-    let status = cluster.any().status("nogtid").unwrap();
+    let status = peers.any().status("nogtid").unwrap();
     assert_eq!(status["state"], "failed", "{status:#}");
     let faults: Vec<&str> = status["errors"][0]["faults"]
         .as_array()
@@ -227,8 +227,8 @@ fn missing_privileges_are_fixed(word: &str, side: &str, words: &[&str]) {
     ];
     runtime.block_on(servers().source.run(&[&make[0], &make[1]]));
     runtime.block_on(server.run(&[&format!("CREATE USER {user} IDENTIFIED BY 'pw'")]));
-    let cluster = one_peer(word);
-    let peer = cluster.any();
+    let peers = one_peer(word);
+    let peer = peers.any();
     let text = anywhere(word).text(&schema, &["t"]);
     let (head, tail) = text.split_once(&format!("[{side}]")).unwrap();
     let poor = accounts::login_with(server, &user, "pw");
@@ -263,7 +263,7 @@ fn missing_privileges_are_fixed(word: &str, side: &str, words: &[&str]) {
         "the grants told do not suffice: {:#}",
         peer.status(word).unwrap()
     );
-    drop(cluster);
+    drop(peers);
     runtime.block_on(server.run(&[&format!("DROP USER {user}")]));
 }
 
@@ -286,8 +286,8 @@ fn p10_a_job_name_with_another_content_is_refused_with_what_differs() {
             .source
             .run(&[&format!("CREATE TABLE {}.t (id INT PRIMARY KEY)", schema.base)]),
     );
-    let cluster = one_peer("twice");
-    let peer = cluster.any();
+    let peers = one_peer("twice");
+    let peer = peers.any();
     let mut job = anywhere("twice");
     let file = write("twice.toml", &job.text(&schema, &["t"]));
     assert_eq!(peer.json(&["submit", &file]).unwrap()["result"], "accepted");
@@ -300,13 +300,13 @@ fn p10_a_job_name_with_another_content_is_refused_with_what_differs() {
 
 #[test]
 fn p10_a_seed_that_does_not_answer_is_said_and_the_peer_goes_on_trying() {
-    let mut cluster = TestCluster::new("seed");
-    cluster.add("one", "dc1", &[]);
-    let one = cluster.any();
+    let mut peers = PeerGroup::new("seed");
+    peers.add("one", "dc1", &[]);
+    let one = peers.any();
     // A joining peer with a dead seed becomes ready after 10 s and says so.
     let data = guard::folder().join("lonely");
     let started = std::time::Instant::now();
-    let key = cluster.key_file().display().to_string();
+    let key = peers.key_file().display().to_string();
     let data_dir = data.display().to_string();
     let mut child = peer_command()
         .args(["join", "--seed", "127.0.0.1:1", "--name", "lonely"])
@@ -332,8 +332,8 @@ fn p10_a_seed_that_does_not_answer_is_said_and_the_peer_goes_on_trying() {
 
 #[test]
 fn p10_a_port_in_use_is_named() {
-    let cluster = one_peer("port");
-    let taken = cluster.any().run_field("http");
+    let peers = one_peer("port");
+    let taken = peers.any().run_field("http");
     let data = guard::folder().join("port-data").display().to_string();
     let output = start_refused(&format!(
         "start --data-dir {data} --listen 127.0.0.1:0 --admin 127.0.0.1:0 --http {taken}"
@@ -343,28 +343,28 @@ fn p10_a_port_in_use_is_named() {
 
 #[test]
 fn p10_p8_a_peer_with_another_key_is_refused_on_both_sides() {
-    let cluster = one_peer("key");
-    let stranger = TestCluster::new("stranger");
+    let peers = one_peer("key");
+    let stranger = PeerGroup::new("stranger");
     let data = guard::folder().join("stranger-data").display().to_string();
     let key = stranger.key_file().display().to_string();
-    let seed = cluster.any().run_field("peer");
+    let seed = peers.any().run_field("peer");
     let output = start_refused(&format!("join --seed {seed} --data-dir {data} --key-file {key} {ANY_PORTS}"));
     assert_refused(&output, 1, &["key"]);
-    let log = cluster.any().log();
+    let log = peers.any().log();
     assert!(log.contains("key"), "the member does not say that a key did not match: {log}");
     assert_eq!(
-        cluster.any().json(&["members"]).unwrap()["members"].as_array().unwrap().len(),
+        peers.any().json(&["members"]).unwrap()["members"].as_array().unwrap().len(),
         1
     );
 }
 
 #[test]
 fn p10_a_peer_of_another_cluster_name_is_refused() {
-    let cluster = one_peer("name");
+    let peers = one_peer("name");
     let config = write("other-name.toml", "[cluster]\nname = \"elsewhere\"\n");
     let data = guard::folder().join("other-name-data").display().to_string();
-    let key = cluster.key_file().display().to_string();
-    let seed = cluster.any().run_field("peer");
+    let key = peers.key_file().display().to_string();
+    let seed = peers.any().run_field("peer");
     let output = start_refused(&format!(
         "join --config {config} --seed {seed} --data-dir {data} --key-file {key} {ANY_PORTS}"
     ));
@@ -380,16 +380,16 @@ fn p10_join_without_a_key_says_where_to_get_one() {
 
 #[test]
 fn p10_a_damaged_data_dir_is_refused_and_left_as_it_is() {
-    let mut cluster = one_peer("damaged");
-    let data = cluster.any().run_file().parent().unwrap().to_owned();
-    cluster.peer_mut("one").kill();
+    let mut peers = one_peer("damaged");
+    let data = peers.any().run_file().parent().unwrap().to_owned();
+    peers.peer_mut("one").kill();
     let file = fs::read_dir(&data)
         .unwrap()
         .map(|e| e.unwrap().path())
         .find(|p| p.extension().is_some_and(|e| e == "redb"))
         .unwrap();
     fs::write(&file, b"this is not a database").unwrap();
-    let key = cluster.key_file().display().to_string();
+    let key = peers.key_file().display().to_string();
     let data_dir = data.display().to_string();
     let output = start_refused(&format!("start --data-dir {data_dir} --key-file {key} {ANY_PORTS}"));
     assert_refused(&output, 1, &[file.file_name().unwrap().to_str().unwrap()]);
@@ -408,6 +408,6 @@ fn p10_wrong_usage_ends_with_2_and_no_peer_with_3() {
         3,
         &["127.0.0.1:1"],
     );
-    let cluster = one_peer("unknown");
-    assert_refused(&cluster.any().cli(&["status", "nobody"]), 1, &["nobody"]);
+    let peers = one_peer("unknown");
+    assert_refused(&peers.any().cli(&["status", "nobody"]), 1, &["nobody"]);
 }

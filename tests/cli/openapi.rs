@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::job_bed::JobBed;
+use crate::support::cluster::TestCluster;
 use crate::support::peers::TestPeer;
 
 /// Status, method, target and body, in the order in which they are sent. `FILE` stands for the job file.
@@ -49,15 +49,15 @@ const REQUESTS: &str = r#"
 
 #[test]
 fn real_responses_match_their_schemas() {
-    let bed = JobBed::streaming("openapi", &["t"]);
-    let (openapi, file) = (openapi(), std::fs::read_to_string(bed.file()).unwrap());
+    let cluster = TestCluster::streaming("openapi", &["t"]);
+    let (openapi, file) = (openapi(), std::fs::read_to_string(cluster.file()).unwrap());
     let mut problems = Vec::new();
     for line in REQUESTS.trim().lines().map(str::trim) {
         let mut words = line.splitn(4, ' ');
         let [status, method, template, body] = [(); 4].map(|()| words.next().unwrap_or_default());
-        let target = template.replace("{job}", &bed.job.name).replace("{peer}", "one");
+        let target = template.replace("{job}", &cluster.job.name).replace("{peer}", "one");
         let target = target.replace("{name}", "db").replace("{code}", "PEER1314");
-        let (found, answer) = send(bed.cluster.any(), method, &target, &body.replace("FILE", &file));
+        let (found, answer) = send(cluster.peers.any(), method, &target, &body.replace("FILE", &file));
         assert_eq!(found, status, "{line}: {answer}");
         let responses = &openapi["paths"][template.split('?').next().unwrap()][method.to_lowercase()]["responses"];
         let response = resolved(&openapi, responses.get(status).unwrap_or(&responses["default"]));

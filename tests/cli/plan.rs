@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use serde_json::Value;
-use support::peers::{TestCluster, TestPeer};
+use support::peers::{PeerGroup, TestPeer};
 use support::wait::until;
 
 /// A job between two databases that do not exist.
@@ -40,16 +40,16 @@ fn agreed_plan(peer: &TestPeer, path: &str) -> Value {
 
 #[test]
 fn a_plan_says_what_a_submit_would_do_and_does_nothing() {
-    let mut cluster = TestCluster::new("plan");
-    cluster.add("sh-1", "shanghai", &[]);
-    cluster.add("bj-1", "beijing", &[]);
-    cluster.await_members(2);
+    let mut peers = PeerGroup::new("plan");
+    peers.add("sh-1", "shanghai", &[]);
+    peers.add("bj-1", "beijing", &[]);
+    peers.await_members(2);
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
     let write = |text: String| fs::write(file.path(), text).unwrap();
 
     write(job("0", "beijing", ""));
-    let peer = cluster.peer("bj-1");
+    let peer = peers.peer("bj-1");
     let plan = agreed_plan(peer, path);
     assert_eq!((&plan["result"], &plan["as_seen_by"]), (&"create".into(), &"bj-1".into()));
     assert_eq!(summary(&plan, "sink")["chosen"], "bj-1");
@@ -85,15 +85,15 @@ fn a_plan_says_what_a_submit_would_do_and_does_nothing() {
 
     assert_eq!(agreed_plan(peer, path)["result"], "unchanged");
     write(job("3 MB/s", "paris", ""));
-    let plan = agreed_plan(cluster.peer("sh-1"), path);
+    let plan = agreed_plan(peers.peer("sh-1"), path);
     assert_eq!((&plan["result"], &plan["version"]), (&"update".into(), &1.into()));
     assert_eq!(plan["differences"][0]["path"], "link.rate_bytes");
     assert_eq!(plan["differences"][0]["impact"], "live", "nothing of it was ever placed");
     assert_eq!(peer.status("orders").unwrap()["version"], 1, "a plan changes no job");
 
     // A peer more is a change of the table of verdicts.
-    cluster.add("bj-2", "beijing", &[]);
-    let peer = cluster.peer("bj-1");
+    peers.add("bj-2", "beijing", &[]);
+    let peer = peers.peer("bj-1");
     until("the newest explanation names bj-2", Duration::from_secs(15), || {
         let status = peer.status("orders").unwrap();
         let text = status["explanations"][0]["text"].as_str().unwrap_or_default().to_owned();
@@ -103,13 +103,13 @@ fn a_plan_says_what_a_submit_would_do_and_does_nothing() {
 
 #[test]
 fn a_plan_refuses_a_table_that_another_job_of_the_cluster_writes_and_says_which() {
-    let mut cluster = TestCluster::new("clash");
-    cluster.add("sh-1", "shanghai", &[]);
-    cluster.add("bj-1", "beijing", &[]);
-    cluster.await_members(2);
+    let mut peers = PeerGroup::new("clash");
+    peers.add("sh-1", "shanghai", &[]);
+    peers.add("bj-1", "beijing", &[]);
+    peers.await_members(2);
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
-    let peer = cluster.peer("bj-1");
+    let peer = peers.peer("bj-1");
     let plan = |name: &str, tables: &str| {
         let text = job("0", "beijing", "").replace("\"orders\"", &format!("\"{name}\""));
         let (head, _) = text.split_once("[[tables]]").unwrap();

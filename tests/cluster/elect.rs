@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::Duration;
 
+use crate::support::cluster::TestCluster;
 use crate::support::guard;
-use crate::support::job_bed::JobBed;
-use crate::support::peers::{TestCluster, peer_command};
+use crate::support::peers::{PeerGroup, peer_command};
 use crate::support::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -54,25 +54,25 @@ impl Drop for Run {
 
 #[test]
 fn the_oldest_live_candidate_leads_for_as_long_as_a_majority_of_the_peers_lives() {
-    let mut cluster = TestCluster::two_sites("elect");
-    let candidate = |at: usize, name| Run::candidate(cluster.peers[at].command(&["cluster", "elect", "cron"]), "by-peers", name);
+    let mut peers = PeerGroup::in_two_sites("elect", 1, 2);
+    let candidate = |at: usize, name| Run::candidate(peers.members[at].command(&["cluster", "elect", "cron"]), "by-peers", name);
     let (first, mut second, mut third) = (candidate(0, "first"), candidate(1, "second"), candidate(2, "third"));
     let observer = Run::start(
-        &mut cluster.peers[2].command(&["cluster", "elect", "cron", "--observe"]),
+        &mut peers.members[2].command(&["cluster", "elect", "cron", "--observe"]),
         "observer",
     );
     observer.await_words("first leads with token 1");
     first.await_words("runs with 1");
     drop(first);
     second.await_words("runs with 2");
-    cluster.peers[1].kill();
+    peers.members[1].kill();
     third.await_words("runs with 3");
     assert_eq!(second.await_exit_code(), Some(1));
     observer.await_words("third leads with token 3");
-    cluster.peers[0].kill();
+    peers.members[0].kill();
     assert_eq!(third.await_exit_code(), Some(1));
-    cluster.restart_all();
-    let last = cluster
+    peers.restart_all();
+    let last = peers
         .any()
         .cli(&["cluster", "elect", "cron", "--", "sh", "-c", "exit $PEER_FENCING_TOKEN"]);
     assert_eq!(last.status.code(), Some(4));
@@ -80,7 +80,7 @@ fn the_oldest_live_candidate_leads_for_as_long_as_a_majority_of_the_peers_lives(
 
 #[test]
 fn in_a_database_the_token_of_the_leader_is_there_for_transactions_to_check() {
-    let bed = JobBed::new("elect_table", &[]);
+    let cluster = TestCluster::builder("elect_table").build();
     let candidate = |name| {
         let mut command = peer_command();
         command.args([
@@ -88,7 +88,7 @@ fn in_a_database_the_token_of_the_leader_is_there_for_transactions_to_check() {
             "elect",
             "cron",
             "--database",
-            &format!("root@127.0.0.1:{}/{}", bed.source.port, bed.schema.base),
+            &format!("root@127.0.0.1:{}/{}", cluster.source.port, cluster.schema.base),
         ]);
         Run::candidate(command, "by-table", name)
     };
@@ -101,7 +101,7 @@ fn in_a_database_the_token_of_the_leader_is_there_for_transactions_to_check() {
     assert_eq!(old.await_exit_code(), Some(143));
     new.await_words("runs with 2");
     assert_eq!(
-        bed.text(&bed.source, "SELECT CONCAT(token, value) FROM {}.peer_leader"),
+        cluster.text(&cluster.source, "SELECT CONCAT(token, value) FROM {}.peer_leader"),
         "2new"
     );
 }

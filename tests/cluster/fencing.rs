@@ -14,53 +14,55 @@ use peer::mysql::sink::target::Target;
 
 use support::accounts;
 use support::servers::servers;
-use support::target::{Bed, delete, gtids, insert, mismatch, update};
+use support::target::{TargetFixture, delete, gtids, insert, mismatch, update};
 
 #[tokio::test]
 async fn the_epoch_grows_with_every_owner_and_beyond_any_seen() {
-    let bed = Bed::new("epoch").await;
-    let first = bed.acquire("a").await;
+    let fixture = TargetFixture::new("epoch").await;
+    let first = fixture.acquire("a").await;
     assert_eq!(first.epoch(), Epoch(1));
     first.close().await;
-    assert_eq!(bed.acquire("b").await.epoch(), Epoch(2));
-    let mut request = bed.request("c");
+    assert_eq!(fixture.acquire("b").await.epoch(), Epoch(2));
+    let mut request = fixture.request("c");
     request.epoch_seen = Epoch(40);
-    let third = Target::acquire(&bed.sink, request).await.expect("acquired");
+    let third = Target::acquire(&fixture.sink, request).await.expect("acquired");
     assert_eq!(third.epoch(), Epoch(41));
 }
 
 #[tokio::test]
 async fn the_loser_of_a_race_leaves_the_fence_to_the_winner() {
-    let bed = Bed::new("race").await;
+    let fixture = TargetFixture::new("race").await;
     let acquire = |peer, seen| {
-        let mut request = bed.request(peer);
+        let mut request = fixture.request(peer);
         (request.epoch_seen, request.protection) = (Epoch(seen), Duration::from_secs(600));
-        Target::acquire(&bed.sink, request)
+        Target::acquire(&fixture.sink, request)
     };
-    let mut winner = bed.started("a").await;
+    let mut winner = fixture.started("a").await;
     let lost = acquire("b", 0).await.map(drop).expect_err("it came second");
     assert_eq!(lost.disposition(), Disposition::Superseded);
     winner
-        .apply_group(&bed.group(11, vec![insert(1, 1)]))
+        .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
         .expect("it still owns the job");
     acquire("a", 0).await.expect("the owner may connect again");
     acquire("b", 2)
         .await
         .expect("a peer that knows of the owner takes over on purpose");
-    bed.meta("UPDATE META.fence SET acquired_at = acquired_at - INTERVAL 1 HOUR")
+    fixture
+        .meta("UPDATE META.fence SET acquired_at = acquired_at - INTERVAL 1 HOUR")
         .await;
     acquire("c", 0).await.expect("the protection ends");
 }
 
 #[tokio::test]
 async fn a_meta_schema_of_another_version_is_refused() {
-    let bed = Bed::new("meta_version").await;
-    bed.acquire("a").await.close().await;
-    bed.meta("ALTER TABLE META.fence COMMENT 'peer-meta version 2', RENAME COLUMN owner_id TO holder")
+    let fixture = TargetFixture::new("meta_version").await;
+    fixture.acquire("a").await.close().await;
+    fixture
+        .meta("ALTER TABLE META.fence COMMENT 'peer-meta version 2', RENAME COLUMN owner_id TO holder")
         .await;
-    let acquired = Target::acquire(&bed.sink, bed.request("b")).await.map(drop);
-    let inspected = Ownership::of(&bed.sink).inspect(&bed.job).await.map(drop);
+    let acquired = Target::acquire(&fixture.sink, fixture.request("b")).await.map(drop);
+    let inspected = Ownership::of(&fixture.sink).inspect(&fixture.job).await.map(drop);
     for refusal in [acquired, inspected] {
         assert!(
             matches!(&refusal, Err(Error::Unsuitable { found, .. }) if found.contains("peer-meta version 2")),
@@ -71,11 +73,11 @@ async fn a_meta_schema_of_another_version_is_refused() {
 
 #[tokio::test]
 async fn a_wrong_epoch_commits_nothing() {
-    let bed = Bed::new("wrong_epoch").await;
-    let mut target = bed.started("a").await;
-    bed.take_epoch().await;
+    let fixture = TargetFixture::new("wrong_epoch").await;
+    let mut target = fixture.started("a").await;
+    fixture.take_epoch().await;
     let error = target
-        .apply_group(&bed.group(11, vec![insert(1, 1)]))
+        .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
         .expect_err("lost");
     assert!(
@@ -89,67 +91,67 @@ async fn a_wrong_epoch_commits_nothing() {
         "{error:?}"
     );
     assert_eq!(error.disposition(), Disposition::Superseded);
-    assert!(bed.rows().await.is_empty());
+    assert!(fixture.rows().await.is_empty());
 }
 
 #[tokio::test]
 async fn a_takeover_puts_its_epoch_where_progress_commits_check_it() {
-    let bed = Bed::new("epoch_in_both").await;
-    drop(bed.started("a").await);
-    let new = bed.acquire("b").await;
-    let found = format!("SELECT epoch FROM {}.progress WHERE job <> ''", bed.schema.meta);
+    let fixture = TargetFixture::new("epoch_in_both").await;
+    drop(fixture.started("a").await);
+    let new = fixture.acquire("b").await;
+    let found = format!("SELECT epoch FROM {}.progress WHERE job <> ''", fixture.schema.meta);
     assert_eq!(servers().target.number(&found).await, new.epoch().0);
-    assert!(Ownership::of(&bed.sink).fence_out(&bed.request("c")).await.is_ok());
+    assert!(Ownership::of(&fixture.sink).fence_out(&fixture.request("c")).await.is_ok());
     assert_eq!(servers().target.number(&found).await, new.epoch().0 + 1, "stop --fence");
 }
 
 #[tokio::test]
 async fn a_wrong_sequence_commits_nothing() {
-    let bed = Bed::new("wrong_seq").await;
-    let mut target = bed.started("a").await;
-    bed.meta("UPDATE META.progress SET commit_seq = 7 WHERE job <> ''").await;
+    let fixture = TargetFixture::new("wrong_seq").await;
+    let mut target = fixture.started("a").await;
+    fixture.meta("UPDATE META.progress SET commit_seq = 7 WHERE job <> ''").await;
     let error = target
-        .apply_group(&bed.group(11, vec![insert(1, 1)]))
+        .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
         .expect_err("refused");
     assert!(matches!(error, Error::WrongPredecessor { .. }), "{error:?}");
     assert_eq!(error.disposition(), Disposition::Retry);
-    assert!(bed.rows().await.is_empty());
+    assert!(fixture.rows().await.is_empty());
 }
 
 #[tokio::test]
 async fn a_purged_job_commits_nothing() {
-    let bed = Bed::new("no_fence").await;
-    let mut target = bed.started("a").await;
-    bed.meta("DELETE FROM META.progress WHERE job <> ''").await;
-    bed.meta("DELETE FROM META.fence").await;
+    let fixture = TargetFixture::new("no_fence").await;
+    let mut target = fixture.started("a").await;
+    fixture.meta("DELETE FROM META.progress WHERE job <> ''").await;
+    fixture.meta("DELETE FROM META.fence").await;
     let error = target
-        .apply_group(&bed.group(11, vec![insert(1, 1)]))
+        .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
         .expect_err("refused");
     assert!(matches!(error, Error::FenceLost { found: None, .. }), "{error:?}");
-    assert!(bed.rows().await.is_empty());
+    assert!(fixture.rows().await.is_empty());
 }
 
 #[tokio::test]
 async fn a_missing_progress_row_is_never_made_anew_by_a_group() {
-    let bed = Bed::new("no_progress").await;
-    let mut target = bed.started("a").await;
-    bed.meta("DELETE FROM META.progress WHERE job <> ''").await;
+    let fixture = TargetFixture::new("no_progress").await;
+    let mut target = fixture.started("a").await;
+    fixture.meta("DELETE FROM META.progress WHERE job <> ''").await;
     let error = target
-        .apply_group(&bed.group(11, vec![insert(1, 1)]))
+        .apply_group(&fixture.group(11, vec![insert(1, 1)]))
         .await
         .expect_err("refused");
     assert!(matches!(error, Error::WrongPredecessor { .. }), "{error:?}");
-    assert!(bed.rows().await.is_empty());
+    assert!(fixture.rows().await.is_empty());
 }
 
 #[tokio::test]
 async fn a_wrong_count_commits_nothing_and_names_the_key() {
-    let bed = Bed::new("count").await;
-    let mut target = bed.started("a").await;
+    let fixture = TargetFixture::new("count").await;
+    let mut target = fixture.started("a").await;
     let seq = target
-        .apply_group(&bed.group(11, vec![insert(1, 1), insert(2, 1)]))
+        .apply_group(&fixture.group(11, vec![insert(1, 1), insert(2, 1)]))
         .await
         .expect("applied");
     assert_eq!(seq, Seq(2));
@@ -159,32 +161,35 @@ async fn a_wrong_count_commits_nothing_and_names_the_key() {
         (insert(2, 5), "insert"),
     ] {
         let error = target
-            .apply_group(&bed.group(12, vec![update(1, 1, 9), change]))
+            .apply_group(&fixture.group(12, vec![update(1, 1, 9), change]))
             .await
             .expect_err("refused");
         let (expectation, key) = mismatch(&error);
         assert!(expectation.starts_with(found), "{expectation}");
         assert!(["(2)", "(3)", "(4)"].contains(&key), "{key}");
-        assert_eq!(bed.rows().await, [(1, 1), (2, 1)].into());
+        assert_eq!(fixture.rows().await, [(1, 1), (2, 1)].into());
     }
     assert_eq!(
         target
-            .apply_group(&bed.group(12, vec![update(1, 1, 2)]))
+            .apply_group(&fixture.group(12, vec![update(1, 1, 2)]))
             .await
             .expect("applied"),
         Seq(6),
         "each record of a conflict is a commit of its own"
     );
-    assert_eq!(bed.rows().await, [(1, 2), (2, 1)].into());
+    assert_eq!(fixture.rows().await, [(1, 2), (2, 1)].into());
 }
 
 #[tokio::test]
 async fn an_update_that_finds_its_row_changed_already_is_a_wrong_count() {
-    let bed = Bed::new("unchanged").await;
-    let mut target = bed.started("a").await;
-    target.apply_group(&bed.group(11, vec![insert(1, 2)])).await.expect("applied");
+    let fixture = TargetFixture::new("unchanged").await;
+    let mut target = fixture.started("a").await;
+    target
+        .apply_group(&fixture.group(11, vec![insert(1, 2)]))
+        .await
+        .expect("applied");
     let error = target
-        .apply_group(&bed.group(12, vec![update(1, 1, 2)]))
+        .apply_group(&fixture.group(12, vec![update(1, 1, 2)]))
         .await
         .expect_err("refused");
     assert_eq!(mismatch(&error).1, "(1)");
@@ -192,19 +197,19 @@ async fn an_update_that_finds_its_row_changed_already_is_a_wrong_count() {
 
 #[tokio::test]
 async fn the_guard_of_a_following_packet_raises_before_the_commit() {
-    let bed = Bed::new("guard").await;
-    let mut target = bed.started("a").await;
+    let fixture = TargetFixture::new("guard").await;
+    let mut target = fixture.started("a").await;
     let error = target
-        .apply_group(&bed.group(11, vec![insert(1, 1), delete(2, 2)]))
+        .apply_group(&fixture.group(11, vec![insert(1, 1), delete(2, 2)]))
         .await
         .expect_err("refused");
     assert!(mismatch(&error).0.starts_with("delete"));
-    assert!(bed.rows().await.is_empty(), "the insert beside it is not committed");
+    assert!(fixture.rows().await.is_empty(), "the insert beside it is not committed");
     let number = servers()
         .target
         .number(&format!(
             "SELECT commit_seq FROM {}.progress WHERE job <> ''",
-            bed.schema.meta
+            fixture.schema.meta
         ))
         .await;
     assert_eq!(number, 2, "the record of the conflict, and nothing else");
@@ -212,79 +217,84 @@ async fn the_guard_of_a_following_packet_raises_before_the_commit() {
 
 #[tokio::test]
 async fn after_a_connection_killed_in_its_turn_progress_tells_what_landed() {
-    let bed = Bed::new("killed").await;
-    let mut target = bed.started("a").await;
+    let fixture = TargetFixture::new("killed").await;
+    let mut target = fixture.started("a").await;
     let server = servers().target;
     let mut blocker = server.conn().await;
     let lock = format!(
         "BEGIN; SELECT epoch FROM {}.progress WHERE job <> '' FOR UPDATE",
-        bed.schema.meta
+        fixture.schema.meta
     );
     mysql_async::prelude::Queryable::query_drop(&mut blocker, lock)
         .await
         .expect("locked");
-    let group = bed.group(11, vec![insert(1, 1)]);
+    let group = fixture.group(11, vec![insert(1, 1)]);
     let turn = tokio::spawn(async move { target.apply_group(&group).await });
     let waiting = format!(
         "SELECT COUNT(*) FROM information_schema.processlist p JOIN {}.session s ON s.connection_id = p.id WHERE p.command = 'Query'",
-        bed.schema.meta
+        fixture.schema.meta
     );
     support::wait::until_async("the turn to wait for progress", Duration::from_secs(5), || async {
         (server.number(&waiting).await == 1).then_some(())
     })
     .await;
     let victim = server
-        .number(&format!("SELECT connection_id FROM {}.session", bed.schema.meta))
+        .number(&format!("SELECT connection_id FROM {}.session", fixture.schema.meta))
         .await;
     server.run(&[&format!("KILL {victim}")]).await;
     let error = turn.await.expect("no panic").expect_err("killed");
     assert!(error.is_connection_gone(), "{error:?}");
     assert_eq!(error.disposition(), Disposition::Retry);
     drop(blocker);
-    let mut again = bed.acquire("a").await;
+    let mut again = fixture.acquire("a").await;
     assert_eq!(again.progress().seq, Seq(1));
     assert_eq!(
-        again.apply_group(&bed.group(11, vec![insert(1, 1)])).await.expect("applied"),
+        again
+            .apply_group(&fixture.group(11, vec![insert(1, 1)]))
+            .await
+            .expect("applied"),
         Seq(2)
     );
-    assert_eq!(bed.rows().await, [(1, 1)].into());
+    assert_eq!(fixture.rows().await, [(1, 1)].into());
 }
 
 #[tokio::test]
 async fn a_takeover_ends_an_older_session_that_holds_locks() {
-    let bed = Bed::new("takeover").await;
-    let mut old = bed.started("a").await;
-    old.apply_group(&bed.group(11, vec![insert(1, 1)])).await.expect("applied");
+    let fixture = TargetFixture::new("takeover").await;
+    let mut old = fixture.started("a").await;
+    old.apply_group(&fixture.group(11, vec![insert(1, 1)]))
+        .await
+        .expect("applied");
     old.large().begin().await.expect("begun");
     old.large()
-        .submit(bed.group(12, vec![update(1, 1, 2)]).into())
+        .submit(fixture.group(12, vec![update(1, 1, 2)]).into())
         .await
         .expect("a part");
     old.large().complete().await.expect("it has run");
     let started = Instant::now();
-    let mut new = bed.acquire("b").await;
+    let mut new = fixture.acquire("b").await;
     assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
-    new.apply_group(&bed.group(12, vec![update(1, 1, 3)]))
+    new.apply_group(&fixture.group(12, vec![update(1, 1, 3)]))
         .await
         .expect("the lock is gone");
-    let error = old.large().commit(bed.group(12, vec![]).into()).await.expect_err("ended");
+    let error = old.large().commit(fixture.group(12, vec![]).into()).await.expect_err("ended");
     assert!(error.is_connection_gone(), "{error:?}");
-    assert_eq!(bed.rows().await, [(1, 3)].into());
+    assert_eq!(fixture.rows().await, [(1, 3)].into());
 }
 
 #[tokio::test]
 async fn a_takeover_is_not_held_up_by_a_session_that_holds_progress() {
-    let bed = Bed::new("holds_fence").await;
-    let old = bed.started("a").await;
+    let fixture = TargetFixture::new("holds_fence").await;
+    let old = fixture.started("a").await;
     // The old owner's session stops between its turn statement and its COMMIT.
     let victim = servers()
         .target
-        .number(&format!("SELECT connection_id FROM {}.session", bed.schema.meta))
+        .number(&format!("SELECT connection_id FROM {}.session", fixture.schema.meta))
         .await;
     let mut stuck = accounts::conn(servers().target, accounts::TARGET).await;
     let lock = format!(
         "BEGIN; SELECT epoch FROM {0}.fence FOR SHARE; DO GET_LOCK('stuck', 0); UPDATE {0}.session SET connection_id = {1}",
-        bed.schema.meta, victim
+        fixture.schema.meta, victim
     );
     mysql_async::prelude::Queryable::query_drop(&mut stuck, lock)
         .await
@@ -297,12 +307,12 @@ async fn a_takeover_is_not_held_up_by_a_session_that_holds_progress() {
         format!("DO GET_LOCK('{name}', 0)"),
         format!(
             "UPDATE {}.session SET connection_id = {}, lock_name = '{name}'",
-            bed.schema.meta,
+            fixture.schema.meta,
             stuck.id()
         ),
         format!(
             "BEGIN; SELECT epoch FROM {}.progress WHERE job <> '' FOR UPDATE",
-            bed.schema.meta
+            fixture.schema.meta
         ),
     ];
     for statement in statements {
@@ -310,17 +320,17 @@ async fn a_takeover_is_not_held_up_by_a_session_that_holds_progress() {
             .await
             .expect("holds progress");
     }
-    let new = bed.acquire("b").await;
+    let new = fixture.acquire("b").await;
     assert_eq!(new.epoch(), Epoch(2));
     drop(old);
 }
 
 #[tokio::test]
 async fn of_racing_owners_only_the_newest_commits() {
-    let bed = Bed::new("race").await;
-    bed.started("first").await.release().await.expect("released");
+    let fixture = TargetFixture::new("race").await;
+    fixture.started("first").await.release().await.expect("released");
     let racing = ["a", "b", "c", "d"].map(|owner| {
-        let (sink, request) = (bed.sink.clone(), bed.request(owner));
+        let (sink, request) = (fixture.sink.clone(), fixture.request(owner));
         tokio::spawn(async move { Target::acquire(&sink, request).await })
     });
     let mut owners = Vec::new();
@@ -334,15 +344,15 @@ async fn of_racing_owners_only_the_newest_commits() {
             ),
         }
     }
-    let newest = Ownership::of(&bed.sink)
-        .inspect(&bed.job)
+    let newest = Ownership::of(&fixture.sink)
+        .inspect(&fixture.job)
         .await
         .expect("read")
         .expect("a row")
         .epoch;
     let mut committed = Vec::new();
     for mut target in owners {
-        if target.apply_group(&bed.group(11, vec![insert(1, 1)])).await.is_ok() {
+        if target.apply_group(&fixture.group(11, vec![insert(1, 1)])).await.is_ok() {
             committed.push(target.epoch());
         }
     }
@@ -352,10 +362,10 @@ async fn of_racing_owners_only_the_newest_commits() {
 
 #[tokio::test]
 async fn owners_that_race_for_a_target_nobody_had_end_quietly_but_one() {
-    let bed = Bed::new("fresh").await;
+    let fixture = TargetFixture::new("fresh").await;
     for round in 1..=8 {
         let racing = ["a", "b", "c", "d"].map(|owner| {
-            let (sink, mut request) = (bed.sink.clone(), bed.request(owner));
+            let (sink, mut request) = (fixture.sink.clone(), fixture.request(owner));
             request.job.incarnation = Incarnation(round);
             tokio::spawn(async move { Target::acquire(&sink, request).await })
         });
@@ -372,14 +382,14 @@ async fn owners_that_race_for_a_target_nobody_had_end_quietly_but_one() {
 
 #[tokio::test]
 async fn progress_of_another_cluster_or_instance_is_refused() {
-    let bed = Bed::new("foreign").await;
-    bed.started("a").await.release().await.expect("released");
-    let mut other_cluster = bed.request("b");
+    let fixture = TargetFixture::new("foreign").await;
+    fixture.started("a").await.release().await.expect("released");
+    let mut other_cluster = fixture.request("b");
     other_cluster.cluster_id = peer::core::ids::ClusterId("d".repeat(64));
-    let mut other_instance = bed.request("b");
+    let mut other_instance = fixture.request("b");
     other_instance.instance = JobInstanceId("2".repeat(32));
     for request in [other_cluster, other_instance] {
-        let error = Target::acquire(&bed.sink, request).await.expect_err("refused");
+        let error = Target::acquire(&fixture.sink, request).await.expect_err("refused");
         let text = error.to_string();
         assert!(matches!(error, Error::ForeignProgress { .. }), "{error:?}");
         assert!(
@@ -388,8 +398,8 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
         );
         assert_eq!(error.disposition(), Disposition::Fatal);
     }
-    let row = Ownership::of(&bed.sink)
-        .inspect(&bed.job)
+    let row = Ownership::of(&fixture.sink)
+        .inspect(&fixture.job)
         .await
         .expect("read")
         .expect("a row");
@@ -398,8 +408,8 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
 
 #[tokio::test]
 async fn a_released_job_has_no_owner_and_keeps_its_epoch() {
-    let bed = Bed::new("release").await;
-    let mut target = bed.started("a").await;
+    let fixture = TargetFixture::new("release").await;
+    let mut target = fixture.started("a").await;
     target.committer().owner().send_heartbeat().await.expect("beats");
     for number in 1..=3 {
         let source = target.record_source(&NodeId("far".into())).await;
@@ -411,8 +421,8 @@ async fn a_released_job_has_no_owner_and_keeps_its_epoch() {
     assert_eq!((row.src_epoch, row.source), (SourceEpoch(3), Some(NodeId("far".into()))));
     assert!(row.quiet.expect("a time") < Duration::from_secs(30));
     target.release().await.expect("released");
-    let row = Ownership::of(&bed.sink)
-        .inspect(&bed.job)
+    let row = Ownership::of(&fixture.sink)
+        .inspect(&fixture.job)
         .await
         .expect("read")
         .expect("a row");
@@ -421,83 +431,86 @@ async fn a_released_job_has_no_owner_and_keeps_its_epoch() {
 
 #[tokio::test]
 async fn the_next_owner_reads_what_the_last_one_committed() {
-    let bed = Bed::new("resume").await;
-    let mut target = bed.started("a").await;
-    target.apply_group(&bed.group(11, vec![insert(1, 1)])).await.expect("applied");
+    let fixture = TargetFixture::new("resume").await;
+    let mut target = fixture.started("a").await;
+    target
+        .apply_group(&fixture.group(11, vec![insert(1, 1)]))
+        .await
+        .expect("applied");
     let empty = Group {
         added: gtids("12-15").gtids().clone(),
         ..Group::default()
     };
     target.apply_group(&empty).await.expect("applied");
     target.close().await;
-    let progress = bed.acquire("b").await.progress().clone();
+    let progress = fixture.acquire("b").await.progress().clone();
     assert_eq!((progress.seq, progress.executed), (Seq(3), gtids("1-15")));
     assert_eq!(
         (progress.source_uuid.as_str(), progress.tables),
-        (support::target::SOURCE_UUID, vec![bed.table()])
+        (support::target::SOURCE_UUID, vec![fixture.table()])
     );
 }
 
 #[tokio::test]
 async fn a_purge_ends_the_owner_and_forgets_only_its_job() {
-    let bed = Bed::new("purge").await;
-    let mut target = bed.started("a").await;
+    let fixture = TargetFixture::new("purge").await;
+    let mut target = fixture.started("a").await;
     let other = JobId {
         incarnation: Incarnation(3),
-        ..bed.job.clone()
+        ..fixture.job.clone()
     };
-    let mut request = bed.request("a");
+    let mut request = fixture.request("a");
     request.job = other.clone();
-    let survivor = Target::acquire(&bed.sink, request).await.expect("acquired");
-    assert!(Ownership::of(&bed.sink).purge(&bed.job).await.expect("purged"));
-    assert!(!Ownership::of(&bed.sink).purge(&bed.job).await.expect("nothing left"));
-    assert!(target.apply_group(&bed.group(11, vec![insert(1, 1)])).await.is_err());
-    assert!(bed.rows().await.is_empty());
-    assert_eq!(Ownership::of(&bed.sink).inspect(&bed.job).await.expect("read"), None);
-    assert!(Ownership::of(&bed.sink).inspect(&other).await.expect("read").is_some());
+    let survivor = Target::acquire(&fixture.sink, request).await.expect("acquired");
+    assert!(Ownership::of(&fixture.sink).purge(&fixture.job).await.expect("purged"));
+    assert!(!Ownership::of(&fixture.sink).purge(&fixture.job).await.expect("nothing left"));
+    assert!(target.apply_group(&fixture.group(11, vec![insert(1, 1)])).await.is_err());
+    assert!(fixture.rows().await.is_empty());
+    assert_eq!(Ownership::of(&fixture.sink).inspect(&fixture.job).await.expect("read"), None);
+    assert!(Ownership::of(&fixture.sink).inspect(&other).await.expect("read").is_some());
     survivor.close().await;
 }
 
 #[tokio::test]
 async fn earlier_incarnations_are_those_of_this_cluster_below_the_asked_one() {
-    let bed = Bed::new("earlier").await;
+    let fixture = TargetFixture::new("earlier").await;
     let asked = |incarnation| {
-        let mut request = bed.request("a");
+        let mut request = fixture.request("a");
         request.job.incarnation = Incarnation(incarnation);
         request
     };
     assert_eq!(
-        Ownership::of(&bed.sink).earlier(&asked(9)).await.expect("reached"),
+        Ownership::of(&fixture.sink).earlier(&asked(9)).await.expect("reached"),
         [],
         "no schema yet"
     );
     for (incarnation, cluster) in [(1, "c"), (3, "d"), (5, "c"), (7, "c")] {
         let mut request = asked(incarnation);
         request.cluster_id = peer::core::ids::ClusterId(cluster.repeat(64));
-        Target::acquire(&bed.sink, request).await.expect("acquired").close().await;
+        Target::acquire(&fixture.sink, request).await.expect("acquired").close().await;
     }
-    let found = Ownership::of(&bed.sink).earlier(&asked(7)).await.expect("reached");
+    let found = Ownership::of(&fixture.sink).earlier(&asked(7)).await.expect("reached");
     let incarnations: Vec<u64> = found.iter().map(|(job, _)| job.incarnation.0).collect();
     assert_eq!(incarnations, [1, 5], "not the one asked about, and none of another cluster");
-    assert!(found.iter().all(|(_, instance)| *instance == bed.request("a").instance));
+    assert!(found.iter().all(|(_, instance)| *instance == fixture.request("a").instance));
 }
 
 #[tokio::test]
 async fn an_account_without_the_right_to_create_is_refused_for_good() {
-    let bed = Bed::new("grant").await;
+    let fixture = TargetFixture::new("grant").await;
     let user = format!("u{}", std::process::id());
     servers()
         .target
         .run(&[&format!("CREATE USER IF NOT EXISTS {user} IDENTIFIED BY 'pw'")])
         .await;
-    let mut sink = bed.sink.clone();
+    let mut sink = fixture.sink.clone();
     sink.endpoint.user.clone_from(&user);
     sink.endpoint.tls = peer::core::job::spec::TlsMode::Required;
     sink.endpoint.tls_certificate = Some(servers().target.certificate());
     sink.endpoint.password = peer::core::job::spec::Secret::Text("pw".into());
-    let error = Target::acquire(&sink, bed.request("a")).await.expect_err("refused");
+    let error = Target::acquire(&sink, fixture.request("a")).await.expect_err("refused");
     sink.endpoint.password = peer::core::job::spec::Secret::Text("other".into());
-    let wrong = Target::acquire(&sink, bed.request("a")).await.expect_err("refused");
+    let wrong = Target::acquire(&sink, fixture.request("a")).await.expect_err("refused");
     servers().target.run(&[&format!("DROP USER {user}")]).await;
     // Which grants exactly is what preflight tells before.
     assert_eq!(
@@ -513,64 +526,82 @@ async fn an_account_without_the_right_to_create_is_refused_for_good() {
 
 #[tokio::test]
 async fn a_fence_that_was_shut_ends_the_owner_and_takes_only_who_has_heard() {
-    let bed = Bed::new("shut").await;
-    let nobody = Ownership::of(&bed.sink)
-        .fence_out(&bed.request("asked"))
+    let fixture = TargetFixture::new("shut").await;
+    let nobody = Ownership::of(&fixture.sink)
+        .fence_out(&fixture.request("asked"))
         .await
         .expect("reached");
     assert_eq!(nobody, None, "nobody ever wrote");
-    let mut owner = bed.started("a").await;
-    owner.apply_group(&bed.group(11, vec![insert(1, 1)])).await.expect("applied");
-    let ended = Ownership::of(&bed.sink)
-        .fence_out(&bed.request("asked"))
+    let mut owner = fixture.started("a").await;
+    owner
+        .apply_group(&fixture.group(11, vec![insert(1, 1)]))
+        .await
+        .expect("applied");
+    let ended = Ownership::of(&fixture.sink)
+        .fence_out(&fixture.request("asked"))
         .await
         .expect("reached")
         .expect("a row");
     assert_eq!((ended.before.epoch, ended.epoch), (Epoch(1), Epoch(2)));
     assert_eq!(ended.before.owner, Some(NodeId("a".into())));
     owner
-        .apply_group(&bed.group(12, vec![insert(2, 1)]))
+        .apply_group(&fixture.group(12, vec![insert(2, 1)]))
         .await
         .expect_err("its epoch is over");
     // The owner that did not hear of the stop comes back with what it knows: its own epoch.
-    let mut deaf = bed.request("a");
+    let mut deaf = fixture.request("a");
     deaf.epoch_seen = Epoch(1);
-    let error = Target::acquire(&bed.sink, deaf).await.expect_err("kept out");
+    let error = Target::acquire(&fixture.sink, deaf).await.expect_err("kept out");
     assert!(matches!(error, Error::FencedOut { epoch: Epoch(2), .. }), "{error:?}");
     assert_eq!(error.disposition(), Disposition::Superseded);
-    assert_eq!(bed.rows().await, [(1, 1)].into());
-    let mut heard = bed.request("b");
+    assert_eq!(fixture.rows().await, [(1, 1)].into());
+    let mut heard = fixture.request("b");
     heard.epoch_seen = Epoch(2);
-    let next = Target::acquire(&bed.sink, heard).await.expect("after a resume");
+    let next = Target::acquire(&fixture.sink, heard).await.expect("after a resume");
     assert_eq!(next.epoch(), Epoch(3));
     assert_eq!(next.progress().seq, Seq(2));
 }
 
 #[tokio::test]
 async fn adopted_progress_goes_on_and_its_old_owner_is_ended() {
-    let bed = Bed::new("adopt").await;
-    let mut theirs = bed.started("a").await;
-    theirs.apply_group(&bed.group(11, vec![insert(1, 1)])).await.expect("applied");
-    let mut ours = bed.request("b");
+    let fixture = TargetFixture::new("adopt").await;
+    let mut theirs = fixture.started("a").await;
+    theirs
+        .apply_group(&fixture.group(11, vec![insert(1, 1)]))
+        .await
+        .expect("applied");
+    let mut ours = fixture.request("b");
     ours.cluster_id = peer::core::ids::ClusterId("d".repeat(64));
     ours.instance = JobInstanceId("2".repeat(32));
-    let foreign = Ownership::of(&bed.sink).fence_out(&ours).await.expect_err("not ours to stop");
+    let foreign = Ownership::of(&fixture.sink)
+        .fence_out(&ours)
+        .await
+        .expect_err("not ours to stop");
     assert!(matches!(foreign, Error::ForeignProgress { .. }), "{foreign:?}");
-    let ended = Ownership::of(&bed.sink).adopt(&ours).await.expect("reached").expect("a row");
+    let ended = Ownership::of(&fixture.sink)
+        .adopt(&ours)
+        .await
+        .expect("reached")
+        .expect("a row");
     assert_eq!((ended.before.epoch, ended.epoch), (Epoch(1), Epoch(2)));
     assert_eq!(
-        Ownership::of(&bed.sink).adopt(&ours).await.expect("reached"),
+        Ownership::of(&fixture.sink).adopt(&ours).await.expect("reached"),
         None,
         "it is ours now"
     );
     theirs
-        .apply_group(&bed.group(12, vec![insert(2, 1)]))
+        .apply_group(&fixture.group(12, vec![insert(2, 1)]))
         .await
         .expect_err("its epoch is over");
-    let mut target = Target::acquire(&bed.sink, ours).await.expect("adopted");
+    let mut target = Target::acquire(&fixture.sink, ours).await.expect("adopted");
     assert_eq!((target.epoch(), target.progress().seq), (Epoch(3), Seq(2)));
-    target.apply_group(&bed.group(12, vec![insert(3, 1)])).await.expect("goes on");
-    assert_eq!(bed.rows().await, [(1, 1), (3, 1)].into());
-    let back = Target::acquire(&bed.sink, bed.request("a")).await.expect_err("foreign now");
+    target
+        .apply_group(&fixture.group(12, vec![insert(3, 1)]))
+        .await
+        .expect("goes on");
+    assert_eq!(fixture.rows().await, [(1, 1), (3, 1)].into());
+    let back = Target::acquire(&fixture.sink, fixture.request("a"))
+        .await
+        .expect_err("foreign now");
     assert!(matches!(back, Error::ForeignProgress { .. }), "{back:?}");
 }

@@ -11,15 +11,10 @@ use quinn::crypto::rustls::QuicClientConfig;
 use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
-use support::compare::assert_equal;
-use support::job::JobFile;
-use support::job_bed::JobBed;
-use support::peers::{TestCluster, TestPeer, peer_command};
-use support::schema::TestSchema;
-use support::servers::servers;
+use support::cluster::TestCluster;
+use support::peers::{PeerGroup, TestPeer, peer_command};
 use support::traffic::Traffic;
 use support::wait::until;
-use tokio::task::block_in_place;
 
 /// Guess: many times what a step takes on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -36,128 +31,109 @@ fn owners(peer: &TestPeer, job: &str) -> Value {
 }
 
 fn await_streaming(peer: &TestPeer, job: &str) {
-    JobBed::await_job(peer, job, "the job streams", |status| status["state"] == "streaming");
+    TestCluster::await_job(peer, job, "the job streams", |status| status["state"] == "streaming");
 }
 
 /// A job over one table with a few rows, streaming.
-async fn streaming(cluster: &TestCluster, word: &str, sink_site: Option<&'static str>) -> TestSchema {
-    let schema = TestSchema::new(word).await;
-    let create = format!(
-        "CREATE TABLE {}.t (id BIGINT AUTO_INCREMENT PRIMARY KEY, v DOUBLE)",
-        schema.base
-    );
-    let insert = format!("INSERT INTO {}.t (v) VALUES (1), (2)", schema.base);
-    servers().source.run(&[&create, &insert]).await;
-    let file = support::guard::folder().join(format!("{}.toml", schema.base));
-    let job = JobFile {
-        sink_site,
-        ..JobFile::new(&schema.base)
-    };
-    std::fs::write(&file, job.text(&schema, &["t"])).unwrap();
-    block_in_place(|| {
-        let asked = cluster.any();
-        asked.json(&["submit", &file.display().to_string()]).unwrap();
-        await_streaming(asked, &schema.base);
-    });
-    schema
+fn streaming(name: &str, sink_site: Option<&'static str>) -> TestCluster {
+    let mut cluster = TestCluster::builder(name)
+        .tables(&["t"])
+        .columns(Traffic::COLUMNS)
+        .two_sites(1, 2)
+        .build();
+    cluster.on_source(&["INSERT INTO {}.t (v) VALUES (1), (2)"]);
+    cluster.job.sink_site = sink_site;
+    cluster.start_job();
+    cluster
 }
 
 /// Rotates the key file that all peers share and waits until each of them uses the new key.
-fn rotate(cluster: &TestCluster) {
+fn rotate(peers: &PeerGroup) {
     let made = peer_command()
         .args(["keygen", "--rotate", "--json", "--out"])
-        .arg(cluster.key_file())
+        .arg(peers.key_file())
         .output()
         .unwrap();
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let made: Value = serde_json::from_slice(&made.stdout).unwrap();
     until("every peer uses the new key", LIMIT, || {
-        let members = cluster.any().json(&["members"]).ok()?;
+        let members = peers.any().json(&["members"]).ok()?;
         let keys = members["members"].as_array()?.iter().map(|member| &member["cluster_key"]);
         keys.clone().all(|key| *key == made["fingerprint"]).then_some(())
     });
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_cluster_key_is_rotated_twice_in_a_row_and_no_job_notices() {
-    let mut cluster = TestCluster::two_sites("rotation");
-    let schema = streaming(&cluster, "rotation", Some("beijing")).await;
-    let traffic = Traffic::start(&schema).await;
-    traffic.await_new_row().await;
-    let before = block_in_place(|| owners(cluster.any(), &schema.base));
-    block_in_place(|| {
-        rotate(&cluster);
-        rotate(&cluster);
-        // Only the two newest keys are valid now, and whoever has them is let in.
-        cluster.add("bj-3", "beijing", &[]);
-        cluster.await_members(4);
-    });
-    traffic.await_new_row().await;
+#[test]
+fn the_cluster_key_is_rotated_twice_in_a_row_and_no_job_notices() {
+    let mut cluster = streaming("rotation", Some("beijing"));
+    let traffic = cluster.runtime.block_on(Traffic::start(&cluster.schema));
+    cluster.runtime.block_on(traffic.await_new_row());
+    let before = owners(cluster.peers.any(), &cluster.job.name);
+    rotate(&cluster.peers);
+    rotate(&cluster.peers);
+    // Only the two newest keys are valid now, and whoever has them is let in.
+    cluster.peers.add("bj-3", "beijing", &[]);
+    cluster.peers.await_members(4);
+    cluster.runtime.block_on(traffic.await_new_row());
     assert_eq!(
-        block_in_place(|| owners(cluster.any(), &schema.base)),
+        owners(cluster.peers.any(), &cluster.job.name),
         before,
         "a task was started again"
     );
     // A peer that starts with the rotated file knows its own progress on the target.
-    block_in_place(|| {
-        let owner = before["sink"][0].as_str().unwrap();
-        let seed = cluster
-            .peers
-            .iter()
-            .find(|peer| peer.name != owner)
-            .unwrap()
-            .run_field("peer");
-        cluster.peer_mut(owner).restart(Some(&seed));
-        cluster.await_members(4);
-        await_streaming(cluster.any(), &schema.base);
-    });
-    traffic.end().await;
-    let count = format!("SELECT COUNT(*) FROM {}.t", schema.base);
-    let all = servers().source.number(&count).await;
-    support::wait::until_async("every row is on the target", LIMIT, || async {
-        (servers().target.number(&count).await == all).then_some(())
-    })
-    .await;
-    assert_equal(&servers().source, &servers().target, &schema.base, &["t"]).await;
+    let owner = before["sink"][0].as_str().unwrap();
+    let seed = cluster
+        .peers
+        .members
+        .iter()
+        .find(|peer| peer.name != owner)
+        .unwrap()
+        .run_field("peer");
+    cluster.peers.peer_mut(owner).restart(Some(&seed));
+    cluster.peers.await_members(4);
+    await_streaming(cluster.peers.any(), &cluster.job.name);
+    cluster.runtime.block_on(traffic.end());
+    cluster.await_equal(LIMIT);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_upgrade_moves_a_sink_only_when_its_own_peer_ends() {
-    let mut cluster = TestCluster::two_sites("upgrade");
-    let schema = streaming(&cluster, "upgrade", None).await;
-    let job = &schema.base;
+#[test]
+fn a_rolling_upgrade_moves_a_sink_only_when_its_own_peer_ends() {
+    let mut cluster = streaming("upgrade", None);
+    let job = &cluster.job.name;
     let sink = |peer: &TestPeer| owners(peer, job)["sink"].clone();
-    block_in_place(|| {
-        for name in ["sh-1", "bj-1", "bj-2"] {
-            let other = cluster.peers.iter().find(|peer| peer.name != name).unwrap().name.clone();
-            let before = sink(cluster.peer(&other));
-            assert!(cluster.peer_mut(name).terminate().success());
-            let moved = until("a peer that stayed has the sink", LIMIT, || {
-                let now = sink(cluster.peer(&other));
-                // The epoch stands there once the target has been acquired.
-                (now[0].is_string() && now[1].is_number() && now[0] != name).then_some(now)
-            });
-            if before[0] != name {
-                assert_eq!(moved, before, "{name} had nothing to do with it");
-            }
-            // No other peer may read the source.
-            if name != "sh-1" {
-                await_streaming(cluster.peer(&other), job);
-            }
-            // The first peer of a cluster is started without a seed.
-            let seed = cluster.peer(&other).run_field("peer");
-            cluster.peer_mut(name).restart((name != "sh-1").then_some(&seed));
-            cluster.await_members(3);
-            await_streaming(cluster.peer(&other), job);
-            let began = Instant::now();
-            while began.elapsed() < Duration::from_secs(5) {
-                let now = sink(cluster.peer(&other));
-                assert_eq!(now, moved, "{name} came back and took the sink from its healthy owner");
-                std::thread::sleep(Duration::from_millis(200));
-            }
-            println!("{name} was upgraded: sink {before} before, {moved} after");
+    for name in ["sh-1", "bj-1", "bj-2"] {
+        let other = cluster
+            .peers
+            .members
+            .iter()
+            .find(|peer| peer.name != name)
+            .unwrap()
+            .name
+            .clone();
+        let before = sink(cluster.peers.peer(&other));
+        assert!(cluster.peers.peer_mut(name).terminate().success());
+        let moved = until("a peer that stayed has the sink", LIMIT, || {
+            let now = sink(cluster.peers.peer(&other));
+            // The epoch stands there once the target has been acquired.
+            (now[0].is_string() && now[1].is_number() && now[0] != name).then_some(now)
+        });
+        if before[0] != name {
+            assert_eq!(moved, before, "{name} had nothing to do with it");
         }
-    });
+        // No other peer may read the source.
+        if name != "sh-1" {
+            await_streaming(cluster.peers.peer(&other), job);
+        }
+        // The first peer of a cluster is started without a seed.
+        let seed = cluster.peers.peer(&other).run_field("peer");
+        cluster.peers.peer_mut(name).restart((name != "sh-1").then_some(&seed));
+        cluster.peers.await_members(3);
+        await_streaming(cluster.peers.peer(&other), job);
+        cluster.await_control_job(name);
+        let now = sink(cluster.peers.peer(&other));
+        assert_eq!(now, moved, "{name} came back and took the sink from its healthy owner");
+        println!("{name} was upgraded: sink {before} before, {moved} after");
+    }
 }
 
 /// The first packets of `count` connections of somebody without a key.
@@ -188,19 +164,18 @@ async fn first_packets(count: usize) -> Vec<Vec<u8>> {
     packets
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_flood_of_strangers_first_packets_keeps_no_member_out_and_stops_no_stream() {
+#[test]
+fn a_flood_of_strangers_first_packets_keeps_no_member_out_and_stops_no_stream() {
     /// Longer than the failure detector needs to declare a silent peer dead.
     const FLOOD_MIN: Duration = Duration::from_secs(6);
     const PACKETS_PER_MS: usize = 2;
-    let mut cluster = TestCluster::two_sites("flood");
-    let schema = streaming(&cluster, "flood", Some("beijing")).await;
-    let before = block_in_place(|| owners(cluster.any(), &schema.base));
+    let mut cluster = streaming("flood", Some("beijing"));
+    let before = owners(cluster.peers.any(), &cluster.job.name);
     let owner = before["sink"][0].as_str().unwrap().to_owned();
-    let packets = first_packets(3000).await;
-    let traffic = Traffic::start(&schema).await;
+    let packets = cluster.runtime.block_on(first_packets(3000));
+    let traffic = cluster.runtime.block_on(Traffic::start(&cluster.schema));
     let (keep_flooding, flooding) = std::sync::mpsc::channel::<()>();
-    let flooded: SocketAddr = cluster.peer(&owner).run_field("peer").parse().unwrap();
+    let flooded: SocketAddr = cluster.peers.peer(&owner).run_field("peer").parse().unwrap();
     let flood = std::thread::spawn(move || {
         let (socket, began) = (UdpSocket::bind("127.0.0.1:0").unwrap(), Instant::now());
         let mut sent = 0;
@@ -216,18 +191,18 @@ async fn a_flood_of_strangers_first_packets_keeps_no_member_out_and_stops_no_str
         sent
     });
     let began = Instant::now();
-    block_in_place(|| cluster.add("bj-3", "beijing", &[]));
+    cluster.peers.add("bj-3", "beijing", &[]);
     while began.elapsed() < FLOOD_MIN {
-        traffic.await_new_row().await;
-        let members = block_in_place(|| cluster.peer("sh-1").json(&["members"])).unwrap();
+        cluster.runtime.block_on(traffic.await_new_row());
+        let members = cluster.peers.peer("sh-1").json(&["members"]).unwrap();
         let mut members = members["members"].as_array().unwrap().iter();
         assert_ne!(members.find(|member| member["name"] == *owner).unwrap()["state"], "dead");
     }
-    block_in_place(|| cluster.await_members(4));
-    traffic.await_new_row().await;
+    cluster.peers.await_members(4);
+    cluster.runtime.block_on(traffic.await_new_row());
     drop(keep_flooding);
     assert!(flood.join().unwrap() > 0);
-    traffic.end().await;
-    let after = block_in_place(|| owners(cluster.any(), &schema.base));
+    cluster.runtime.block_on(traffic.end());
+    let after = owners(cluster.peers.any(), &cluster.job.name);
     assert_eq!(after, before, "a task was restarted");
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
-use support::peers::{TestCluster, TestPeer};
+use support::peers::{PeerGroup, TestPeer};
 use support::wait::until;
 
 const JOBS: usize = 1_000;
@@ -28,13 +28,13 @@ fn job_text(number: usize) -> String {
     format!("name = \"job-{number}\"\n{source}[[tables]]\nschema = \"s\"\ntable = \"t{number}\"\n\n{sink}")
 }
 
-fn cluster(word: &str) -> TestCluster {
-    let mut cluster = TestCluster::new(word);
+fn peers(word: &str) -> PeerGroup {
+    let mut peers = PeerGroup::new(word);
     for n in 0..PEERS {
-        cluster.add(&format!("p{n}"), "here", &[]);
+        peers.add(&format!("p{n}"), "here", &[]);
     }
-    cluster.await_members(PEERS);
-    cluster
+    peers.await_members(PEERS);
+    peers
 }
 
 /// Does `work` for every job, a few at a time, as people's scripts do.
@@ -91,8 +91,8 @@ fn known(peer: &TestPeer, desired: &str) -> usize {
     jobs.iter().filter(|job| job["desired"] == desired).count()
 }
 
-fn await_known(cluster: &TestCluster, desired: &str) {
-    for peer in cluster.peers.iter().filter(|peer| peer.is_running()) {
+fn await_known(peers: &PeerGroup, desired: &str) {
+    for peer in peers.members.iter().filter(|peer| peer.is_running()) {
         until(
             &format!("{} knows all jobs as `{desired}`", peer.name),
             Duration::from_secs(240),
@@ -103,10 +103,10 @@ fn await_known(cluster: &TestCluster, desired: &str) {
 
 #[test]
 fn five_peers_agree_on_a_thousand_jobs_and_stop_them_after_one_peer_has_died() {
-    let mut cluster = cluster("thousand");
-    submit_all(cluster.peer("p2"));
-    await_known(&cluster, "run");
-    cluster.peer_mut("p4").kill();
-    act_on_all(cluster.peer("p2"), "stop");
-    await_known(&cluster, "stop");
+    let mut peers = peers("thousand");
+    submit_all(peers.peer("p2"));
+    await_known(&peers, "run");
+    peers.peer_mut("p4").kill();
+    act_on_all(peers.peer("p2"), "stop");
+    await_known(&peers, "stop");
 }

@@ -3,19 +3,19 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use crate::support::cluster::TestCluster;
 use crate::support::guard::{self, copy_folder};
-use crate::support::job_bed::JobBed;
-use crate::support::peers::{TestCluster, peer_command};
+use crate::support::peers::{PeerGroup, peer_command};
 use crate::support::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// Lets a peer with this data_dir join, and returns what it has printed when it has given up.
-fn refused_join(cluster: &TestCluster, seed: &str, data_dir: &str, flags: &[&str]) -> String {
+fn refused_join(peers: &PeerGroup, seed: &str, data_dir: &str, flags: &[&str]) -> String {
     let mut command = peer_command();
     command
         .args(["join", "--seed", seed, "--name", "new", "--key-file"])
-        .arg(cluster.key_file());
+        .arg(peers.key_file());
     command.args([
         "--listen",
         "127.0.0.1:0",
@@ -39,55 +39,56 @@ fn refused_join(cluster: &TestCluster, seed: &str, data_dir: &str, flags: &[&str
 
 #[test]
 fn c1_p6_a_stop_is_obeyed_although_its_peer_was_restored_from_a_backup() {
-    let mut bed = JobBed::streaming("rollback", &["t"]);
-    let (data, backup) = (bed.cluster.any().data_dir(), guard::folder().join("backup"));
-    bed.cluster.add("two", "dc1", &[]);
-    let seed = bed.cluster.peer("two").run_field("peer");
-    bed.cluster.peer_mut("one").kill();
+    let mut cluster = TestCluster::streaming("rollback", &["t"]);
+    let (data, backup) = (cluster.peers.any().data_dir(), guard::folder().join("backup"));
+    cluster.peers.add("two", "dc1", &[]);
+    let seed = cluster.peers.peer("two").run_field("peer");
+    cluster.peers.peer_mut("one").kill();
     copy_folder(&data, &backup);
-    bed.cluster.peer_mut("one").restart(Some(&seed));
-    bed.cluster.await_members(2);
+    cluster.peers.peer_mut("one").restart(Some(&seed));
+    cluster.peers.await_members(2);
     for verb in ["pause", "resume", "restart"] {
-        bed.act(verb);
+        cluster.act(verb);
     }
     until("the other peer has these orders", LIMIT, || {
-        bed.cluster
+        cluster
+            .peers
             .peer("two")
-            .json(&["history", &bed.job.name])
+            .json(&["history", &cluster.job.name])
             .ok()?
             .to_string()
             .contains("restart")
             .then_some(())
     });
 
-    bed.cluster.kill_all();
+    cluster.peers.kill_all();
     copy_folder(&backup, &data);
-    bed.cluster.peer_mut("one").start_alone();
-    bed.act("stop");
-    let seed = bed.cluster.peer("one").run_field("peer");
-    bed.cluster.peer_mut("two").restart(Some(&seed));
-    bed.cluster.await_members(2);
-    bed.await_seen(bed.cluster.peer("two"), "the stop has arrived", |status| {
+    cluster.peers.peer_mut("one").start_alone();
+    cluster.act("stop");
+    let seed = cluster.peers.peer("one").run_field("peer");
+    cluster.peers.peer_mut("two").restart(Some(&seed));
+    cluster.peers.await_members(2);
+    cluster.await_seen(cluster.peers.peer("two"), "the stop has arrived", |status| {
         status["state"] == "stopped"
     });
 }
 
 #[test]
 fn c1_a_peer_with_a_copied_data_dir_names_the_cause_and_leaves() {
-    let mut cluster = TestCluster::new("clone");
-    let data = cluster.add("one", "dc1", &[]).data_dir();
-    let seed = cluster.add("two", "dc1", &[]).run_field("peer");
-    cluster.await_members(2);
-    cluster.peer("one").signal("STOP");
+    let mut peers = PeerGroup::new("clone");
+    let data = peers.add("one", "dc1", &[]).data_dir();
+    let seed = peers.add("two", "dc1", &[]).run_field("peer");
+    peers.await_members(2);
+    peers.peer("one").signal("STOP");
     copy_folder(&data, &guard::folder().join("copy"));
-    cluster.peer("one").signal("CONT");
-    let talk = refused_join(&cluster, &seed, "copy", &[]);
+    peers.peer("one").signal("CONT");
+    let talk = refused_join(&peers, &seed, "copy", &[]);
     assert!(
-        talk.contains("PEER1606") && talk.contains(&cluster.peer("one").run_field("peer")),
+        talk.contains("PEER1606") && talk.contains(&peers.peer("one").run_field("peer")),
         "{talk}"
     );
     until("the original is a member again", LIMIT, || {
-        let members = cluster.peer("two").json(&["members"]).ok()?;
+        let members = peers.peer("two").json(&["members"]).ok()?;
         members["members"]
             .as_array()?
             .iter()
@@ -98,7 +99,7 @@ fn c1_a_peer_with_a_copied_data_dir_names_the_cause_and_leaves() {
 
 #[test]
 fn c2_an_advertised_address_that_nobody_can_call_is_refused_on_either_side() {
-    let (mut good, mut bad) = (TestCluster::new("reached"), TestCluster::new("unreached"));
+    let (mut good, mut bad) = (PeerGroup::new("reached"), PeerGroup::new("unreached"));
     let wrong = ["--advertise", "127.0.0.1:1"];
     let seeds = [
         good.add("one", "dc1", &[]).run_field("peer"),
@@ -112,25 +113,25 @@ fn c2_an_advertised_address_that_nobody_can_call_is_refused_on_either_side() {
 
 #[test]
 fn c5_p12_a_frozen_sink_loses_its_row_locks_within_seconds() {
-    let bed = JobBed::streaming("frozen", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
-    bed.await_equal(LIMIT);
-    let lock = bed.locked("BEGIN; SELECT * FROM {}.t WHERE id = 2 FOR UPDATE");
-    bed.on_source(&["UPDATE {}.t SET v = 'c'"]);
+    let cluster = TestCluster::streaming("frozen", &["t"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
+    cluster.await_equal(LIMIT);
+    let lock = cluster.locked("BEGIN; SELECT * FROM {}.t WHERE id = 2 FOR UPDATE");
+    cluster.on_source(&["UPDATE {}.t SET v = 'c'"]);
     let free = "SELECT COUNT(*) FROM (SELECT id FROM {}.t WHERE id = 1 FOR UPDATE SKIP LOCKED) free";
     until("the sink is frozen with a row locked", LIMIT, || {
-        bed.cluster.any().signal("STOP");
-        let is_locked = bed.target_number(free) == 0;
+        cluster.peers.any().signal("STOP");
+        let is_locked = cluster.target_number(free) == 0;
         if !is_locked {
-            bed.cluster.any().signal("CONT");
+            cluster.peers.any().signal("CONT");
         }
         is_locked.then_some(())
     });
     let frozen_at = Instant::now();
-    until("the row is free", LIMIT, || (bed.target_number(free) == 1).then_some(()));
+    until("the row is free", LIMIT, || (cluster.target_number(free) == 1).then_some(()));
     // 2 s for the lock that its statement waits for, and 5 s of `wait_timeout`, both timed by the server.
     assert!(frozen_at.elapsed() < Duration::from_secs(15), "{:?}", frozen_at.elapsed());
     drop(lock);
-    bed.cluster.any().signal("CONT");
-    bed.await_equal(3 * LIMIT);
+    cluster.peers.any().signal("CONT");
+    cluster.await_equal(3 * LIMIT);
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use support::accounts;
 use support::compare::assert_equal;
 use support::job::JobFile;
-use support::peers::{TestCluster, TestPeer};
+use support::peers::{PeerGroup, TestPeer};
 use support::schema::TestSchema;
 use support::servers::servers;
 use support::wait::until;
@@ -46,13 +46,13 @@ async fn a_job_starts_on_the_peer_that_reaches_its_target_and_says_so_while_ther
     let file = support::guard::folder().join(format!("{}.toml", schema.base));
     std::fs::write(&file, format!("{head}[sink]{sink}")).unwrap();
 
-    let mut cluster = TestCluster::new("reach");
+    let mut peers = PeerGroup::new("reach");
     block_in_place(|| {
-        cluster.add("sh-1", "shanghai", &[]);
-        cluster.add("bj-1", "beijing", &[]);
-        cluster.await_members(2);
-        cluster.any().json(&["submit", &file.display().to_string()]).unwrap();
-        let told = status_when(cluster.any(), "it says why it runs nowhere", |status| {
+        peers.add("sh-1", "shanghai", &[]);
+        peers.add("bj-1", "beijing", &[]);
+        peers.await_members(2);
+        peers.any().json(&["submit", &file.display().to_string()]).unwrap();
+        let told = status_when(peers.any(), "it says why it runs nowhere", |status| {
             status["state"] == "unplaced"
         });
         let reason = told["reason"].as_str().expect("a reason");
@@ -60,7 +60,7 @@ async fn a_job_starts_on_the_peer_that_reaches_its_target_and_says_so_while_ther
             assert!(reason.contains(&format!("{peer} excluded ({rule}")), "{reason}");
         }
 
-        cluster.add_knowing(
+        peers.add_knowing(
             "bj-2",
             "beijing",
             &[
@@ -75,16 +75,16 @@ async fn a_job_starts_on_the_peer_that_reaches_its_target_and_says_so_while_ther
             ],
         );
         let streams = |status: &Value| status["state"] == "streaming" && status["caught_up"] == true;
-        let status = status_when(cluster.any(), "it starts by itself", streams);
+        let status = status_when(peers.any(), "it starts by itself", streams);
         assert_eq!(status["sink"]["peer"], "bj-2", "{status:#}");
 
         // The own claim outlives the process, and so does what it reached: nothing moves, nothing waits for a try.
-        let seed = cluster.any().run_field("peer");
+        let seed = peers.any().run_field("peer");
         let epoch = status["sink"]["epoch"].as_u64().expect("an epoch");
-        cluster.peer_mut("bj-2").json(&["node", "leave", "--restart"]).unwrap();
-        assert!(cluster.peer_mut("bj-2").await_end().success());
-        cluster.peer_mut("bj-2").restart(Some(&seed));
-        let status = status_when(cluster.any(), "it goes on", streams);
+        peers.peer_mut("bj-2").json(&["node", "leave", "--restart"]).unwrap();
+        assert!(peers.peer_mut("bj-2").await_end().success());
+        peers.peer_mut("bj-2").restart(Some(&seed));
+        let status = status_when(peers.any(), "it goes on", streams);
         let after = (status["sink"]["peer"].as_str(), status["sink"]["epoch"].as_u64());
         assert_eq!(after, (Some("bj-2"), Some(epoch + 1)));
     });

@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::accounts::PASSWORD;
-use crate::support::job_bed::JobBed;
-use crate::support::peers::{TestCluster, TestPeer};
+use crate::support::cluster::TestCluster;
+use crate::support::peers::{PeerGroup, TestPeer};
 use crate::support::servers::servers;
 
 fn try_to(peer: &TestPeer, line: &str) -> Result<Value, String> {
@@ -35,9 +35,9 @@ fn save(peer: &TestPeer) -> String {
     file
 }
 
-fn lose_all_disks(cluster: &mut TestCluster) {
-    cluster.kill_all();
-    let peer = cluster.peer_mut("one");
+fn lose_all_disks(peers: &mut PeerGroup) {
+    peers.kill_all();
+    let peer = peers.peer_mut("one");
     fs::remove_dir_all(peer.run_file().parent().unwrap()).unwrap();
     peer.restart(None);
 }
@@ -55,44 +55,45 @@ fn set_secrets(peer: &TestPeer, job: &str) {
 
 #[test]
 fn a_restore_never_moves_a_position() {
-    let mut bed = JobBed::streaming("restored", &["t"]);
-    let job = bed.job.name.clone();
-    ask(bed.cluster.any(), &format!("set {job} apply.group_transactions=5"));
-    let file = save(bed.cluster.any());
+    let mut cluster = TestCluster::streaming("restored", &["t"]);
+    let job = cluster.job.name.clone();
+    ask(cluster.peers.any(), &format!("set {job} apply.group_transactions=5"));
+    let file = save(cluster.peers.any());
     let has_password = |file: &str| fs::read_to_string(file).unwrap().contains(&json!(PASSWORD).to_string());
     ask(
-        bed.cluster.any(),
+        cluster.peers.any(),
         &format!("cluster snapshot save {file}.plain --with-passwords"),
     );
     assert!(!has_password(&file) && has_password(&format!("{file}.plain")));
-    let restore = |bed: &JobBed| ask(bed.cluster.any(), &format!("cluster snapshot restore {file}"))["records"][&job].clone();
+    let restore =
+        |cluster: &TestCluster| ask(cluster.peers.any(), &format!("cluster snapshot restore {file}"))["records"][&job].clone();
 
     // A position that went back, or a new copy, would bring row 1 again. One that went forward would miss row 3.
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    bed.await_equal(Duration::from_secs(20));
-    bed.on_target(&["DELETE FROM {}.t"]);
-    assert_eq!(restore(&bed), "kept");
-    bed.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
-    bed.await_rows(servers().target, "2b");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.await_equal(Duration::from_secs(20));
+    cluster.on_target(&["DELETE FROM {}.t"]);
+    assert_eq!(restore(&cluster), "kept");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    cluster.await_rows(servers().target, "2b");
 
-    lose_all_disks(&mut bed.cluster);
-    bed.on_source(&["INSERT INTO {}.t VALUES (3, 'c')"]);
-    assert_eq!(restore(&bed), "paused");
-    assert_eq!(bed.status()["state"], "paused");
-    set_secrets(bed.cluster.any(), &job);
-    bed.act("resume");
-    bed.await_state("streaming");
-    bed.await_rows(servers().target, "2b,3c");
+    lose_all_disks(&mut cluster.peers);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'c')"]);
+    assert_eq!(restore(&cluster), "paused");
+    assert_eq!(cluster.status()["state"], "paused");
+    set_secrets(cluster.peers.any(), &job);
+    cluster.act("resume");
+    cluster.await_state("streaming");
+    cluster.await_rows(servers().target, "2b,3c");
 
-    ask(bed.cluster.any(), &format!("purge {job} --yes"));
-    assert_eq!(restore(&bed), "purged");
-    assert_eq!(ask(bed.cluster.any(), "jobs")["jobs"], json!([]));
+    ask(cluster.peers.any(), &format!("purge {job} --yes"));
+    assert_eq!(restore(&cluster), "purged");
+    assert_eq!(ask(cluster.peers.any(), "jobs")["jobs"], json!([]));
 }
 
 #[test]
 fn a_restore_lets_nobody_in_who_was_shut_out() {
-    let mut cluster = TestCluster::new("shutout");
-    let peer = cluster.add("one", "dc1", &[]);
+    let mut peers = PeerGroup::new("shutout");
+    let peer = peers.add("one", "dc1", &[]);
     let token = write(
         peer,
         "token",
@@ -114,8 +115,8 @@ fn a_restore_lets_nobody_in_who_was_shut_out() {
     assert_eq!(restore(peer, " --tokens")["revoked"], json!(["early", "late"]));
     assert!(!is_valid(peer));
 
-    lose_all_disks(&mut cluster);
-    let peer = cluster.any();
+    lose_all_disks(&mut peers);
+    let peer = peers.any();
     assert_eq!(restore(peer, "")["revoked"], json!(["early"]));
     assert!(!is_valid(peer));
     assert_eq!(restore(peer, " --tokens")["tokens"], json!(["ci"]));
@@ -127,8 +128,8 @@ fn a_restore_lets_nobody_in_who_was_shut_out() {
 
 #[test]
 fn the_agent_keeps_the_newest_files_and_a_damaged_one_is_refused() {
-    let mut cluster = TestCluster::new("agent");
-    let peer = cluster.add("one", "dc1", &[]);
+    let mut peers = PeerGroup::new("agent");
+    let peer = peers.add("one", "dc1", &[]);
     ask(peer, "alerts set profile:batch lag=1h");
     let (other, folder) = (write(peer, "by-hand.snap", ""), peer.log_file().with_file_name(""));
     let mut agent = peer.command(&[
@@ -169,12 +170,12 @@ fn the_agent_keeps_the_newest_files_and_a_damaged_one_is_refused() {
 
 #[test]
 fn a_standby_cluster_continues_a_mirrored_job_and_fences_the_other_cluster_out() {
-    let bed = JobBed::streaming("mirrored", &["t"]);
-    let (job, primary) = (&bed.job.name, bed.cluster.any());
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    bed.await_rows(servers().target, "1a");
-    let mut cluster = TestCluster::new("standby");
-    let standby = cluster.add("standby", "dc1", &[]);
+    let cluster = TestCluster::streaming("mirrored", &["t"]);
+    let (job, primary) = (&cluster.job.name, cluster.peers.any());
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.await_rows(servers().target, "1a");
+    let mut peers = PeerGroup::new("standby");
+    let standby = peers.add("standby", "dc1", &[]);
     let mirror = format!("cluster mirror --from {} --with-passwords", primary.data_dir().display());
     assert!(
         try_to(primary, &format!("{mirror} --once"))
@@ -191,9 +192,9 @@ fn a_standby_cluster_continues_a_mirrored_job_and_fences_the_other_cluster_out()
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    JobBed::await_job(standby, job, "it is mirrored", |status| status["state"] == "stopped");
+    TestCluster::await_job(standby, job, "it is mirrored", |status| status["state"] == "stopped");
     ask(primary, &format!("set {job} apply.group_transactions=5"));
-    JobBed::await_job(standby, job, "the change is mirrored", |status| status["version"] == 2);
+    TestCluster::await_job(standby, job, "the change is mirrored", |status| status["version"] == 2);
     agent.kill().unwrap();
     agent.wait().unwrap();
     assert!(
@@ -205,16 +206,16 @@ fn a_standby_cluster_continues_a_mirrored_job_and_fences_the_other_cluster_out()
 
     // The first cluster is cut off, not dead. A new copy would bring row 1 back.
     primary.signal("STOP");
-    bed.on_target(&["DELETE FROM {}.t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    cluster.on_target(&["DELETE FROM {}.t"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
     ask(standby, &format!("stop {job}"));
     assert_eq!(ask(standby, &format!("resume {job}"))["target"]["ended_owner"], "one");
-    bed.await_rows(servers().target, "2b");
+    cluster.await_rows(servers().target, "2b");
     primary.signal("CONT");
-    bed.await_state("failed");
+    cluster.await_state("failed");
     assert_eq!(ask(standby, &format!("{mirror} --once"))["records"][job], "kept");
     ask(primary, &format!("purge {job} --yes"));
     assert_eq!(ask(standby, &format!("{mirror} --once"))["records"][job], "kept");
-    bed.on_source(&["INSERT INTO {}.t VALUES (3, 'c')"]);
-    bed.await_rows(servers().target, "2b,3c");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'c')"]);
+    cluster.await_rows(servers().target, "2b,3c");
 }

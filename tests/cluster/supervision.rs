@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use support::peers::{TestCluster, TestPeer};
+use support::peers::{PeerGroup, TestPeer};
 use support::wait::until;
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -25,7 +25,7 @@ struct FaultFolder(TempDir);
 
 impl FaultFolder {
     /// Adds the peer `faulty`, which has an alert receiver so that every kind of component runs.
-    fn add_peer(cluster: &mut TestCluster) -> Self {
+    fn add_peer(peers: &mut PeerGroup) -> Self {
         let faults = Self(TempDir::new().unwrap());
         let config = faults.0.path().join("cluster.toml");
         fs::write(&config, "[receiver.ops]\ncommand = ['true']\n").unwrap();
@@ -34,7 +34,7 @@ impl FaultFolder {
             ("PEER_TEST_FAULTS", faults.0.path().to_str().unwrap()),
             ("PEER_CONFIG", config.to_str().unwrap()),
         ];
-        cluster.add_knowing("faulty", "dc1", &variables);
+        peers.add_knowing("faulty", "dc1", &variables);
         faults
     }
 
@@ -109,9 +109,9 @@ fn assert_replicates(from: &TestPeer, to: &TestPeer) {
 
 #[test]
 fn each_component_that_fails_is_reported_and_restarted() {
-    let mut cluster = TestCluster::new("supervision");
-    let faults = FaultFolder::add_peer(&mut cluster);
-    let peer = cluster.peer("faulty");
+    let mut peers = PeerGroup::new("supervision");
+    let faults = FaultFolder::add_peer(&mut peers);
+    let peer = peers.peer("faulty");
     let mut names = components(peer);
     names.retain(|name| !NOT_RESTARTABLE.contains(&name.as_str()));
     assert!(names.contains(&"alert-receiver-1".to_owned()), "{names:?}");
@@ -134,11 +134,11 @@ fn each_component_that_fails_is_reported_and_restarted() {
     let shell = TcpStream::connect(peer.run_field("admin")).unwrap();
     shell.set_read_timeout(Some(DEADLINE)).unwrap();
     assert!(BufReader::new(shell).lines().next().unwrap().is_ok());
-    cluster.add("other", "dc1", &[]);
-    cluster.await_members(2);
-    assert_replicates(cluster.peer("faulty"), cluster.peer("other"));
-    assert_replicates(cluster.peer("other"), cluster.peer("faulty"));
-    let peer = cluster.peer_mut("faulty");
+    peers.add("other", "dc1", &[]);
+    peers.await_members(2);
+    assert_replicates(peers.peer("faulty"), peers.peer("other"));
+    assert_replicates(peers.peer("other"), peers.peer("faulty"));
+    let peer = peers.peer_mut("faulty");
     assert!(peer.terminate().success());
     assert_eq!(
         peer.log().matches("a component failed").count(),
@@ -149,16 +149,16 @@ fn each_component_that_fails_is_reported_and_restarted() {
 
 #[test]
 fn a_component_that_keeps_failing_ends_the_peer() {
-    let mut cluster = TestCluster::new("supervision-streak");
-    FaultFolder::add_peer(&mut cluster).assert_ends_peer("cutover", cluster.peer_mut("faulty"));
-    assert_eq!(cluster.peer("faulty").log().matches("will be restarted").count(), 5);
+    let mut peers = PeerGroup::new("supervision-streak");
+    FaultFolder::add_peer(&mut peers).assert_ends_peer("cutover", peers.peer_mut("faulty"));
+    assert_eq!(peers.peer("faulty").log().matches("will be restarted").count(), 5);
 }
 
 #[test]
 fn a_component_that_cannot_be_restarted_ends_the_peer() {
     for name in NOT_RESTARTABLE {
-        let mut cluster = TestCluster::new("supervision-fatal");
-        FaultFolder::add_peer(&mut cluster).assert_ends_peer(name, cluster.peer_mut("faulty"));
-        assert!(!cluster.peer("faulty").log().contains("will be restarted"));
+        let mut peers = PeerGroup::new("supervision-fatal");
+        FaultFolder::add_peer(&mut peers).assert_ends_peer(name, peers.peer_mut("faulty"));
+        assert!(!peers.peer("faulty").log().contains("will be restarted"));
     }
 }

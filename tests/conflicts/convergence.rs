@@ -6,39 +6,39 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 
+use crate::support::cluster::TestCluster;
 use crate::support::random::Random;
 use crate::support::servers::Server;
-use crate::support::sites::Sites;
 use crate::support::wait::until;
 
 const JOBS: [&str; 2] = ["0-1", "1-0"];
 
 /// Starts both jobs; they pause at a conflict.
-fn pair(sites: &Sites) {
+fn pair(sites: &TestCluster) {
     for (from, start) in [(0, "snapshot"), (1, "now")] {
         let sink = format!(
             "loop = \"guard\"\nreverse_job = \"{}\"\nnewest_column = \"stamp\"",
             JOBS[1 - from]
         );
-        sites.start(&sites.file_with((from, &format!("start = \"{start}\"")), (1 - from, &sink), ""));
+        sites.start_job_from(&sites.site_job_file_with((from, &format!("start = \"{start}\"")), (1 - from, &sink), ""));
     }
 }
 
-fn set_policies(sites: &Sites, policies: [&str; 2]) {
+fn set_policies(sites: &TestCluster, policies: [&str; 2]) {
     for (job, policy) in [(JOBS[1], "pause"), (JOBS[0], policies[0]), (JOBS[1], policies[1])] {
         sites.ask(&["set", job, &format!("sink.on_conflict={policy}")]);
     }
 }
 
 /// Writes on both sites, so that neither knows of the other's changes.
-fn at_once(sites: &Sites, first: &[&str], second: &[&str]) {
+fn at_once(sites: &TestCluster, first: &[&str], second: &[&str]) {
     JOBS.iter().for_each(|job| drop(sites.ask(&["stop", job, "--fence"])));
-    sites.write(0, first);
-    sites.write(1, second);
+    sites.on_site(0, first);
+    sites.on_site(1, second);
     JOBS.iter().for_each(|job| drop(sites.ask(&["resume", job])));
 }
 
-fn conflicts(sites: &Sites) -> u64 {
+fn conflicts(sites: &TestCluster) -> u64 {
     JOBS.iter()
         .map(|job| sites.ask(&["conflicts", job])["total"].as_u64().unwrap())
         .sum()
@@ -90,8 +90,8 @@ impl Writers {
 #[test]
 fn p3_sites_that_write_the_same_keys_end_equal_under_each_policy_through_cut_links_and_kills() {
     let stretch = std::env::var("CONVERGENCE_COMMITS").map_or(40, |text| text.parse().unwrap());
-    let mut sites = Sites::apart("converge");
-    sites.write(0, &["CREATE TABLE {}.stamped (id INT PRIMARY KEY, stamp INT)"]);
+    let mut sites = TestCluster::builder("converge").site_tables().peer_per_site().build();
+    sites.on_site(0, &["CREATE TABLE {}.stamped (id INT PRIMARY KEY, stamp INT)"]);
     pair(&sites);
     let writers = Arc::new(Writers::default());
     for (round, policies) in [
@@ -109,22 +109,20 @@ fn p3_sites_that_write_the_same_keys_end_equal_under_each_policy_through_cut_lin
             let writer = |number: u64| {
                 writers.clone().write(
                     sites.servers[number as usize % 2],
-                    sites.bed.schema.base.clone(),
+                    sites.schema.base.clone(),
                     Random(commits_before * 8 + number + 1),
                 )
             };
-            let running: Vec<_> = (0..8).map(|number| sites.bed.runtime.spawn(writer(number))).collect();
+            let running: Vec<_> = (0..8).map(|number| sites.runtime.spawn(writer(number))).collect();
             sites.set_cut(fault == "cut");
             writers.await_commits(stretch);
             sites.set_cut(false);
             if fault == "kill" {
-                sites.bed.cluster.peers[round % 2].restart(None);
+                sites.peers.members[round % 2].restart(None);
             }
             writers.await_commits(stretch);
             writers.is_over.store(true, Ordering::Relaxed);
-            running
-                .into_iter()
-                .for_each(|writer| sites.bed.runtime.block_on(writer).unwrap());
+            running.into_iter().for_each(|writer| sites.runtime.block_on(writer).unwrap());
             sites.settle();
             let (commits, conflicts) = (
                 writers.commits.load(Ordering::Relaxed) - commits_before,
@@ -138,8 +136,8 @@ fn p3_sites_that_write_the_same_keys_end_equal_under_each_policy_through_cut_lin
 
 #[test]
 fn the_newest_change_wins_on_both_sites_and_both_record_the_two_rows() {
-    let sites = Sites::new("newest", None);
-    sites.write(
+    let sites = TestCluster::builder("newest").site_tables().one_peer().build();
+    sites.on_site(
         0,
         &[
             "CREATE TABLE {}.stamped (id INT PRIMARY KEY, stamp INT, mail INT UNIQUE)",
@@ -149,7 +147,7 @@ fn the_newest_change_wins_on_both_sites_and_both_record_the_two_rows() {
     pair(&sites);
     assert!(
         sites
-            .ask(&["check", &sites.file(0, 1, "now", "")])
+            .ask(&["check", &sites.site_job_file(0, 1, "now", "")])
             .to_string()
             .contains("unique keys that may collide between sites")
     );
@@ -168,7 +166,7 @@ fn the_newest_change_wins_on_both_sites_and_both_record_the_two_rows() {
         ],
     );
     JOBS.iter()
-        .for_each(|job| assert_eq!(sites.bed.await_other(job, "paused")["reason"], "conflict"));
+        .for_each(|job| assert_eq!(sites.await_other(job, "paused")["reason"], "conflict"));
     set_policies(&sites, ["newest", "newest"]);
     assert!(
         sites
@@ -177,7 +175,7 @@ fn the_newest_change_wins_on_both_sites_and_both_record_the_two_rows() {
     );
     JOBS.iter().for_each(|job| drop(sites.ask(&["resume", job])));
     sites.settle();
-    sites.bed.await_rows(sites.servers[0], "1late,3a,4late");
+    sites.await_rows(sites.servers[0], "1late,3a,4late");
     for (job, expected) in JOBS.into_iter().zip([r#""source-wins" 9 8"#, r#""target-wins" 8 9"#]) {
         let last = &sites.ask(&["conflicts", job])["conflicts"][0];
         assert_eq!(
@@ -190,7 +188,7 @@ fn the_newest_change_wins_on_both_sites_and_both_record_the_two_rows() {
     }
 
     // A transaction in several parts, with more conflicts than are kept in memory, behind a schema change.
-    sites.write(1, &["ALTER TABLE {}.t MODIFY v MEDIUMTEXT"]);
+    sites.on_site(1, &["ALTER TABLE {}.t MODIFY v MEDIUMTEXT"]);
     sites.settle();
     sites.ask(&["set", "0-1", "apply.group_bytes=64KiB"]);
     let many = |value| {
@@ -200,9 +198,9 @@ fn the_newest_change_wins_on_both_sites_and_both_record_the_two_rows() {
     };
     at_once(&sites, &[&many("REPEAT('x', 20000)")], &[&many("'late'")]);
     sites.settle();
-    assert_eq!(sites.text(1, "SELECT COUNT(*) FROM {}.t WHERE v = 'late'"), "122");
+    assert_eq!(sites.site_text(1, "SELECT COUNT(*) FROM {}.t WHERE v = 'late'"), "122");
     assert_eq!(
-        sites.text(1, &format!("SELECT COUNT(*) FROM {}.conflict", sites.bed.schema.meta)),
+        sites.site_text(1, &format!("SELECT COUNT(*) FROM {}.conflict", sites.schema.meta)),
         "125"
     );
 
@@ -212,13 +210,13 @@ fn the_newest_change_wins_on_both_sites_and_both_record_the_two_rows() {
         &["INSERT INTO {}.stamped VALUES (3, 0, 7)"],
     );
     JOBS.iter()
-        .for_each(|job| assert_eq!(sites.bed.await_other(job, "paused")["reason"], "conflict"));
+        .for_each(|job| assert_eq!(sites.await_other(job, "paused")["reason"], "conflict"));
 }
 
 #[test]
 fn a_row_that_was_changed_under_another_spelling_of_its_key_is_not_overwritten() {
-    let sites = Sites::new("collation", None);
-    sites.write(
+    let sites = TestCluster::builder("collation").site_tables().one_peer().build();
+    sites.on_site(
         0,
         &[
             "ALTER TABLE {}.t MODIFY id VARCHAR(9) COLLATE utf8mb4_general_ci",
@@ -229,14 +227,14 @@ fn a_row_that_was_changed_under_another_spelling_of_its_key_is_not_overwritten()
     set_policies(&sites, ["newest", "newest"]);
     assert!(sites.refusal(&["purge", "1-0", "--yes"]).contains("PEER2068"));
     at_once(&sites, &["DELETE FROM {}.t"], &["UPDATE {}.t SET id = 'Bob'"]);
-    sites.bed.await_other("0-1", "paused");
-    assert_eq!(sites.text(1, "SELECT id FROM {}.t"), "Bob");
+    sites.await_other("0-1", "paused");
+    assert_eq!(sites.site_text(1, "SELECT id FROM {}.t"), "Bob");
 }
 
 #[test]
 fn a_row_that_a_cascade_has_deleted_is_not_brought_back() {
-    let sites = Sites::new("cascaded", None);
-    sites.write(
+    let sites = TestCluster::builder("cascaded").site_tables().one_peer().build();
+    sites.on_site(
         0,
         &[
             "CREATE TABLE {}.child (id INT PRIMARY KEY, stamp INT, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)",
@@ -254,5 +252,5 @@ fn a_row_that_a_cascade_has_deleted_is_not_brought_back() {
     until("the conflict is met", Duration::from_secs(60), || {
         (sites.ask(&["conflicts", "1-0"])["total"] != 0).then_some(())
     });
-    assert_eq!(sites.text(0, "SELECT COUNT(*) FROM {}.child"), "0");
+    assert_eq!(sites.site_text(0, "SELECT COUNT(*) FROM {}.child"), "0");
 }

@@ -16,19 +16,19 @@ use peer::mysql::sink::ownership::conflict_store;
 use peer::mysql::sink::ownership::meta::Meta;
 use peer::mysql::sink::target::Target;
 use support::servers::servers;
-use support::target::{Bed, SOURCE_UUID, database, delete, fold, gtids, insert, mismatch, part, row, update};
+use support::target::{SOURCE_UUID, TargetFixture, database, delete, fold, gtids, insert, mismatch, part, row, update};
 
-async fn records(bed: &Bed) -> ConflictList {
+async fn records(fixture: &TargetFixture) -> ConflictList {
     let mut session = Session::connect(&database(servers().target)).await.expect("connects");
-    let list = conflict_store::read(&mut session, &Meta::new(&bed.schema.meta), &bed.job).await;
+    let list = conflict_store::read(&mut session, &Meta::new(&fixture.schema.meta), &fixture.job).await;
     session.close().await;
     list.expect("records")
 }
 
-async fn run(bed: &Bed, statement: &str) {
+async fn run(fixture: &TargetFixture, statement: &str) {
     servers()
         .target
-        .run(&[&statement.replace("S.", &format!("{}.", bed.schema.base))])
+        .run(&[&statement.replace("S.", &format!("{}.", fixture.schema.base))])
         .await;
 }
 
@@ -52,14 +52,14 @@ fn recorded(kind: &str, key: &str, decision: &str) -> (String, String, String) {
 }
 
 /// A table with rows 1 → 1 and 2 → 2, of which the target's 2 → 2 is 2 → 7 and there is 3 → 3 besides.
-async fn altered(word: &str) -> (Bed, Target) {
-    let bed = Bed::new(word).await;
-    let mut target = bed.started("a").await;
-    let rows = bed.group(11, vec![insert(1, 1), insert(2, 2)]);
+async fn altered(word: &str) -> (TargetFixture, Target) {
+    let fixture = TargetFixture::new(word).await;
+    let mut target = fixture.started("a").await;
+    let rows = fixture.group(11, vec![insert(1, 1), insert(2, 2)]);
     target.apply_group(&rows).await.expect("applied");
-    run(&bed, "UPDATE S.t SET v = 7 WHERE id = 2").await;
-    run(&bed, "INSERT INTO S.t VALUES (3, 3)").await;
-    (bed, target)
+    run(&fixture, "UPDATE S.t SET v = 7 WHERE id = 2").await;
+    run(&fixture, "INSERT INTO S.t VALUES (3, 3)").await;
+    (fixture, target)
 }
 
 /// The change, what is checked, the kind, the rows when the source wins.
@@ -91,11 +91,11 @@ fn cases() -> Vec<Case> {
 #[tokio::test]
 async fn each_kind_is_told_and_nothing_of_its_transaction_is_there_when_the_job_pauses() {
     for (change, check, kind, _) in cases() {
-        let (bed, mut target) = altered("pause").await;
+        let (fixture, mut target) = altered("pause").await;
         target.tables().set_policy(policy(OnConflict::Pause, check));
-        let before = bed.rows().await;
+        let before = fixture.rows().await;
         let error = target
-            .apply_group(&bed.group(12, vec![update(1, 1, 8), change]))
+            .apply_group(&fixture.group(12, vec![update(1, 1, 8), change]))
             .await
             .expect_err("a conflict");
         assert!(mismatch(&error).0.ends_with(&format!("({kind})")), "{error}");
@@ -103,9 +103,9 @@ async fn each_kind_is_told_and_nothing_of_its_transaction_is_there_when_the_job_
             error.to_string().contains(&format!("in transaction {SOURCE_UUID}:12")),
             "{error}"
         );
-        assert_eq!(bed.rows().await, before, "{kind}: nothing of the transaction is there");
+        assert_eq!(fixture.rows().await, before, "{kind}: nothing of the transaction is there");
         assert_eq!(target.progress().executed, gtids("1-11"), "{kind}");
-        let list = records(&bed).await;
+        let list = records(&fixture).await;
         let [conflict] = list.conflicts.as_slice() else {
             panic!("{list:?}")
         };
@@ -122,10 +122,10 @@ async fn each_kind_is_told_and_nothing_of_its_transaction_is_there_when_the_job_
 async fn each_kind_ends_as_the_source_or_the_target_has_it_and_is_recorded_with_its_progress() {
     for wins in [OnConflict::SourceWins, OnConflict::TargetWins] {
         for (change, check, kind, rows) in cases() {
-            let (bed, mut target) = altered("wins").await;
+            let (fixture, mut target) = altered("wins").await;
             target.tables().set_policy(policy(wins, check));
             let seq = target
-                .apply_group(&bed.group(12, vec![update(1, 1, 8), change]))
+                .apply_group(&fixture.group(12, vec![update(1, 1, 8), change]))
                 .await
                 .expect("decided");
             assert_eq!((seq, &target.progress().executed), (Seq(3), &gtids("1-12")));
@@ -134,8 +134,8 @@ async fn each_kind_ends_as_the_source_or_the_target_has_it_and_is_recorded_with_
                 _ => [(1, 1), (2, 7), (3, 3)].into(),
             };
             expected.insert(1, 8);
-            assert_eq!(bed.rows().await, expected, "{wins:?} {kind}");
-            let list = records(&bed).await;
+            assert_eq!(fixture.rows().await, expected, "{wins:?} {kind}");
+            let list = records(&fixture).await;
             assert_eq!((list.total, list.conflicts.len()), (1, 1));
             assert_eq!(
                 (list.conflicts[0].kind.as_str(), list.conflicts[0].decision.as_str()),
@@ -147,13 +147,13 @@ async fn each_kind_ends_as_the_source_or_the_target_has_it_and_is_recorded_with_
 
 #[tokio::test]
 async fn both_images_are_kept_with_their_columns_in_order() {
-    let (bed, mut target) = altered("images").await;
+    let (fixture, mut target) = altered("images").await;
     target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Image));
     target
-        .apply_group(&bed.group(12, vec![update(2, 2, 9)]))
+        .apply_group(&fixture.group(12, vec![update(2, 2, 9)]))
         .await
         .expect("decided");
-    let conflict = &records(&bed).await.conflicts[0];
+    let conflict = &records(&fixture).await.conflicts[0];
     let image = |id: i32, v: i32| peer::core::apply::conflict::RowDisplay(vec![("id".into(), id.into()), ("v".into(), v.into())]);
     assert_eq!(conflict.incoming.before, Some(image(2, 2)));
     assert_eq!(conflict.incoming.after, Some(image(2, 9)));
@@ -163,22 +163,22 @@ async fn both_images_are_kept_with_their_columns_in_order() {
 
 #[tokio::test]
 async fn the_row_is_found_inside_a_group_of_a_thousand_transactions_and_those_before_it_are_there() {
-    let (bed, mut target) = altered("thousand").await;
-    let tables = [bed.table()];
+    let (fixture, mut target) = altered("thousand").await;
+    let tables = [fixture.table()];
     let mut transactions: Vec<Vec<Change>> = (100..1100).map(|id| vec![insert(id, 1)]).collect();
     transactions[700].push(delete(77, 1));
     let group = group(&tables, 12, transactions.clone());
     let error = target.apply_group(&group).await.expect_err("a conflict");
     assert_eq!(mismatch(&error).1, "(77)");
     assert_eq!(target.progress().executed, gtids("1-711"));
-    let rows = bed.rows().await;
+    let rows = fixture.rows().await;
     assert!(rows.contains_key(&799) && !rows.contains_key(&800), "{} rows", rows.len());
     target.tables().set_policy(policy(OnConflict::TargetWins, RowCheck::Key));
     let rest = self::group(&tables, 712, transactions[700..].to_vec());
     target.apply_group(&rest).await.expect("decided");
     assert_eq!(target.progress().executed, gtids("1-1011"));
-    assert_eq!(bed.rows().await.len(), 1003);
-    let list = records(&bed).await;
+    assert_eq!(fixture.rows().await.len(), 1003);
+    let list = records(&fixture).await;
     assert_eq!(summary(&list.conflicts[0]), recorded("missing", "(77)", "target-wins"));
     assert_eq!(
         (list.total, list.conflicts.len()),
@@ -189,26 +189,26 @@ async fn the_row_is_found_inside_a_group_of_a_thousand_transactions_and_those_be
 
 #[tokio::test]
 async fn two_conflicts_of_one_transaction_are_both_recorded() {
-    let (bed, mut target) = altered("two").await;
+    let (fixture, mut target) = altered("two").await;
     let changes = vec![insert(3, 9), update(1, 1, 5), delete(6, 6)];
     let error = target
-        .apply_group(&bed.group(12, changes.clone()))
+        .apply_group(&fixture.group(12, changes.clone()))
         .await
         .expect_err("two conflicts");
     assert!(error.to_string().contains("1 more"), "{error}");
-    let list = records(&bed).await;
+    let list = records(&fixture).await;
     let found: Vec<_> = list.conflicts.iter().map(summary).collect();
     assert_eq!(
         found,
         [recorded("missing", "(6)", "paused"), recorded("duplicate", "(3)", "paused")]
     );
     // After a manual repair the transaction applies, and its conflict records are marked as resolved.
-    run(&bed, "DELETE FROM S.t WHERE id = 3").await;
-    run(&bed, "INSERT INTO S.t VALUES (6, 6)").await;
-    let mut target = bed.acquire("b").await;
-    target.apply_group(&bed.group(12, changes)).await.expect("fits now");
-    assert_eq!(bed.rows().await, [(1, 5), (2, 7), (3, 9)].into());
-    let list = records(&bed).await;
+    run(&fixture, "DELETE FROM S.t WHERE id = 3").await;
+    run(&fixture, "INSERT INTO S.t VALUES (6, 6)").await;
+    let mut target = fixture.acquire("b").await;
+    target.apply_group(&fixture.group(12, changes)).await.expect("fits now");
+    assert_eq!(fixture.rows().await, [(1, 5), (2, 7), (3, 9)].into());
+    let list = records(&fixture).await;
     assert!(
         list.conflicts.iter().all(|conflict| conflict.decision == "resolved"),
         "{list:?}"
@@ -218,21 +218,21 @@ async fn two_conflicts_of_one_transaction_are_both_recorded() {
 
 #[tokio::test]
 async fn a_conflict_that_is_tried_again_is_recorded_once() {
-    let (bed, _) = altered("again").await;
+    let (fixture, _) = altered("again").await;
     for owner in ["b", "c", "d"] {
-        let mut target = bed.acquire(owner).await;
-        let error = target.apply_group(&bed.group(12, vec![delete(9, 9)])).await;
+        let mut target = fixture.acquire(owner).await;
+        let error = target.apply_group(&fixture.group(12, vec![delete(9, 9)])).await;
         assert!(error.is_err());
     }
-    let list = records(&bed).await;
+    let list = records(&fixture).await;
     assert_eq!((list.total, list.conflicts.len()), (1, 1), "{list:?}");
 }
 
 #[tokio::test]
 async fn a_skipped_transaction_is_recorded_with_who_and_why() {
-    let (bed, mut target) = altered("skip").await;
+    let (fixture, mut target) = altered("skip").await;
     target
-        .apply_group(&bed.group(12, vec![delete(9, 9)]))
+        .apply_group(&fixture.group(12, vec![delete(9, 9)]))
         .await
         .expect_err("a conflict");
     let skip = Skip {
@@ -246,11 +246,11 @@ async fn a_skipped_transaction_is_recorded_with_who_and_why() {
         .into();
     target.committer().set_skips(skips);
     assert!(!target.may_submit_groups(), "the commits of both write a record");
-    let empty = group(&[bed.table()], 12, vec![vec![], vec![insert(4, 4)], vec![]]);
+    let empty = group(&[fixture.table()], 12, vec![vec![], vec![insert(4, 4)], vec![]]);
     target.apply_group(&empty).await.expect("applied");
     assert_eq!(target.progress().executed, gtids("1-14"));
     assert!(target.may_submit_groups(), "no record is left to be written");
-    let list = records(&bed).await;
+    let list = records(&fixture).await;
     let found: Vec<_> = list.conflicts.iter().map(summary).collect();
     assert_eq!(
         found,
@@ -261,29 +261,32 @@ async fn a_skipped_transaction_is_recorded_with_who_and_why() {
             .iter()
             .all(|conflict| (conflict.author.as_str(), conflict.reason.as_str()) == ("sh-1", "it's known"))
     );
-    target.apply_group(&bed.group(15, vec![insert(5, 5)])).await.expect("applied");
-    assert_eq!(records(&bed).await.total, 2, "recorded once");
+    target
+        .apply_group(&fixture.group(15, vec![insert(5, 5)]))
+        .await
+        .expect("applied");
+    assert_eq!(records(&fixture).await.total, 2, "recorded once");
 }
 
 #[tokio::test]
 async fn a_row_gives_way_on_every_unique_key_when_the_source_wins() {
-    let (bed, target) = altered("unique").await;
+    let (fixture, target) = altered("unique").await;
     target.close().await;
-    run(&bed, "DELETE FROM S.t").await;
+    run(&fixture, "DELETE FROM S.t").await;
     run(
-        &bed,
+        &fixture,
         "ALTER TABLE S.t ADD UNIQUE KEY by_v (v), ADD UNIQUE KEY by_hundred ((v DIV 100))",
     )
     .await;
-    run(&bed, "INSERT INTO S.t VALUES (1, 100), (2, 700), (9, 900)").await;
-    let mut target = bed.acquire("b").await;
+    run(&fixture, "INSERT INTO S.t VALUES (1, 100), (2, 700), (9, 900)").await;
+    let mut target = fixture.acquire("b").await;
     target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
     let changes = vec![insert(3, 703), insert(4, 100), update(9, 900, 703)];
-    let error = target.apply_group(&bed.group(12, changes.clone())).await.map(drop);
+    let error = target.apply_group(&fixture.group(12, changes.clone())).await.map(drop);
     error.expect("decided");
     // The last change takes the place of a row that the same transaction put there.
-    assert_eq!(bed.rows().await, [(4, 100), (9, 703)].into());
-    let list = records(&bed).await;
+    assert_eq!(fixture.rows().await, [(4, 100), (9, 703)].into());
+    let list = records(&fixture).await;
     let found: Vec<_> = list
         .conflicts
         .iter()
@@ -298,32 +301,36 @@ async fn a_row_gives_way_on_every_unique_key_when_the_source_wins() {
 }
 
 /// Two parts of a large transaction, the second of which inserts a row that is there.
-async fn submit_large(bed: &Bed, target: &mut Target) {
+async fn submit_large(fixture: &TargetFixture, target: &mut Target) {
     target.large().begin().await.expect("begun");
     for changes in [vec![insert(10, 1)], vec![insert(11, 1), insert(3, 9)]] {
-        target.large().submit(bed.group(12, changes).into()).await.expect("submitted");
+        target
+            .large()
+            .submit(fixture.group(12, changes).into())
+            .await
+            .expect("submitted");
     }
 }
 
 #[tokio::test]
 async fn a_large_transaction_that_does_not_fit_is_gone_as_a_whole_or_decided_as_a_whole() {
-    let (bed, mut target) = altered("large").await;
-    let before = bed.rows().await;
-    submit_large(&bed, &mut target).await;
+    let (fixture, mut target) = altered("large").await;
+    let before = fixture.rows().await;
+    submit_large(&fixture, &mut target).await;
     let error = target.large().complete().await.expect_err("a conflict");
     assert!(mismatch(&error).0.contains("duplicate"), "{error}");
-    assert_eq!(bed.rows().await, before);
-    assert_eq!(records(&bed).await.total, 1);
+    assert_eq!(fixture.rows().await, before);
+    assert_eq!(records(&fixture).await.total, 1);
     target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
-    submit_large(&bed, &mut target).await;
+    submit_large(&fixture, &mut target).await;
     target.large().complete().await.expect("decided");
     target
         .large()
-        .commit(bed.group(12, vec![delete(99, 1)]).into())
+        .commit(fixture.group(12, vec![delete(99, 1)]).into())
         .await
         .expect("committed");
-    assert_eq!(bed.rows().await, [(1, 1), (2, 7), (3, 9), (10, 1), (11, 1)].into());
-    let found: Vec<_> = records(&bed).await.conflicts.iter().map(summary).collect();
+    assert_eq!(fixture.rows().await, [(1, 1), (2, 7), (3, 9), (10, 1), (11, 1)].into());
+    let found: Vec<_> = records(&fixture).await.conflicts.iter().map(summary).collect();
     assert_eq!(
         found,
         [
@@ -335,9 +342,9 @@ async fn a_large_transaction_that_does_not_fit_is_gone_as_a_whole_or_decided_as_
 
 #[tokio::test]
 async fn a_row_that_is_in_the_way_of_the_copy_is_a_conflict_too() {
-    let bed = Bed::new("copy").await;
-    let mut target = bed.copying("a").await;
-    run(&bed, "INSERT INTO S.t VALUES (2, 9)").await;
+    let fixture = TargetFixture::new("copy").await;
+    let mut target = fixture.copying("a").await;
+    run(&fixture, "INSERT INTO S.t VALUES (2, 9)").await;
     let chunk = Chunk {
         table: SchemaId(0),
         low: None,
@@ -347,25 +354,25 @@ async fn a_row_that_is_in_the_way_of_the_copy_is_a_conflict_too() {
     };
     let error = target.apply_chunk(&chunk).await.expect_err("a conflict");
     assert!(error.to_string().ends_with("in the copy"), "{error}");
-    assert_eq!(bed.rows().await, [(2, 9)].into());
+    assert_eq!(fixture.rows().await, [(2, 9)].into());
     target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
     target.apply_chunk(&chunk).await.expect("decided");
-    assert_eq!(bed.rows().await, [(1, 1), (2, 2), (3, 3)].into());
+    assert_eq!(fixture.rows().await, [(1, 1), (2, 2), (3, 3)].into());
     assert!(target.progress().is_copied());
-    let list = records(&bed).await;
+    let list = records(&fixture).await;
     assert_eq!((list.total, list.conflicts[0].gtid.as_str()), (1, ""));
 }
 
 #[tokio::test]
 async fn a_row_of_a_table_without_a_key_is_missing_when_none_is_like_it() {
-    let bed = Bed::new("keyless").await;
+    let fixture = TargetFixture::new("keyless").await;
     let table = TableSchema {
         key: None,
         create_sql: "CREATE TABLE `t` (\n  `id` int NOT NULL,\n  `v` int DEFAULT NULL\n) ENGINE=InnoDB".into(),
-        ..bed.table()
+        ..fixture.table()
     };
-    let mut target = bed.started_with("a", table.clone(), &[]).await;
-    run(&bed, "INSERT INTO S.t VALUES (1, 1), (1, 1)").await;
+    let mut target = fixture.started_with("a", table.clone(), &[]).await;
+    run(&fixture, "INSERT INTO S.t VALUES (1, 1), (1, 1)").await;
     let group = |number, changes| group(std::slice::from_ref(&table), number, vec![changes]);
     let error = target
         .apply_group(&group(11, vec![delete(1, 1), delete(1, 2)]))
@@ -377,13 +384,13 @@ async fn a_row_of_a_table_without_a_key_is_missing_when_none_is_like_it() {
         .apply_group(&group(11, vec![delete(1, 1), delete(1, 2), update(4, 4, 5)]))
         .await
         .expect("decided");
-    assert_eq!(bed.rows().await, [(1, 1), (4, 5)].into());
-    assert_eq!(records(&bed).await.conflicts.len(), 2);
+    assert_eq!(fixture.rows().await, [(1, 1), (4, 5)].into());
+    assert_eq!(records(&fixture).await.conflicts.len(), 2);
 }
 
 #[tokio::test]
 async fn a_missing_row_that_came_with_some_of_its_columns_pauses_even_when_the_source_wins() {
-    let (bed, mut target) = altered("partial").await;
+    let (fixture, mut target) = altered("partial").await;
     target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
     let image = |id, v, present: u8| peer::core::row::image::PartialRow {
         row: row(id, v),
@@ -395,29 +402,32 @@ async fn a_missing_row_that_came_with_some_of_its_columns_pauses_even_when_the_s
         after: Some(image(0, 5, 2)),
     };
     let error = target
-        .apply_group(&bed.group(12, vec![partial(1), partial(9)]))
+        .apply_group(&fixture.group(12, vec![partial(1), partial(9)]))
         .await
         .expect_err("cannot be made");
     assert_eq!(mismatch(&error).1, "(9)");
     assert!(error.to_string().contains(&format!("{SOURCE_UUID}:12")), "{error}");
-    assert_eq!(bed.rows().await[&1], 1, "nothing of the transaction is there");
-    let found: Vec<_> = records(&bed).await.conflicts.iter().map(summary).collect();
+    assert_eq!(fixture.rows().await[&1], 1, "nothing of the transaction is there");
+    let found: Vec<_> = records(&fixture).await.conflicts.iter().map(summary).collect();
     assert_eq!(found, [recorded("missing", "(9)", "paused")]);
-    target.apply_group(&bed.group(12, vec![partial(1)])).await.expect("applied");
-    assert_eq!(bed.rows().await[&1], 5);
+    target
+        .apply_group(&fixture.group(12, vec![partial(1)]))
+        .await
+        .expect("applied");
+    assert_eq!(fixture.rows().await[&1], 5);
 }
 
 #[tokio::test]
 async fn only_the_newest_records_are_kept_and_the_others_are_counted() {
-    let (bed, mut target) = altered("many").await;
+    let (fixture, mut target) = altered("many").await;
     target.tables().set_policy(policy(OnConflict::TargetWins, RowCheck::Key));
     let changes = (1000..1250).map(|id| delete(id, 1)).collect();
-    target.apply_group(&bed.group(12, changes)).await.expect("decided");
+    target.apply_group(&fixture.group(12, changes)).await.expect("decided");
     target
-        .apply_group(&bed.group(13, vec![delete(2000, 1)]))
+        .apply_group(&fixture.group(13, vec![delete(2000, 1)]))
         .await
         .expect("decided");
-    let list = records(&bed).await;
+    let list = records(&fixture).await;
     assert_eq!((list.total, list.pruned, list.conflicts.len()), (251, 151, 100));
     assert_eq!(
         (list.conflicts[0].key.as_str(), list.conflicts[1].key.as_str()),
@@ -427,9 +437,9 @@ async fn only_the_newest_records_are_kept_and_the_others_are_counted() {
 
 #[tokio::test]
 async fn a_row_the_target_refuses_names_its_transaction() {
-    let (bed, mut target) = altered("refused").await;
-    run(&bed, "ALTER TABLE S.t ADD CONSTRAINT small CHECK (v < 100)").await;
-    let tables = [bed.table()];
+    let (fixture, mut target) = altered("refused").await;
+    run(&fixture, "ALTER TABLE S.t ADD CONSTRAINT small CHECK (v < 100)").await;
+    let tables = [fixture.table()];
     let error = target
         .apply_group(&group(&tables, 12, vec![vec![insert(20, 1)], vec![insert(21, 500)]]))
         .await

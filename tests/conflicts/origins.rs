@@ -14,12 +14,12 @@ use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 use tokio::time::timeout;
 
 use crate::support::servers::servers;
-use crate::support::target::{Bed, SOURCE_UUID, database, fold, insert, part};
+use crate::support::target::{SOURCE_UUID, TargetFixture, database, fold, insert, part};
 
 const ELSEWHERE: &str = "00000000-0000-0000-0000-000000000002";
 
 /// A reader of what peer and others write to the shared target from now on, to a sink that takes origins.
-async fn reader(bed: &Bed) -> BinlogReader {
+async fn reader(fixture: &TargetFixture) -> BinlogReader {
     let endpoint = database(servers().target);
     let mut session = Session::connect(&endpoint).await.unwrap();
     let executed: Option<String> = session.first("SELECT @@GLOBAL.gtid_executed").await.unwrap();
@@ -29,19 +29,19 @@ async fn reader(bed: &Bed) -> BinlogReader {
         from: GtidSet::parse(&executed.unwrap()).unwrap(),
         heartbeat: Duration::from_secs(1),
     };
-    let scope = Scope::new(vec![(SchemaId(0), bed.table())]);
+    let scope = Scope::new(vec![(SchemaId(0), fixture.table())]);
     BinlogReader::open(&endpoint, options, scope)
         .await
         .unwrap()
-        .with_marks_of(&bed.schema.meta)
+        .with_marks_of(&fixture.schema.meta)
 }
 
-async fn apply(target: &mut Target, bed: &Bed, number: u64, origin: Origin, change: Change) {
+async fn apply(target: &mut Target, fixture: &TargetFixture, number: u64, origin: Origin, change: Change) {
     let part = TxnPart {
         origin,
         ..part(number, vec![change])
     };
-    target.apply_group(&fold(&[bed.table()], vec![part])).await.unwrap();
+    target.apply_group(&fold(&[fixture.table()], vec![part])).await.unwrap();
 }
 
 /// The origins of the next transactions with rows, so many of them.
@@ -65,15 +65,15 @@ async fn origins(reader: &mut BinlogReader, count: usize) -> Vec<Origin> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_say_in_which_databases_they_have_been() {
-    let bed = Bed::new("origins").await;
-    let mut target = bed.started("a").await;
-    let mut reader = reader(&bed).await;
-    apply(&mut target, &bed, 11, Origin::default(), insert(1, 1)).await;
-    apply(&mut target, &bed, 12, Origin::default().through(ELSEWHERE), insert(2, 2)).await;
-    let by_application = format!("INSERT INTO {}.t VALUES (3, 3)", bed.schema.base);
+    let fixture = TargetFixture::new("origins").await;
+    let mut target = fixture.started("a").await;
+    let mut reader = reader(&fixture).await;
+    apply(&mut target, &fixture, 11, Origin::default(), insert(1, 1)).await;
+    apply(&mut target, &fixture, 12, Origin::default().through(ELSEWHERE), insert(2, 2)).await;
+    let by_application = format!("INSERT INTO {}.t VALUES (3, 3)", fixture.schema.base);
     servers().target.run(&[&by_application]).await;
     let from_source = Origin::default().through(SOURCE_UUID);
     let through_both = Origin::default().through(ELSEWHERE).through(SOURCE_UUID);
     assert_eq!(origins(&mut reader, 3).await, [from_source, through_both, Origin::default()]);
-    assert_eq!(bed.rows().await.len(), 3);
+    assert_eq!(fixture.rows().await.len(), 3);
 }

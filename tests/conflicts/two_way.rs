@@ -2,30 +2,30 @@
 
 use std::time::Duration;
 
+use crate::support::cluster::TestCluster;
 use crate::support::compare::schema_difference;
-use crate::support::job_bed::JobBed;
 use crate::support::line::Line;
 use crate::support::servers;
 use crate::support::servers::Server;
-use crate::support::sites::{MANY_ROWS, Sites};
+use crate::support::sites::MANY_ROWS;
 use crate::support::wait::until;
 
 #[test]
 fn p1_a_row_without_a_key_is_on_each_site_once_whatever_its_transaction_and_across_a_kill() {
-    let mut sites = Sites::pair("pair");
-    sites.write(0, &["INSERT INTO {}.bag VALUES (0, 'one')"]);
-    assert_eq!(sites.rows("bag"), 1);
-    sites.write(1, &[MANY_ROWS]);
-    let lock = sites.bed.lock_on_target("bag");
-    sites.write(0, &[MANY_ROWS]);
+    let mut sites = TestCluster::two_way("pair");
+    sites.on_site(0, &["INSERT INTO {}.bag VALUES (0, 'one')"]);
+    assert_eq!(sites.settled_row_count("bag"), 1);
+    sites.on_site(1, &[MANY_ROWS]);
+    let lock = sites.lock_on_target("bag");
+    sites.on_site(0, &[MANY_ROWS]);
     until("the transaction waits on the target", Duration::from_secs(20), || {
         sites.ask(&["status", "0-1"])["sink"].get("now").map(drop)
     });
-    sites.bed.cluster.restart_all();
+    sites.peers.restart_all();
     drop(lock);
     sites.insert_everywhere();
-    assert_eq!(sites.rows("bag"), 1003);
-    let plan = sites.ask(&["plan", &sites.file(1, 0, "now", "")]).to_string();
+    assert_eq!(sites.settled_row_count("bag"), 1003);
+    let plan = sites.ask(&["plan", &sites.site_job_file(1, 0, "now", "")]).to_string();
     assert!(
         plan.contains("job 0-1 replicates it back; all of them have a loop guard"),
         "{plan}"
@@ -35,9 +35,9 @@ fn p1_a_row_without_a_key_is_on_each_site_once_whatever_its_transaction_and_acro
 /// The first job of a pair starts before the second exists, and must still know that the second has a loop guard.
 #[test]
 fn tables_that_are_created_later_in_either_site_do_not_count_as_a_ring() {
-    let sites = Sites::pair("latertables");
+    let sites = TestCluster::two_way("latertables");
     for number in 0..12 {
-        sites.write(
+        sites.on_site(
             number % 2,
             &[&format!("CREATE TABLE {{}}.later{number} (id INT PRIMARY KEY)")],
         );
@@ -47,21 +47,21 @@ fn tables_that_are_created_later_in_either_site_do_not_count_as_a_ring() {
 
 #[test]
 fn the_check_warns_of_sites_that_generate_the_same_keys() {
-    let sites = Sites::new("pair_keys", None);
+    let sites = TestCluster::builder("pair_keys").site_tables().one_peer().build();
     let warns = || {
         sites
-            .ask(&["check", &sites.file(0, 1, "snapshot", "")])
+            .ask(&["check", &sites.site_job_file(0, 1, "snapshot", "")])
             .to_string()
             .contains("PEER2067")
     };
     assert!(!warns());
-    sites.write(0, &["CREATE TABLE {}.counted (id INT AUTO_INCREMENT PRIMARY KEY)"]);
+    sites.on_site(0, &["CREATE TABLE {}.counted (id INT AUTO_INCREMENT PRIMARY KEY)"]);
     assert!(warns());
 }
 
 #[test]
 fn p1_schema_changes_of_either_site_are_made_once_although_they_come_back_late() {
-    let sites = Sites::pair("pair_ddl");
+    let sites = TestCluster::two_way("pair_ddl");
     sites.ask(&["pause", "1-0"]);
     for statements in [
         &["CREATE TABLE {}.made (id INT PRIMARY KEY)", "INSERT INTO {}.made VALUES (1)"][..],
@@ -77,11 +77,11 @@ fn p1_schema_changes_of_either_site_are_made_once_although_they_come_back_late()
             "INSERT INTO {}.t VALUES (1)",
         ],
     ] {
-        sites.write(0, statements);
-        sites.await_equal(&sites.servers[1]);
+        sites.on_site(0, statements);
+        sites.await_site_equal(&sites.servers[1]);
     }
     sites.ask(&["resume", "1-0"]);
-    sites.write(
+    sites.on_site(
         1,
         &[
             "INSERT INTO {}.t VALUES (2)",
@@ -89,26 +89,26 @@ fn p1_schema_changes_of_either_site_are_made_once_although_they_come_back_late()
             "INSERT INTO {}.renamed VALUES (3)",
         ],
     );
-    assert_eq!((sites.rows("t"), sites.rows("renamed")), (2, 2));
+    assert_eq!((sites.settled_row_count("t"), sites.settled_row_count("renamed")), (2, 2));
 }
 
 #[test]
 fn schema_changes_of_one_table_that_cross_on_their_way_both_arrive() {
-    let sites = Sites::pair("pair_crossing");
+    let sites = TestCluster::two_way("pair_crossing");
     sites.ask(&["stop", "0-1", "--fence"]);
-    sites.write(0, &["ALTER TABLE {}.t ADD INDEX crossing (id)"]);
-    sites.write(1, &["ALTER TABLE {}.t ADD n INT", "INSERT INTO {}.bag VALUES (1, 'behind')"]);
+    sites.on_site(0, &["ALTER TABLE {}.t ADD INDEX crossing (id)"]);
+    sites.on_site(1, &["ALTER TABLE {}.t ADD n INT", "INSERT INTO {}.bag VALUES (1, 'behind')"]);
     until("the new column has arrived", Duration::from_secs(60), || {
-        (sites.text(0, "SELECT COUNT(*) FROM {}.bag") == "1").then_some(())
+        (sites.site_text(0, "SELECT COUNT(*) FROM {}.bag") == "1").then_some(())
     });
     sites.ask(&["resume", "0-1"]);
-    assert_eq!(sites.rows("bag"), 1);
+    assert_eq!(sites.settled_row_count("bag"), 1);
 }
 
 #[test]
 fn a_row_that_both_sites_change_pauses_both_jobs_and_a_repair_does_not_come_back() {
-    let sites = Sites::pair("pair_conflict");
-    sites.write(
+    let sites = TestCluster::two_way("pair_conflict");
+    sites.on_site(
         0,
         &["INSERT INTO {}.t VALUES (1, 'old')", "INSERT INTO {}.bag VALUES (1, 'kept')"],
     );
@@ -117,43 +117,47 @@ fn a_row_that_both_sites_change_pauses_both_jobs_and_a_repair_does_not_come_back
     for job in jobs {
         sites.ask(&["stop", job, "--fence"]);
     }
-    sites.write(0, &["UPDATE {}.t SET v = 'first'"]);
-    sites.write(
+    sites.on_site(0, &["UPDATE {}.t SET v = 'first'"]);
+    sites.on_site(
         1,
         &["UPDATE {}.t SET v = 'second'", "SET sql_log_bin = 0", "DELETE FROM {}.bag"],
     );
     for job in jobs {
         sites.ask(&["resume", job]);
-        assert_eq!(sites.bed.await_other(job, "paused")["reason"], "conflict");
+        assert_eq!(sites.await_other(job, "paused")["reason"], "conflict");
     }
-    let repair = || sites.bed.cluster.any().json(&["verify", "0-1", "--repair", "apply"]);
+    let repair = || sites.peers.any().json(&["verify", "0-1", "--repair", "apply"]);
     assert!(repair().unwrap_err().contains("PEER1745"));
     for (job, policy) in jobs.into_iter().zip(["source-wins", "target-wins"]) {
         sites.ask(&["set", job, &format!("sink.on_conflict={policy}")]);
         sites.ask(&["resume", job]);
-        sites.bed.await_other(job, "streaming");
+        sites.await_other(job, "streaming");
     }
     until(
         "the reverse job is up to date, and the repair done",
         Duration::from_secs(20),
         || repair().ok(),
     );
-    assert_eq!(sites.rows("bag"), 1);
-    sites.bed.await_rows(sites.servers[1], "1first");
+    assert_eq!(sites.settled_row_count("bag"), 1);
+    sites.await_rows(sites.servers[1], "1first");
 }
 
 #[test]
 fn p1_in_a_ring_and_in_a_star_of_three_each_change_reaches_each_site_once() {
-    let sites = Sites::new("ring", Some(servers::start("ring", &[])));
+    let sites = TestCluster::builder("ring")
+        .site_tables()
+        .extra_server(servers::start("ring", &[]))
+        .one_peer()
+        .build();
     sites.connect(0, 1, "snapshot", "");
     sites.connect(1, 2, "snapshot", "");
     sites.connect(2, 0, "now", "merge = true");
     sites.insert_everywhere();
-    sites.write(
+    sites.on_site(
         2,
         &["XA START 'r'", MANY_ROWS, "XA END 'r'", "XA PREPARE 'r'", "XA COMMIT 'r'"],
     );
-    sites.write(
+    sites.on_site(
         0,
         &[
             "CREATE TABLE {}.made (n INT)",
@@ -161,21 +165,20 @@ fn p1_in_a_ring_and_in_a_star_of_three_each_change_reaches_each_site_once() {
             "DROP TABLE {}.t",
         ],
     );
-    assert_eq!((sites.rows("bag"), sites.rows("made")), (503, 1));
+    assert_eq!((sites.settled_row_count("bag"), sites.settled_row_count("made")), (503, 1));
 
     let shortcut = sites
-        .bed
-        .cluster
+        .peers
         .any()
-        .json(&["submit", &sites.file(1, 0, "now", "merge = true")]);
+        .json(&["submit", &sites.site_job_file(1, 0, "now", "merge = true")]);
     assert!(shortcut.unwrap_err().contains("by two paths"));
 
     sites.ask(&["purge", "1-2", "--yes", "--target"]);
     sites.connect(1, 0, "now", "merge = true");
     sites.connect(0, 2, "now", "");
-    sites.write(0, &["ALTER TABLE {}.made ADD m INT"]);
+    sites.on_site(0, &["ALTER TABLE {}.made ADD m INT"]);
     sites.insert_everywhere();
-    assert_eq!(sites.rows("bag"), 506);
+    assert_eq!(sites.settled_row_count("bag"), 506);
 }
 
 /// Two servers under native replication, with a proxy that leads to the primary.
@@ -185,19 +188,19 @@ struct ProxiedSite {
 }
 
 impl ProxiedSite {
-    fn start(bed: &JobBed, name: &str) -> Self {
+    fn start(cluster: &TestCluster, name: &str) -> Self {
         let servers = [1, 2].map(|number| crate::support::servers::start(&format!("{name}{number}"), &[]));
-        bed.replicate(servers[1], servers[0]);
+        cluster.replicate(servers[1], servers[0]);
         Self {
             servers,
-            proxy: bed.runtime.block_on(Line::to(servers[0].port)),
+            proxy: cluster.runtime.block_on(Line::to(servers[0].port)),
         }
     }
 
-    fn fail_over(&self, bed: &JobBed) {
-        bed.run(&self.servers[0], &["SET GLOBAL super_read_only = ON"]);
-        bed.replicate(self.servers[1], self.servers[0]);
-        bed.run(&self.servers[1], &["STOP REPLICA"]);
+    fn fail_over(&self, cluster: &TestCluster) {
+        cluster.run(&self.servers[0], &["SET GLOBAL super_read_only = ON"]);
+        cluster.replicate(self.servers[1], self.servers[0]);
+        cluster.run(&self.servers[1], &["STOP REPLICA"]);
         self.proxy.redirect(self.servers[1].port);
         self.servers[0].kill();
     }
@@ -209,13 +212,13 @@ impl ProxiedSite {
 
 #[test]
 fn e5_p1_a_pair_survives_a_failover_in_each_site_and_no_deleted_row_returns() {
-    let mut bed = JobBed::new("proxied", &[]);
-    let sites = [ProxiedSite::start(&bed, "a"), ProxiedSite::start(&bed, "b")];
-    bed.run(
+    let mut cluster = TestCluster::builder("proxied").build();
+    let sites = [ProxiedSite::start(&cluster, "a"), ProxiedSite::start(&cluster, "b")];
+    cluster.run(
         &sites[0].primary(),
         &["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"],
     );
-    bed.cluster.add("one", "dc1", &[]);
+    cluster.peers.add("one", "dc1", &[]);
     for (from, start) in [(0, "snapshot"), (1, "now")] {
         let end = |site: usize| format!("host = '127.0.0.1'\nport = {}\nuser = 'root'", sites[site].proxy.port);
         let text = format!(
@@ -224,13 +227,13 @@ fn e5_p1_a_pair_survives_a_failover_in_each_site_and_no_deleted_row_returns() {
             end(1 - from)
         );
         let file = crate::support::guard::folder().join(format!("from{from}.toml"));
-        std::fs::write(&file, bed.filled(&text)).unwrap();
-        bed.ask(&["submit", file.to_str().unwrap()]);
-        bed.await_other(&format!("from{from}"), "streaming");
+        std::fs::write(&file, cluster.filled(&text)).unwrap();
+        cluster.ask(&["submit", file.to_str().unwrap()]);
+        cluster.await_other(&format!("from{from}"), "streaming");
     }
     let limit = std::time::Duration::from_secs(60);
     let count = |site: usize, condition: &str| {
-        bed.text(
+        cluster.text(
             &sites[site].primary(),
             &format!("SELECT COUNT(*) FROM {{}}.t WHERE {condition}"),
         )
@@ -239,23 +242,23 @@ fn e5_p1_a_pair_survives_a_failover_in_each_site_and_no_deleted_row_returns() {
         let failing_over = scope.spawn(|| {
             for (site, other) in [(0, 1), (1, 0)] {
                 // The row's echo waits in the other site while this one fails over and deletes it.
-                bed.ask(&["pause", &format!("from{other}")]);
-                bed.await_other(&format!("from{other}"), "paused");
-                bed.run(
+                cluster.ask(&["pause", &format!("from{other}")]);
+                cluster.await_other(&format!("from{other}"), "paused");
+                cluster.run(
                     &sites[site].primary(),
                     &[&format!("INSERT INTO {{}}.t VALUES ({site}, 'deleted')")],
                 );
                 until("the other site has the row", limit, || {
                     (count(other, &format!("id = {site}")) == "1").then_some(())
                 });
-                sites[site].fail_over(&bed);
-                bed.run(&sites[site].primary(), &[&format!("DELETE FROM {{}}.t WHERE id = {site}")]);
-                bed.ask(&["resume", &format!("from{other}")]);
+                sites[site].fail_over(&cluster);
+                cluster.run(&sites[site].primary(), &[&format!("DELETE FROM {{}}.t WHERE id = {site}")]);
+                cluster.ask(&["resume", &format!("from{other}")]);
             }
         });
         // Each site inserts rows of its own and deletes older ones. A statement fails during the failover.
         for id in (10..).take_while(|_| !failing_over.is_finished()) {
-            let sql = bed.filled(&format!(
+            let sql = cluster.filled(&format!(
                 "INSERT INTO {{}}.t VALUES ({id}, 'kept'); DELETE FROM {{}}.t WHERE id = {id} - 2 AND id > 9 AND id % 3 = 0"
             ));
             let options = mysql_async::OptsBuilder::default()
@@ -263,19 +266,22 @@ fn e5_p1_a_pair_survives_a_failover_in_each_site_and_no_deleted_row_returns() {
                 .tcp_port(sites[id % 2].proxy.port)
                 .user(Some("root"))
                 .prefer_socket(false);
-            drop(bed.runtime.block_on(async {
+            drop(cluster.runtime.block_on(async {
                 mysql_async::prelude::Queryable::query_drop(&mut mysql_async::Conn::new(options).await?, sql).await
             }));
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
     });
     for site in [0, 1, 0] {
-        let executed = bed.runtime.block_on(sites[site].primary().executed()).to_string();
-        bed.ask(&["wait", &format!("from{site}"), "--gtid", &executed, "--timeout", "2m"]);
+        let executed = cluster.runtime.block_on(sites[site].primary().executed()).to_string();
+        cluster.ask(&["wait", &format!("from{site}"), "--gtid", &executed, "--timeout", "2m"]);
     }
     assert_eq!(
-        bed.runtime
-            .block_on(schema_difference(&sites[0].primary(), &sites[1].primary(), &bed.schema.base)),
+        cluster.runtime.block_on(schema_difference(
+            &sites[0].primary(),
+            &sites[1].primary(),
+            &cluster.schema.base
+        )),
         None
     );
     assert_eq!(count(0, "v = 'deleted'"), "0");

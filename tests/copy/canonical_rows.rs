@@ -9,24 +9,25 @@ use peer::core::row::layout::RowLayout;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
-use support::copy_bed::CopyBed;
+use support::copy::CopyFixture;
 use support::servers::servers;
 
 /// Inserts rows, reads them from the stream (the table is told to be copied already) and by a chunk.
 async fn images_agree(word: &str, columns: &str, rows: &[&str]) {
-    let mut bed = CopyBed::new(word, columns, &[]).await;
-    bed.open(1).await;
-    bed.read().await;
-    bed.follow().await;
-    assert!(bed.close(), "an empty table is copied at once");
+    let mut fixture = CopyFixture::new(word, columns, &[]).await;
+    fixture.open(1).await;
+    fixture.read().await;
+    fixture.follow().await;
+    assert!(fixture.close(), "an empty table is copied at once");
     for values in rows {
-        bed.write(&format!("SET sql_mode = ''; INSERT INTO {{t}} VALUES {values}"))
+        fixture
+            .write(&format!("SET sql_mode = ''; INSERT INTO {{t}} VALUES {values}"))
             .await;
     }
-    bed.follow().await;
-    let selected = bed.source_rows().await;
-    assert_eq!(bed.sink.by_key.len(), rows.len(), "rows in the stream");
-    for (key, streamed) in &bed.sink.by_key {
+    fixture.follow().await;
+    let selected = fixture.source_rows().await;
+    assert_eq!(fixture.sink.by_key.len(), rows.len(), "rows in the stream");
+    for (key, streamed) in &fixture.sink.by_key {
         assert_eq!(selected.by_key.get(key), Some(streamed), "row {key:?}");
     }
 }
@@ -103,36 +104,40 @@ async fn sets_shapes_and_generated_columns_agree() {
     // One of the two may have no VECTOR.
     let is_old = servers().target.is_before_9().await;
     let newest = if is_old { servers().source } else { servers().target };
-    let mut bed = CopyBed::on(newest, "sets", &columns, &[]).await;
-    bed.open(1).await;
-    bed.read().await;
-    bed.follow().await;
-    assert!(bed.close(), "an empty table is copied at once");
+    let mut fixture = CopyFixture::on(newest, "sets", &columns, &[]).await;
+    fixture.open(1).await;
+    fixture.read().await;
+    fixture.follow().await;
+    assert!(fixture.close(), "an empty table is copied at once");
     let list = "INSERT INTO {t} (id, a, b, c, d, e, f, g, h, k) VALUES";
-    bed.write("SET sql_mode = ''").await;
-    bed.write(&format!(
-        "{list} (x'01020000000000000000000000000000', 'b''c', 'm299', 'x,z', ~0, ST_GeomFromText('LINESTRING(0 0,1 1)'), \
+    fixture.write("SET sql_mode = ''").await;
+    fixture
+        .write(&format!(
+            "{list} (x'01020000000000000000000000000000', 'b''c', 'm299', 'x,z', ~0, ST_GeomFromText('LINESTRING(0 0,1 1)'), \
          ST_GeomFromText('POINT(1 2)', 4326), TO_VECTOR('[1,2,-3.5]'), 7, '9,1')"
-    ))
-    .await;
-    bed.write(&format!(
-        "{list} (x'00', 'none', 'm0', '', 1 << 63, NULL, NULL, NULL, NULL, NULL)"
-    ))
-    .await;
-    bed.follow().await;
-    let selected = bed.source_rows().await;
-    assert_eq!(bed.sink.by_key, selected.by_key);
+        ))
+        .await;
+    fixture
+        .write(&format!(
+            "{list} (x'00', 'none', 'm0', '', 1 << 63, NULL, NULL, NULL, NULL, NULL)"
+        ))
+        .await;
+    fixture.follow().await;
+    let selected = fixture.source_rows().await;
+    assert_eq!(fixture.sink.by_key, selected.by_key);
     assert_eq!(selected.by_key.len(), 2);
 }
 
 #[tokio::test]
 async fn a_generated_invisible_primary_key_is_a_key() {
-    let mut bed = CopyBed::new("gipk", "a INT", &[]).await;
-    bed.write("DROP TABLE {t}").await;
-    bed.write("SET sql_generate_invisible_primary_key = ON").await;
-    bed.write("CREATE TABLE {t} (a INT)").await;
-    let mut session = peer::mysql::session::Session::connect(&bed.source).await.expect("connects");
-    let tables = peer::mysql::schema::inspect::tables(&mut session, &[bed.table.name.clone()])
+    let mut fixture = CopyFixture::new("gipk", "a INT", &[]).await;
+    fixture.write("DROP TABLE {t}").await;
+    fixture.write("SET sql_generate_invisible_primary_key = ON").await;
+    fixture.write("CREATE TABLE {t} (a INT)").await;
+    let mut session = peer::mysql::session::Session::connect(&fixture.source)
+        .await
+        .expect("connects");
+    let tables = peer::mysql::schema::inspect::tables(&mut session, &[fixture.table.name.clone()])
         .await
         .expect("a table");
     let names: Vec<_> = tables[0].columns.iter().map(|column| column.name.as_str()).collect();
@@ -142,38 +147,38 @@ async fn a_generated_invisible_primary_key_is_a_key() {
 
 #[tokio::test]
 async fn a_definition_is_written_the_same_way_whatever_the_mode_of_the_server() {
-    let bed = CopyBed::new("ansi", "id INT PRIMARY KEY, v TIMESTAMP NULL", &[]).await;
-    let mut session = Session::connect(&bed.source).await.expect("connects");
+    let fixture = CopyFixture::new("ansi", "id INT PRIMARY KEY, v TIMESTAMP NULL", &[]).await;
+    let mut session = Session::connect(&fixture.source).await.expect("connects");
     session
         .execute("SET SESSION sql_mode = 'ANSI,NO_BACKSLASH_ESCAPES', sql_quote_show_create = OFF")
         .await
         .expect("sets");
-    let tables = inspect::tables(&mut session, std::slice::from_ref(&bed.table.name)).await;
-    assert_eq!(tables.expect("a table")[0].create_sql, bed.table.create_sql);
+    let tables = inspect::tables(&mut session, std::slice::from_ref(&fixture.table.name)).await;
+    assert_eq!(tables.expect("a table")[0].create_sql, fixture.table.create_sql);
 }
 
 /// The values of a key column come in the order of its index; Rust must find each below the next.
 async fn orders_agree(kind: &str, values: &[&str]) {
-    let mut bed = CopyBed::new("order", &format!("k {kind} PRIMARY KEY, v INT"), &[]).await;
-    bed.write("SET sql_mode = ''").await;
+    let mut fixture = CopyFixture::new("order", &format!("k {kind} PRIMARY KEY, v INT"), &[]).await;
+    fixture.write("SET sql_mode = ''").await;
     for value in values {
-        bed.write(&format!("INSERT INTO {{t}} VALUES ({value}, 0)")).await;
+        fixture.write(&format!("INSERT INTO {{t}} VALUES ({value}, 0)")).await;
     }
-    assert_eq!(KeyOrder::of(&bed.table), KeyOrder::Rust, "{kind}");
+    assert_eq!(KeyOrder::of(&fixture.table), KeyOrder::Rust, "{kind}");
     let range = KeyRange { low: None, high: None };
-    let outcome = bed.chunks.read(&bed.table, &range, 1 << 20).await.expect("reads");
+    let outcome = fixture.chunks.read(&fixture.table, &range, 1 << 20).await.expect("reads");
     let ReadOutcome::Rows(read) = outcome else {
         panic!("expected rows, found {outcome:?}")
     };
-    let layout = RowLayout::new(&bed.table);
+    let layout = RowLayout::new(&fixture.table);
     let keys: Vec<_> = read
         .rows
         .iter()
-        .map(|row| key_of(&bed.table, &layout, row).expect("fits").expect("keyed"))
+        .map(|row| key_of(&fixture.table, &layout, row).expect("fits").expect("keyed"))
         .collect();
     assert_eq!(keys.len(), values.len(), "{kind}");
     for pair in keys.windows(2) {
-        assert!(compare(&bed.table, &pair[0], &pair[1]).is_lt(), "{kind}: {pair:?}");
+        assert!(compare(&fixture.table, &pair[0], &pair[1]).is_lt(), "{kind}: {pair:?}");
     }
 }
 
@@ -302,16 +307,16 @@ async fn json_agrees_with_the_types_within_it() {
 
 #[tokio::test]
 async fn decimals_in_json_agree_in_their_normal_form() {
-    let mut bed = CopyBed::new(
+    let mut fixture = CopyFixture::new(
         "jsondec",
         "id INT PRIMARY KEY, j JSON, d DECIMAL(20,3)",
         &["(1, JSON_ARRAY(1.10, CAST(5 AS DECIMAL(3,0)), -0.5), 12.5)"],
     )
     .await;
-    bed.write("UPDATE {t} SET j = JSON_ARRAY_APPEND(j, '$', d)").await;
-    let rows = bed.source_rows().await;
+    fixture.write("UPDATE {t} SET j = JSON_ARRAY_APPEND(j, '$', d)").await;
+    let rows = fixture.source_rows().await;
     let row = rows.by_key.values().next().expect("a row");
-    let layout = RowLayout::new(&bed.table);
+    let layout = RowLayout::new(&fixture.table);
     let mut values = Vec::new();
     layout.split(&row.0, &mut values).expect("fits");
     let document = values[1].expect("a document");

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::cluster::TestCluster;
 use crate::support::compare::schema_difference;
-use crate::support::job_bed::JobBed;
 use crate::support::peers::peer_command;
 use crate::support::servers::{self, Server, servers};
 use crate::support::wait::until;
@@ -32,7 +32,7 @@ const SHOP: [&str; 11] = [
 
 /// A user with a home folder of their own, and an account `me` on both servers.
 struct Newcomer {
-    bed: JobBed,
+    cluster: TestCluster,
     target: Server,
     home: TempDir,
 }
@@ -42,10 +42,10 @@ impl Newcomer {
         let stock = ["--gtid-mode=OFF", "--enforce-gtid-consistency=OFF"];
         let source = servers::start_series("8.4", &format!("{word}-old"), &[&stock, source_flags].concat());
         let target = servers::start_series("8.4", &format!("{word}-new"), &stock);
-        let bed = JobBed::from_source(word, &[], source);
-        bed.on_source(&SHOP);
+        let cluster = TestCluster::builder(word).source(source).build();
+        cluster.on_source(&SHOP);
         for server in [source, target] {
-            bed.run(
+            cluster.run(
                 &server,
                 &[
                     &format!("CREATE USER me IDENTIFIED BY '{PASSWORD}'"),
@@ -54,14 +54,14 @@ impl Newcomer {
             );
         }
         Self {
-            bed,
+            cluster,
             target,
             home: TempDir::new().unwrap(),
         }
     }
 
     fn url(&self, server: Server) -> String {
-        self.bed.filled(&format!("mysql://me@127.0.0.1:{}/{{}}", server.port))
+        self.cluster.filled(&format!("mysql://me@127.0.0.1:{}/{{}}", server.port))
     }
 
     fn command(&self, target: &str, flags: &[&str]) -> Command {
@@ -74,7 +74,7 @@ impl Newcomer {
         command
             .env("MYSQL_PWD", PASSWORD)
             .stdin(Stdio::null())
-            .args(["copy", &self.url(self.bed.source), target])
+            .args(["copy", &self.url(self.cluster.source), target])
             .args(flags);
         command
     }
@@ -84,13 +84,15 @@ impl Newcomer {
     }
 
     fn difference(&self) -> Option<String> {
-        self.bed
-            .runtime
-            .block_on(schema_difference(&self.bed.source, &self.target, &self.bed.schema.base))
+        self.cluster.runtime.block_on(schema_difference(
+            &self.cluster.source,
+            &self.target,
+            &self.cluster.schema.base,
+        ))
     }
 
     fn on_target(&self, sql: &str) -> String {
-        self.bed.text(&self.target, sql)
+        self.cluster.text(&self.target, sql)
     }
 
     fn known_servers(&self) -> PathBuf {
@@ -122,7 +124,7 @@ fn one_command_gives_an_equal_copy_with_its_stored_programs() {
     );
     assert_eq!(user.difference(), None);
     assert_eq!(user.on_target("SELECT total FROM {}.best"), "7.00");
-    user.bed.run(&user.target, &["CALL {}.place(3)"]);
+    user.cluster.run(&user.target, &["CALL {}.place(3)"]);
     assert_eq!(
         user.on_target("SELECT GROUP_CONCAT(note ORDER BY note) FROM {}.audit"),
         "1,2,3"
@@ -141,7 +143,7 @@ fn one_command_gives_an_equal_copy_with_its_stored_programs() {
     fs::write(user.known_servers(), known).unwrap();
 
     // Objects that cannot be copied faithfully are listed, and a table is copied whatever its name.
-    user.bed.on_source(&[
+    user.cluster.on_source(&[
         "USE {}",
         "CREATE TABLE _orders_old LIKE customers",
         "INSERT INTO _orders_old SELECT * FROM customers",
@@ -154,7 +156,8 @@ fn one_command_gives_an_equal_copy_with_its_stored_programs() {
         "SET NAMES latin1",
         "CREATE VIEW bytes AS SELECT COUNT(*) FROM audit WHERE note = _binary 0xff00",
     ]);
-    user.bed.run(&user.target, &["REVOKE SUPER, SET_ANY_DEFINER ON *.* FROM me"]);
+    user.cluster
+        .run(&user.target, &["REVOKE SUPER, SET_ANY_DEFINER ON *.* FROM me"]);
     let renamed = said(&user.command(&format!("{}_2", user.url(user.target)), &[]).output().unwrap());
     let skipped = [
         "procedure {}.sneaky",
@@ -162,7 +165,7 @@ fn one_command_gives_an_equal_copy_with_its_stored_programs() {
         "view {}.bytes",
         "procedure {}.disguised",
     ]
-    .map(|object| user.bed.filled(&format!("Not created: {object}")));
+    .map(|object| user.cluster.filled(&format!("Not created: {object}")));
     assert_said(
         renamed,
         0,
@@ -186,18 +189,18 @@ fn a_killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
         assert!(following.try_wait().unwrap().is_none(), "{text}");
         text.contains("Following").then_some(())
     });
-    user.bed.on_source(&["CALL {}.place(3)"]);
+    user.cluster.on_source(&["CALL {}.place(3)"]);
     until("the change arrives", LIMIT, || {
         (user.on_target("SELECT COUNT(*) FROM {}.orders") == "3").then_some(())
     });
     following.kill().unwrap();
     following.wait().unwrap();
-    user.bed
+    user.cluster
         .on_source(&["CALL {}.place(4)", "DELETE FROM {}.customers WHERE id = 2"]);
-    user.bed
+    user.cluster
         .run(&user.target, &["UPDATE {}.customers SET name = 'Eve' WHERE id = 1"]);
     assert_said(user.copy(&[]), 1, &["Resuming", "1 row differs"]);
-    user.bed
+    user.cluster
         .run(&user.target, &["UPDATE {}.customers SET name = 'Ann' WHERE id = 1"]);
     assert_said(user.copy(&["--restart"]), 2, &["--existing-table"]);
 
@@ -216,31 +219,31 @@ fn a_killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
         until("the copy of a busy source ends", LIMIT, || {
             if last.elapsed() > Duration::from_millis(300) {
                 (number, last) = (number + 1, Instant::now());
-                user.bed.on_source(&[&write.replace("NUMBER", &number.to_string())]);
+                user.cluster.on_source(&[&write.replace("NUMBER", &number.to_string())]);
             }
             copying.try_wait().unwrap()
         });
         let (code, text) = said(&copying.wait_with_output().unwrap());
         assert!(code == Some(0) && text.contains("still being written"), "{code:?}: {text}");
-        user.bed.run(&user.target, &["DROP TRIGGER IF EXISTS {}.audited"]);
+        user.cluster.run(&user.target, &["DROP TRIGGER IF EXISTS {}.audited"]);
     }
-    user.bed.on_source(&["DROP VIEW {}.best"]);
+    user.cluster.on_source(&["DROP VIEW {}.best"]);
     assert_said(
         user.copy(&[]),
         0,
         &["Resuming", "Created trigger", "is equal", "Only the target has: view"],
     );
-    user.bed.run(&user.target, &["DROP VIEW {}.best"]);
+    user.cluster.run(&user.target, &["DROP VIEW {}.best"]);
     assert_eq!(user.difference(), None);
 }
 
 #[test]
 fn a_quiet_source_needs_no_binary_log_and_no_global_privilege() {
     let user = Newcomer::new("unlogged", &["--skip-log-bin"]);
-    user.bed
+    user.cluster
         .on_source(&["REVOKE ALL ON *.* FROM me", "GRANT SELECT ON {}.orders TO me"]);
     assert_said(user.copy(&[]), 1, &["lacks SELECT on the whole schema"]);
-    user.bed.on_source(&["GRANT SELECT ON {}.* TO me"]);
+    user.cluster.on_source(&["GRANT SELECT ON {}.* TO me"]);
     assert_said(
         user.copy(&[]),
         0,
@@ -265,12 +268,11 @@ fn a_quiet_source_needs_no_binary_log_and_no_global_privilege() {
 
 #[test]
 fn the_first_job_takes_three_commands_and_prints_no_warning() {
-    let mut bed = JobBed::new("first", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    bed.cluster.add("one", "dc1", &[]);
+    let mut cluster = TestCluster::builder("first").tables(&["t"]).one_peer().build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
     let (home, name) = (TempDir::new().unwrap(), format!("First{}", std::process::id()));
     let run = |args: &[&str]| {
-        let mut command = bed.cluster.any().command(args);
+        let mut command = cluster.peers.any().command(args);
         command
             .current_dir(home.path())
             .env("HOME", home.path())
@@ -281,14 +283,14 @@ fn the_first_job_takes_three_commands_and_prints_no_warning() {
         output
     };
     let [source, target] =
-        [bed.source, servers().target].map(|server| bed.filled(&format!("mysql://127.0.0.1:{}/{{}}", server.port)));
+        [cluster.source, servers().target].map(|server| cluster.filled(&format!("mysql://127.0.0.1:{}/{{}}", server.port)));
     let file = format!("{name}.toml");
     run(&["init", &source, &target, "--name", &name]);
     run(&["grants", &file, "--apply"]);
     let (_, submitted) = said(&run(&["submit", &file, "--wait"]));
     // Unlike a stock server, the test target is not durable.
     assert!(!submitted.replace("warn PEER1814", "").contains("warn"), "{submitted}");
-    bed.await_rows(servers().target, "1a");
+    cluster.await_rows(servers().target, "1a");
 
     run(&["grants", &name, "--apply"]);
     let shown = String::from_utf8(run(&["show", &name]).stdout).unwrap();
@@ -301,25 +303,24 @@ fn the_first_job_takes_three_commands_and_prints_no_warning() {
         0,
         &[r#"exclude: added { schema = \"archive\" }"#],
     );
-    bed.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
-    bed.await_rows(servers().target, "1a,2b");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    cluster.await_rows(servers().target, "1a,2b");
 }
 
 #[test]
 fn a_table_that_does_not_exist_yet_is_replicated_once_it_is_created() {
-    let mut bed = JobBed::new("awaited", &[]);
-    bed.on_source(&["DROP DATABASE {}"]);
-    bed.cluster.add("one", "dc1", &[]);
+    let mut cluster = TestCluster::builder("awaited").one_peer().build();
+    cluster.on_source(&["DROP DATABASE {}"]);
     // A privilege on a missing table cannot be granted.
-    bed.cluster.any().cli(&["check", &bed.file_of(&["/.*/"])]);
-    let file = bed.file_of(&["t"]);
-    let submitted = bed.cluster.any().command(&["submit", &file, "--wait"]).output().unwrap();
+    cluster.peers.any().cli(&["check", &cluster.file_of(&["/.*/"])]);
+    let file = cluster.file_of(&["t"]);
+    let submitted = cluster.peers.any().command(&["submit", &file, "--wait"]).output().unwrap();
     assert_said(said(&submitted), 0, &["no matching table"]);
-    bed.on_source(&[
+    cluster.on_source(&[
         "CREATE DATABASE {}",
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)",
         "INSERT INTO {}.t VALUES (1, 'a')",
     ]);
-    bed.await_same_schema(LIMIT);
-    bed.await_rows(servers().target, "1a");
+    cluster.await_same_schema(LIMIT);
+    cluster.await_rows(servers().target, "1a");
 }

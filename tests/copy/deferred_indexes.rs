@@ -5,7 +5,7 @@ use crate::support;
 use std::time::Duration;
 
 use serde_json::Value;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Builds of indexes that wait for a reader.
@@ -18,20 +18,20 @@ const LARGE: u32 = 130_000;
 const SAID_TO_BE_LARGE: u32 = 20_000;
 
 /// A job whose table `t` has many indexes and is large by its statistics.
-fn made(word: &str) -> JobBed {
-    let bed = made_with(word, SAID_TO_BE_LARGE, 100);
-    bed.on_source(&[
+fn made(word: &str) -> TestCluster {
+    let cluster = made_with(word, SAID_TO_BE_LARGE, 100);
+    cluster.on_source(&[
         "SET sql_log_bin = 0",
         &format!("UPDATE mysql.innodb_table_stats SET n_rows = {LARGE} WHERE database_name = '{{}}' AND table_name = 't'"),
         "FLUSH TABLE {}.t",
     ]);
-    bed
+    cluster
 }
 
 /// `t` has many indexes, `one` has one, `small` has two and few rows. The link takes about ten seconds for `t`.
-fn made_with(word: &str, rows_of_t: u32, rows_of_one: u32) -> JobBed {
-    let mut bed = JobBed::new(word, &["t", "one", "small"]);
-    bed.job.extra = format!(
+fn made_with(word: &str, rows_of_t: u32, rows_of_one: u32) -> TestCluster {
+    let mut cluster = TestCluster::builder(word).tables(&["t", "one", "small"]).build();
+    cluster.job.extra = format!(
         "[link]\nrate = \"{} KB/s\"\ncompression = \"none\"\n",
         300 * rows_of_t / LARGE
     );
@@ -42,7 +42,7 @@ fn made_with(word: &str, rows_of_t: u32, rows_of_one: u32) -> JobBed {
         )
     };
     // Indexes over rows that are there are built several times faster than beside them.
-    bed.on_source(&[
+    cluster.on_source(&[
         "SET SESSION cte_max_recursion_depth = 200000",
         &rows("t", rows_of_t),
         &rows("one", rows_of_one),
@@ -53,26 +53,26 @@ fn made_with(word: &str, rows_of_t: u32, rows_of_one: u32) -> JobBed {
         "ALTER TABLE {}.small ADD KEY v (v(10)), ADD KEY w (v(5))",
         "ANALYZE TABLE {}.t, {}.one, {}.small",
     ]);
-    bed
+    cluster
 }
 
 /// Names of a table's indexes on the target.
-fn indexes(bed: &JobBed, table: &str) -> u64 {
-    bed.target_number(&format!(
+fn indexes(cluster: &TestCluster, table: &str) -> u64 {
+    cluster.target_number(&format!(
         "SELECT COUNT(DISTINCT index_name) FROM information_schema.statistics WHERE table_schema = '{{}}' AND table_name = '{table}'"
     ))
 }
 
 /// Submits it to these peers and waits until `t` has rows and lacks indexes.
-fn copying(mut bed: JobBed, peers: &[&str]) -> JobBed {
+fn copying(mut cluster: TestCluster, peers: &[&str]) -> TestCluster {
     for name in peers {
-        bed.cluster.add(name, "dc1", &[]);
+        cluster.peers.add(name, "dc1", &[]);
     }
-    bed.cluster.await_members(peers.len());
-    bed.submit();
-    bed.await_status("rows of t are there", |status| state_of(status, "t") == "copying");
-    assert_eq!(indexes(&bed, "t"), 4, "t is copied with PRIMARY, u, made and w");
-    bed
+    cluster.peers.await_members(peers.len());
+    cluster.submit();
+    cluster.await_status("rows of t are there", |status| state_of(status, "t") == "copying");
+    assert_eq!(indexes(&cluster, "t"), 4, "t is copied with PRIMARY, u, made and w");
+    cluster
 }
 
 fn state_of(status: &Value, table: &str) -> String {
@@ -81,111 +81,111 @@ fn state_of(status: &Value, table: &str) -> String {
     found["state"].as_str().unwrap_or_default().to_owned()
 }
 
-fn hurry(bed: &JobBed) {
-    bed.cluster.any().json(&["set", &bed.job.name, "link.rate=0"]).unwrap();
+fn hurry(cluster: &TestCluster) {
+    cluster.ask(&["set", &cluster.job.name, "link.rate=0"]);
 }
 
-fn await_indexing(bed: &JobBed) -> Value {
-    bed.await_status("the indexes of t are built and the job is still copying", |status| {
+fn await_indexing(cluster: &TestCluster) -> Value {
+    cluster.await_status("the indexes of t are built and the job is still copying", |status| {
         state_of(status, "t") == "indexing" && status["state"] == "copying"
     })
 }
 
 /// Everything is there, indexes in their order included.
-fn end(bed: &JobBed) {
-    bed.await_state("streaming");
-    bed.await_equal(LIMIT);
-    let left = format!("SELECT COUNT(*) FROM {}.copy WHERE state <> 'done'", bed.schema.meta);
-    assert_eq!(bed.target_number(&left), 0);
+fn end(cluster: &TestCluster) {
+    cluster.await_state("streaming");
+    cluster.await_equal(LIMIT);
+    let left = format!("SELECT COUNT(*) FROM {}.copy WHERE state <> 'done'", cluster.schema.meta);
+    assert_eq!(cluster.target_number(&left), 0);
 }
 
 /// Kills the peer that runs the sink, waits for another one, and starts it again.
-fn kill_sink(bed: &mut JobBed) {
-    let status = bed.await_status("a sink", |status| status["sink"]["peer"].is_string());
+fn kill_sink(cluster: &mut TestCluster) {
+    let status = cluster.await_status("a sink", |status| status["sink"]["peer"].is_string());
     let name = status["sink"]["peer"].as_str().unwrap().to_owned();
-    bed.cluster.peer_mut(&name).kill();
-    bed.await_status("another sink", |status| {
+    cluster.peers.peer_mut(&name).kill();
+    cluster.await_status("another sink", |status| {
         status["sink"]["peer"].is_string() && status["sink"]["peer"] != name.as_str()
     });
-    let seed = bed.cluster.any().run_field("peer");
-    bed.cluster.peer_mut(&name).restart(Some(&seed));
+    let seed = cluster.peers.any().run_field("peer");
+    cluster.peers.peer_mut(&name).restart(Some(&seed));
 }
 
 #[test]
 fn only_a_large_table_with_several_indexes_gets_them_late_and_changes_go_on_beside_it() {
-    let bed = copying(made_with("late", LARGE, LARGE), &["one"]);
-    let reader = bed.read_on_target("t");
-    hurry(&bed);
-    await_indexing(&bed);
-    assert_eq!((indexes(&bed, "one"), indexes(&bed, "small")), (2, 3));
+    let cluster = copying(made_with("late", LARGE, LARGE), &["one"]);
+    let reader = cluster.read_on_target("t");
+    hurry(&cluster);
+    await_indexing(&cluster);
+    assert_eq!((indexes(&cluster, "one"), indexes(&cluster, "small")), (2, 3));
     drop(reader);
     // Bounded, because on a busy machine these writes alone can keep the job from catching up.
-    for at in (1..=300).take_while(|_| bed.status()["state"] != "streaming") {
-        bed.on_source(&[
+    for at in (1..=300).take_while(|_| cluster.status()["state"] != "streaming") {
+        cluster.on_source(&[
             &format!("UPDATE {{}}.t SET a = {at}, v = 'changed' WHERE id = {at} * 100"),
             &format!("DELETE FROM {{}}.t WHERE id = {at} * 100 + 1"),
             &format!("INSERT INTO {{}}.t VALUES (1000000 + {at}, 'new', {at})"),
         ]);
     }
-    end(&bed);
-    assert_eq!(bed.cluster.any().log().matches("indexes built").count(), 1);
+    end(&cluster);
+    assert_eq!(cluster.peers.any().log().matches("indexes built").count(), 1);
 }
 
 #[test]
 fn p3_an_owner_that_dies_before_and_while_the_indexes_are_built_is_followed_by_one_that_builds_them() {
-    let mut bed = copying(made("latekill"), &["a", "b"]);
-    kill_sink(&mut bed);
-    let reader = bed.read_on_target("t");
-    hurry(&bed);
-    await_indexing(&bed);
+    let mut cluster = copying(made("latekill"), &["a", "b"]);
+    kill_sink(&mut cluster);
+    let reader = cluster.read_on_target("t");
+    hurry(&cluster);
+    await_indexing(&cluster);
     support::wait::until("the target works on the indexes", LIMIT, || {
-        (bed.target_number(BUILDING) == 1).then_some(())
+        (cluster.target_number(BUILDING) == 1).then_some(())
     });
-    kill_sink(&mut bed);
+    kill_sink(&mut cluster);
     drop(reader);
-    end(&bed);
+    end(&cluster);
 }
 
 #[test]
 fn indexes_that_wait_may_be_dropped_and_renamed_on_the_source() {
-    let bed = copying(made("lateddl"), &["one"]);
-    bed.on_source(&[
+    let cluster = copying(made("lateddl"), &["one"]);
+    cluster.on_source(&[
         "ALTER TABLE {}.t DROP KEY a, RENAME KEY hidden TO still_hidden",
         "INSERT INTO {}.t VALUES (1000000, 'new', 7)",
     ]);
-    hurry(&bed);
-    end(&bed);
+    hurry(&cluster);
+    end(&cluster);
 }
 
 #[test]
 fn a_server_that_builds_no_index_beside_changes_builds_it_while_nothing_is_written() {
-    let bed = copying(made("latecopy"), &["one"]);
-    bed.on_target(&["SET GLOBAL old_alter_table = ON"]);
-    bed.on_source(&["UPDATE {}.t SET a = 9 WHERE id < 1000"]);
-    hurry(&bed);
-    bed.await_state("streaming");
-    bed.on_target(&["SET GLOBAL old_alter_table = OFF"]);
-    end(&bed);
-    assert!(bed.cluster.any().log().contains("the indexes cannot be built online"));
+    let cluster = copying(made("latecopy"), &["one"]);
+    cluster.on_target(&["SET GLOBAL old_alter_table = ON"]);
+    cluster.on_source(&["UPDATE {}.t SET a = 9 WHERE id < 1000"]);
+    hurry(&cluster);
+    cluster.await_state("streaming");
+    cluster.on_target(&["SET GLOBAL old_alter_table = OFF"]);
+    end(&cluster);
+    assert!(cluster.peers.any().log().contains("the indexes cannot be built online"));
 }
 
 #[test]
 fn a_job_of_its_copy_alone_may_be_paused_while_indexes_are_built_and_is_done_when_they_are_there() {
-    let mut bed = made("lateonly");
-    bed.job.start = "snapshot-only";
-    let bed = copying(bed, &["one"]);
-    let reader = bed.read_on_target("t");
-    hurry(&bed);
-    await_indexing(&bed);
-    bed.act("pause");
-    bed.await_state("paused");
+    let mut cluster = made("lateonly");
+    cluster.job.start = "snapshot-only";
+    let cluster = copying(cluster, &["one"]);
+    let reader = cluster.read_on_target("t");
+    hurry(&cluster);
+    await_indexing(&cluster);
+    cluster.act("pause");
+    cluster.await_state("paused");
     // The server looks each second whether the session that waits is still there.
     support::wait::until("its ALTER has ended too", Duration::from_secs(10), || {
-        (bed.target_number(BUILDING) == 0).then_some(())
+        (cluster.target_number(BUILDING) == 0).then_some(())
     });
-    bed.act("resume");
-    await_indexing(&bed);
+    cluster.act("resume");
+    await_indexing(&cluster);
     drop(reader);
-    bed.await_state("done");
-    bed.await_equal(Duration::ZERO);
+    cluster.await_state("done");
+    cluster.await_equal(Duration::ZERO);
 }

@@ -16,36 +16,36 @@ use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutco
 
 use support::compare::assert_equal;
 use support::servers::servers;
-use support::target::{Bed, copy_plan, database, mismatch};
+use support::target::{TargetFixture, copy_plan, database, mismatch};
 
 /// A table on the source, made and filled; its copy on the target under way.
 struct Copying {
-    bed: Bed,
+    fixture: TargetFixture,
     target: Target,
     chunk: Chunk,
 }
 
 impl Copying {
     async fn of(word: &str, statements: &[&str]) -> Self {
-        let bed = Bed::new(word).await;
+        let fixture = TargetFixture::new(word).await;
         let mut source = servers().source.conn().await;
         let settings = "SET SESSION sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', time_zone = '+00:00'";
         source.query_drop(settings).await.expect("settings");
         for statement in statements {
-            let sql = statement.replace("S.", &format!("{}.", bed.schema.base));
+            let sql = statement.replace("S.", &format!("{}.", fixture.schema.base));
             source.query_drop(&sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
         }
         source.disconnect().await.expect("disconnects");
 
         let mut session = Session::connect(&database(servers().source)).await.expect("a session");
-        let name = TableName::new(&bed.schema.base, "t");
+        let name = TableName::new(&fixture.schema.base, "t");
         let tables = inspect::tables(&mut session, &[name]).await.expect("tables");
         let mut reader = ChunkReader::open(&database(servers().source)).await.expect("a reader");
         let range = KeyRange { low: None, high: None };
         let ReadOutcome::Rows(read) = reader.read(&tables[0], &range, 1 << 30).await.expect("rows") else {
             panic!("the chunk is void");
         };
-        let mut target = bed.acquire("a").await;
+        let mut target = fixture.acquire("a").await;
         let plan = copy_plan(SchemaId(0));
         let started = target
             .start(
@@ -61,7 +61,7 @@ impl Copying {
             rows: read.rows,
             is_last: true,
         };
-        Self { bed, target, chunk }
+        Self { fixture, target, chunk }
     }
 
     /// Submits the chunk and waits for it. Returns the LOAD DATA statements that were begun for it.
@@ -78,7 +78,7 @@ impl Copying {
     /// The same for a chunk that arrives as it is.
     async fn arrives(&mut self) -> u64 {
         let loads = self.copy().await.expect("committed");
-        assert_equal(&servers().source, &servers().target, &self.bed.schema.base, &["t"]).await;
+        assert_equal(&servers().source, &servers().target, &self.fixture.schema.base, &["t"]).await;
         loads
     }
 }
@@ -136,7 +136,7 @@ async fn a_table_with_a_kind_that_is_not_loaded_goes_as_inserts() {
 async fn a_row_that_is_there_already_is_not_skipped() {
     let make = "CREATE TABLE S.t (id INT PRIMARY KEY, v INT)";
     let mut copying = Copying::of("load_there", &[make, "INSERT INTO S.t VALUES (1, 1), (2, 2)"]).await;
-    let stray = format!("INSERT INTO {}.t VALUES (2, 200)", copying.bed.schema.base);
+    let stray = format!("INSERT INTO {}.t VALUES (2, 200)", copying.fixture.schema.base);
     servers().target.run(&[&stray]).await;
     let error = copying.copy().await.expect_err("a conflict");
     assert_eq!(mismatch(&error).1, "(2)");
@@ -147,7 +147,7 @@ async fn a_value_that_load_would_change_goes_as_an_insert_of_what_it_is() {
     // 1062 on a key of the target's own: LOAD DATA LOCAL would leave the second row out with a warning.
     let make = "CREATE TABLE S.t (id INT PRIMARY KEY, v INT)";
     let mut copying = Copying::of("load_unique", &[make, "INSERT INTO S.t VALUES (1, 1), (2, 1)"]).await;
-    let unique = format!("ALTER TABLE {}.t ADD UNIQUE KEY (v)", copying.bed.schema.base);
+    let unique = format!("ALTER TABLE {}.t ADD UNIQUE KEY (v)", copying.fixture.schema.base);
     servers().target.run(&[&unique]).await;
     let error = copying.copy().await.expect_err("a conflict");
     assert_eq!(mismatch(&error).1, "(2)");

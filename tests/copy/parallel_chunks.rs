@@ -14,7 +14,7 @@ use peer::mysql::error::Error;
 use peer::mysql::sink::writer::commit_queue::Work;
 
 use support::servers::servers;
-use support::target::{Bed, complete, gtids, mismatch, row, submit, until_dirty};
+use support::target::{TargetFixture, complete, gtids, mismatch, row, submit, until_dirty};
 
 fn key(id: i32) -> Key {
     Key(vec![id.to_le_bytes().to_vec()])
@@ -32,29 +32,29 @@ fn chunk(low: i32, high: i32) -> Chunk {
 }
 
 /// Another client that has inserted the row of this id and may take it back.
-async fn holder(bed: &Bed, id: i32) -> Conn {
-    bed.open_transaction(&format!("INSERT INTO S.t VALUES ({id}, 0)")).await
+async fn holder(fixture: &TargetFixture, id: i32) -> Conn {
+    fixture.open_transaction(&format!("INSERT INTO S.t VALUES ({id}, 0)")).await
 }
 
 #[tokio::test]
 async fn chunks_executed_in_any_order_are_committed_in_theirs() {
-    let bed = Bed::new("chunks").await;
-    let mut target = bed.copying("a").await;
-    let mut blocked = holder(&bed, 5).await;
+    let fixture = TargetFixture::new("chunks").await;
+    let mut target = fixture.copying("a").await;
+    let mut blocked = holder(&fixture, 5).await;
     let empty = Group {
         added: gtids("11").gtids().clone(),
         ..Group::default()
     };
     submit(&mut target, Work::Chunk(chunk(0, 6_000), Some(empty))).await;
     submit(&mut target, Work::Chunk(chunk(6_000, 6_002), None)).await;
-    until_dirty(&bed, 6_002, 6_002).await;
-    assert!(bed.rows().await.is_empty(), "the later chunk is executed and waits");
+    until_dirty(&fixture, 6_002, 6_002).await;
+    assert!(fixture.rows().await.is_empty(), "the later chunk is executed and waits");
     blocked.query_drop("ROLLBACK").await.expect("unlocked");
     assert_eq!(complete(&mut target).await.expect("committed"), [Seq(2), Seq(3)]);
-    assert_eq!(bed.rows().await.len(), 6_002);
+    assert_eq!(fixture.rows().await.len(), 6_002);
     target.close().await;
 
-    let next = bed.acquire("b").await;
+    let next = fixture.acquire("b").await;
     let copied = &next.progress().copy[0];
     assert_eq!(
         (copied.rows, copied.cursor.clone(), copied.is_done),
@@ -65,59 +65,59 @@ async fn chunks_executed_in_any_order_are_committed_in_theirs() {
 
 #[tokio::test]
 async fn a_chunk_whose_owner_was_replaced_is_never_committed() {
-    let bed = Bed::new("chunks_fence").await;
-    let mut target = bed.copying("a").await;
+    let fixture = TargetFixture::new("chunks_fence").await;
+    let mut target = fixture.copying("a").await;
     submit(&mut target, Work::Chunk(chunk(0, 10), None)).await;
     complete(&mut target).await.expect("committed");
-    bed.take_epoch().await;
+    fixture.take_epoch().await;
     // On the connection that is open already.
     submit(&mut target, Work::Chunk(chunk(10, 20), None)).await;
     let error = complete(&mut target).await.expect_err("lost");
     assert!(matches!(error, Error::FenceLost { .. }), "{error:?}");
-    assert_eq!(bed.rows().await.len(), 10);
+    assert_eq!(fixture.rows().await.len(), 10);
 }
 
 #[tokio::test]
 async fn a_new_owner_ends_the_chunks_of_the_one_before() {
-    let bed = Bed::new("chunks_owner").await;
-    let mut target = bed.copying("a").await;
-    let mut blocked = holder(&bed, 11).await;
+    let fixture = TargetFixture::new("chunks_owner").await;
+    let mut target = fixture.copying("a").await;
+    let mut blocked = holder(&fixture, 11).await;
     submit(&mut target, Work::Chunk(chunk(0, 11), None)).await;
-    until_dirty(&bed, 10, 10).await;
-    let mut next = bed.acquire("b").await;
+    until_dirty(&fixture, 10, 10).await;
+    let mut next = fixture.acquire("b").await;
     complete(&mut target)
         .await
         .expect_err("the earlier owner has no connection any more");
     blocked.query_drop("ROLLBACK").await.expect("unlocked");
     // Its locks are gone with it: nothing is in the way of the same rows.
     next.apply_chunk(&chunk(0, 11)).await.expect("applied");
-    assert_eq!(bed.rows().await.len(), 11);
+    assert_eq!(fixture.rows().await.len(), 11);
 }
 
 #[tokio::test]
 async fn a_refused_chunk_leaves_nothing_and_is_a_conflict_when_it_goes_alone() {
-    let bed = Bed::new("chunks_refused").await;
-    let mut target = bed.copying("a").await;
-    let stray = format!("INSERT INTO {}.t VALUES (7, 700)", bed.schema.base);
+    let fixture = TargetFixture::new("chunks_refused").await;
+    let mut target = fixture.copying("a").await;
+    let stray = format!("INSERT INTO {}.t VALUES (7, 700)", fixture.schema.base);
     servers().target.run(&[&stray]).await;
     submit(&mut target, Work::Chunk(chunk(0, 10), None)).await;
     submit(&mut target, Work::Chunk(chunk(10, 20), None)).await;
     let error = complete(&mut target).await.expect_err("a conflict");
     assert_eq!(mismatch(&error).1, "(7)");
-    assert_eq!(bed.rows().await, [(7, 700)].into(), "nothing of either chunk is left");
+    assert_eq!(fixture.rows().await, [(7, 700)].into(), "nothing of either chunk is left");
 }
 
 #[tokio::test]
 async fn connections_are_used_again_and_forgotten_when_they_are_idle() {
-    let bed = Bed::new("chunks_end").await;
-    let mut target = bed.copying("a").await;
-    let before = bed.sessions().await;
+    let fixture = TargetFixture::new("chunks_end").await;
+    let mut target = fixture.copying("a").await;
+    let before = fixture.sessions().await;
     for at in 0..3 {
         submit(&mut target, Work::Chunk(chunk(at * 10, at * 10 + 10), None)).await;
         complete(&mut target).await.expect("committed");
     }
-    assert_eq!(bed.sessions().await, before + 1);
+    assert_eq!(fixture.sessions().await, before + 1);
     tokio::time::sleep(std::time::Duration::from_millis(5_100)).await;
     target.ping().await.expect("alive");
-    assert_eq!(bed.sessions().await, before);
+    assert_eq!(fixture.sessions().await, before);
 }

@@ -21,7 +21,7 @@ use peer::mysql::stages::chunk_tasks::ChunkTasks;
 use peer::mysql::stages::merge_stage::{self, MergeArgs, MergeView};
 use peer::mysql::stages::minimal_cut::MinimalCut;
 use peer::mysql::stages::projector::Projector;
-use support::copy_bed::{CopyBed, TABLE};
+use support::copy::{CopyFixture, TABLE};
 use support::servers::servers;
 use support::target::database;
 use tokio::sync::watch;
@@ -30,11 +30,11 @@ use tokio::task::JoinSet;
 const KEYED: &str = "id INT PRIMARY KEY, v INT";
 
 /// Ids 5, 10 … 40; up to 10 copied, up to 20 open.
-async fn three_ranges(word: &str) -> CopyBed {
-    let mut bed = CopyBed::new(word, KEYED, &["(5,0),(10,0),(15,0),(20,0),(25,0),(30,0),(35,0),(40,0)"]).await;
-    bed.copy_chunk(2).await;
-    bed.open(2).await;
-    bed
+async fn three_ranges(word: &str) -> CopyFixture {
+    let mut fixture = CopyFixture::new(word, KEYED, &["(5,0),(10,0),(15,0),(20,0),(25,0),(30,0),(35,0),(40,0)"]).await;
+    fixture.copy_chunk(2).await;
+    fixture.open(2).await;
+    fixture
 }
 
 /// When the statement commits, seen from the chunk.
@@ -47,25 +47,25 @@ enum When {
 
 async fn write_and_finish(word: &str, statements: &[&str]) {
     for when in [When::BeforeTheView, When::InsideTheView, When::AfterTheMark] {
-        let mut bed = three_ranges(word).await;
+        let mut fixture = three_ranges(word).await;
         match when {
             When::BeforeTheView => {
                 for statement in statements {
-                    bed.write(statement).await;
+                    fixture.write(statement).await;
                 }
-                bed.read().await;
+                fixture.read().await;
             }
-            When::InsideTheView => bed.read_around(statements).await,
+            When::InsideTheView => fixture.read_around(statements).await,
             When::AfterTheMark => {
-                bed.read().await;
+                fixture.read().await;
                 for statement in statements {
-                    bed.write(statement).await;
+                    fixture.write(statement).await;
                 }
             }
         }
-        bed.follow().await;
-        assert!(bed.close(), "{when:?}: the stream is at the mark");
-        bed.finish().await;
+        fixture.follow().await;
+        assert!(fixture.close(), "{when:?}: the stream is at the mark");
+        fixture.finish().await;
     }
 }
 
@@ -92,73 +92,77 @@ async fn a_row_deleted_and_inserted_again_inside_the_window_is_there_once() {
 
 #[tokio::test]
 async fn a_commit_between_view_and_high_mark_is_folded_before_the_chunk_closes() {
-    let mut bed = three_ranges("stalled").await;
-    bed.follow().await;
-    bed.read_around(&["UPDATE {t} SET v = 9 WHERE id = 15", "DELETE FROM {t} WHERE id = 20"])
+    let mut fixture = three_ranges("stalled").await;
+    fixture.follow().await;
+    fixture
+        .read_around(&["UPDATE {t} SET v = 9 WHERE id = 15", "DELETE FROM {t} WHERE id = 20"])
         .await;
-    assert!(!bed.close(), "the stream has not shown what was committed before the mark");
-    bed.follow().await;
-    assert!(bed.close(), "the stream is at the mark");
-    bed.finish().await;
+    assert!(
+        !fixture.close(),
+        "the stream has not shown what was committed before the mark"
+    );
+    fixture.follow().await;
+    assert!(fixture.close(), "the stream is at the mark");
+    fixture.finish().await;
 }
 
 #[tokio::test]
 async fn a_transaction_that_was_dropped_before_the_chunk_opened_is_in_its_view() {
-    let mut bed = CopyBed::new("dropped", KEYED, &["(1,0),(2,0)"]).await;
+    let mut fixture = CopyFixture::new("dropped", KEYED, &["(1,0),(2,0)"]).await;
     for n in 0..50 {
-        bed.write(&format!("INSERT INTO {{t}} VALUES ({}, 1)", 100 + n)).await;
-        bed.follow().await;
-        bed.open(1000).await;
-        bed.read().await;
-        bed.discard();
+        fixture.write(&format!("INSERT INTO {{t}} VALUES ({}, 1)", 100 + n)).await;
+        fixture.follow().await;
+        fixture.open(1000).await;
+        fixture.read().await;
+        fixture.discard();
     }
-    bed.finish().await;
+    fixture.finish().await;
 }
 
 #[tokio::test]
 async fn a_voided_chunk_is_read_again() {
-    let mut bed = three_ranges("void").await;
-    bed.read().await;
-    bed.write("UPDATE {t} SET v = 3 WHERE id = 15").await;
-    bed.follow().await;
-    bed.discard();
-    assert!(!bed.close(), "nothing is open");
-    bed.finish().await;
+    let mut fixture = three_ranges("void").await;
+    fixture.read().await;
+    fixture.write("UPDATE {t} SET v = 3 WHERE id = 15").await;
+    fixture.follow().await;
+    fixture.discard();
+    assert!(!fixture.close(), "nothing is open");
+    fixture.finish().await;
 }
 
 #[tokio::test]
 async fn an_idle_source_closes_a_chunk_by_the_position_of_its_heartbeat() {
-    let mut bed = CopyBed::new("idle", KEYED, &["(1,0),(2,0)"]).await;
-    bed.open(1000).await;
-    bed.read().await;
+    let mut fixture = CopyFixture::new("idle", KEYED, &["(1,0),(2,0)"]).await;
+    fixture.open(1000).await;
+    fixture.read().await;
     // Nothing is written after G0: only a heartbeat can tell the position.
-    tokio::time::timeout(Duration::from_secs(5), bed.follow())
+    tokio::time::timeout(Duration::from_secs(5), fixture.follow())
         .await
         .expect("a heartbeat comes within seconds");
-    assert!(bed.close(), "the heartbeat is at the mark");
-    bed.finish().await;
+    assert!(fixture.close(), "the heartbeat is at the mark");
+    fixture.finish().await;
 }
 
 #[tokio::test]
 async fn rows_of_another_server_are_refused_and_the_flow_tries_again() {
-    let mut bed = three_ranges("switch").await;
+    let mut fixture = three_ranges("switch").await;
     let other = ChunkReader::open(&database(servers().target)).await.expect("connects");
-    let error = check_server(other.address(), other.server_uuid(), bed.chunks.server_uuid()).expect_err("two servers");
+    let error = check_server(other.address(), other.server_uuid(), fixture.chunks.server_uuid()).expect_err("two servers");
     assert_eq!(error.disposition(), Disposition::Retry);
-    bed.discard();
-    bed.finish().await;
+    fixture.discard();
+    fixture.finish().await;
 }
 
 #[tokio::test]
 async fn a_definition_that_changed_under_the_view_voids_the_chunk() {
-    let mut bed = three_ranges("ddl").await;
-    bed.chunks.begin_view().await.expect("opens a view");
-    bed.write("ALTER TABLE {t} ADD COLUMN w INT, ALGORITHM = COPY").await;
-    let key = bed.table.key.clone().expect("keyed");
+    let mut fixture = three_ranges("ddl").await;
+    fixture.chunks.begin_view().await.expect("opens a view");
+    fixture.write("ALTER TABLE {t} ADD COLUMN w INT, ALGORITHM = COPY").await;
+    let key = fixture.table.key.clone().expect("keyed");
     let range = KeyRange { low: None, high: None };
-    let selected = bed
+    let selected = fixture
         .chunks
-        .select_range(&bed.table, &key, &range, 1 << 20)
+        .select_range(&fixture.table, &key, &range, 1 << 20)
         .await
         .expect("an outcome");
     assert_eq!(selected, peer::mysql::source::chunks::chunk_reader::Selected::Discarded);
@@ -166,16 +170,20 @@ async fn a_definition_that_changed_under_the_view_voids_the_chunk() {
 
 #[tokio::test]
 async fn a_range_larger_than_its_budget_is_too_large_and_the_reader_goes_on() {
-    let mut bed = CopyBed::new(
+    let mut fixture = CopyFixture::new(
         "large",
         "id INT PRIMARY KEY, v LONGBLOB",
         &["(1, REPEAT('x', 100000))", "(2, REPEAT('y', 100000))"],
     )
     .await;
     let range = KeyRange { low: None, high: None };
-    let outcome = bed.chunks.read(&bed.table, &range, 150_000).await.expect("an outcome");
+    let outcome = fixture
+        .chunks
+        .read(&fixture.table, &range, 150_000)
+        .await
+        .expect("an outcome");
     assert_eq!(outcome, ReadOutcome::TooLarge);
-    bed.finish().await;
+    fixture.finish().await;
 }
 
 #[tokio::test]
@@ -197,15 +205,15 @@ async fn composite_keys_of_many_types_are_walked_in_the_order_of_their_index() {
         ));
     }
     let rows = values.join(",");
-    let mut bed = CopyBed::new("composite", columns, &[&rows]).await;
+    let mut fixture = CopyFixture::new("composite", columns, &[&rows]).await;
     let mut chunks = 0;
-    while !bed.merger.copy().is_done() {
-        bed.write("UPDATE {t} SET v = v + 1 WHERE d = 3").await;
-        bed.copy_chunk(7).await;
+    while !fixture.merger.copy().is_done() {
+        fixture.write("UPDATE {t} SET v = v + 1 WHERE d = 3").await;
+        fixture.copy_chunk(7).await;
         chunks += 1;
     }
     assert_eq!(chunks, 9, "60 rows in chunks of 7");
-    bed.finish().await;
+    fixture.finish().await;
 }
 
 #[tokio::test]
@@ -247,41 +255,42 @@ async fn every_kind_of_key_is_walked_with_its_index() {
         ("DECIMAL(10,5)", vec!["-1.00001", "0", "99999.99999"]),
     ];
     for (kind, keys) in kinds {
-        let mut bed = CopyBed::new("kinds", &format!("k {kind} PRIMARY KEY, v INT"), &[]).await;
-        bed.write("SET sql_mode = ''").await;
+        let mut fixture = CopyFixture::new("kinds", &format!("k {kind} PRIMARY KEY, v INT"), &[]).await;
+        fixture.write("SET sql_mode = ''").await;
         for key in &keys {
-            bed.write(&format!("INSERT INTO {{t}} VALUES ({key}, 0)")).await;
+            fixture.write(&format!("INSERT INTO {{t}} VALUES ({key}, 0)")).await;
         }
         for chunk in 0..=keys.len() {
-            assert!(!bed.merger.copy().is_done(), "{kind}: done after {chunk} chunks");
-            bed.write("UPDATE {t} SET v = v + 1").await;
-            bed.copy_chunk(1).await;
+            assert!(!fixture.merger.copy().is_done(), "{kind}: done after {chunk} chunks");
+            fixture.write("UPDATE {t} SET v = v + 1").await;
+            fixture.copy_chunk(1).await;
         }
-        assert!(bed.merger.copy().is_done(), "{kind}: {} chunks", keys.len() + 1);
-        bed.finish().await;
+        assert!(fixture.merger.copy().is_done(), "{kind}: {} chunks", keys.len() + 1);
+        fixture.finish().await;
     }
 }
 
 #[tokio::test]
 async fn a_small_chunk_is_read_from_its_index() {
-    let mut bed = CopyBed::new("index", "a INT, b VARCHAR(10), v INT, PRIMARY KEY (a, b)", &[]).await;
+    let mut fixture = CopyFixture::new("index", "a INT, b VARCHAR(10), v INT, PRIMARY KEY (a, b)", &[]).await;
     let rows: Vec<String> = (0..2000).map(|n| format!("({}, 'k{n}', 0)", n / 100)).collect();
-    bed.write(&format!("INSERT INTO {{t}} VALUES {}", rows.join(","))).await;
+    fixture.write(&format!("INSERT INTO {{t}} VALUES {}", rows.join(","))).await;
     for _ in 0..10 {
-        bed.copy_chunk(100).await;
+        fixture.copy_chunk(100).await;
     }
-    let before = handler_reads(&mut bed.conn).await;
-    let key = bed.table.key.clone().expect("keyed");
-    let cursor = bed.merger.copy().table(TABLE).and_then(|table| table.cursor().cloned());
+    let before = handler_reads(&mut fixture.conn).await;
+    let key = fixture.table.key.clone().expect("keyed");
+    let cursor = fixture.merger.copy().table(TABLE).and_then(|table| table.cursor().cloned());
     let condition =
-        peer::mysql::source::chunks::key_range::condition(&bed.table, &key, cursor.as_ref(), None).expect("a condition");
-    bed.write(&format!(
-        "DO (SELECT COUNT(*) FROM (SELECT a FROM {{t}} FORCE INDEX (PRIMARY) WHERE {condition} ORDER BY a, b LIMIT 10) x)"
-    ))
-    .await;
-    let reads = handler_reads(&mut bed.conn).await - before;
+        peer::mysql::source::chunks::key_range::condition(&fixture.table, &key, cursor.as_ref(), None).expect("a condition");
+    fixture
+        .write(&format!(
+            "DO (SELECT COUNT(*) FROM (SELECT a FROM {{t}} FORCE INDEX (PRIMARY) WHERE {condition} ORDER BY a, b LIMIT 10) x)"
+        ))
+        .await;
+    let reads = handler_reads(&mut fixture.conn).await - before;
     assert!(reads < 100, "10 rows behind a border took {reads} reads");
-    bed.finish().await;
+    fixture.finish().await;
 }
 
 async fn handler_reads(conn: &mut mysql_async::Conn) -> u64 {
@@ -293,12 +302,12 @@ async fn handler_reads(conn: &mut mysql_async::Conn) -> u64 {
 }
 
 /// Copies the table with the real stage while `writers` run, then compares.
-async fn copy_under_writers(mut bed: CopyBed, statements: fn(u64) -> String) {
+async fn copy_under_writers(mut fixture: CopyFixture, statements: fn(u64) -> String) {
     const WRITERS: u64 = 4;
     const STATEMENTS: u64 = 250;
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        let full_name = bed.full_name.clone();
+        let full_name = fixture.full_name.clone();
         writers.spawn(async move {
             let mut conn = servers().source.conn().await;
             for n in 0..STATEMENTS {
@@ -314,7 +323,7 @@ async fn copy_under_writers(mut bed: CopyBed, statements: fn(u64) -> String) {
         });
     }
     let mut end: Option<GtidSet> = None;
-    let (mut sink, mut stages, mut outgoing) = start_stage(bed.source.clone(), bed.merger, bed.reader, bed.sink);
+    let (mut sink, mut stages, mut outgoing) = start_stage(fixture.source.clone(), fixture.merger, fixture.reader, fixture.sink);
     while end.as_ref().is_none_or(|end| !end.is_subset_of(&sink.passed)) || !sink.is_done {
         tokio::select! {
             item = outgoing.recv() => {
@@ -325,7 +334,7 @@ async fn copy_under_writers(mut bed: CopyBed, statements: fn(u64) -> String) {
             done = writers.join_next(), if end.is_none() => match done {
                 Some(done) => done.expect("the writer ended well"),
                 None => {
-                    let mut session = Session::connect(&bed.source).await.expect("connects");
+                    let mut session = Session::connect(&fixture.source).await.expect("connects");
                     end = Some(heartbeat::read(&mut session, PositionForm::Gtids).await.expect("answers").executed);
                 }
             },
@@ -334,11 +343,11 @@ async fn copy_under_writers(mut bed: CopyBed, statements: fn(u64) -> String) {
         }
     }
     let range = KeyRange { low: None, high: None };
-    let outcome = bed.chunks.read(&bed.table, &range, 1 << 30).await.expect("reads");
+    let outcome = fixture.chunks.read(&fixture.table, &range, 1 << 30).await.expect("reads");
     let ReadOutcome::Rows(read) = outcome else {
         panic!("expected rows, found {outcome:?}")
     };
-    let mut expected = support::copy_bed::Sink::new(&bed.table, sink.passed.clone());
+    let mut expected = support::copy::Sink::new(&fixture.table, sink.passed.clone());
     read.rows.into_iter().for_each(|row| expected.put(row));
     assert!(
         !expected.by_key.is_empty() || !expected.bag.is_empty(),
@@ -349,7 +358,7 @@ async fn copy_under_writers(mut bed: CopyBed, statements: fn(u64) -> String) {
 }
 
 type Running = (
-    support::copy_bed::Sink,
+    support::copy::Sink,
     JoinSet<String>,
     peer::flow::byte_channel::ByteReceiver<Outgoing>,
 );
@@ -366,7 +375,7 @@ fn start_stage(
     source: peer::core::job::spec::DatabaseSpec,
     merger: peer::mysql::stages::merger::Merger,
     mut reader: peer::mysql::source::binlog::reader::BinlogReader,
-    sink: support::copy_bed::Sink,
+    sink: support::copy::Sink,
 ) -> Running {
     let (events_out, events) = channel(8 << 20, 1024);
     let (beats_out, beats) = watch::channel(SourceHeartbeat::default());
@@ -420,9 +429,9 @@ fn mix(n: u64) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn integer_keys_are_copied_exactly_under_writers() {
-    let mut bed = CopyBed::new("ints", "id INT PRIMARY KEY, v INT, w INT, UNIQUE (w)", &[]).await;
-    fill(&mut bed, |n| format!("({}, {n}, {n})", n * 10)).await;
-    copy_under_writers(bed, |n| {
+    let mut fixture = CopyFixture::new("ints", "id INT PRIMARY KEY, v INT, w INT, UNIQUE (w)", &[]).await;
+    fill(&mut fixture, |n| format!("({}, {n}, {n})", n * 10)).await;
+    copy_under_writers(fixture, |n| {
         let (id, other) = (mix(n) % 80_000, mix(n * 7 + 3) % 80_000);
         match n % 5 {
             0 => format!("INSERT INTO {{t}} VALUES ({}, {n}, {})", id, 1_000_000 + n),
@@ -438,12 +447,12 @@ async fn integer_keys_are_copied_exactly_under_writers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn string_keys_of_a_case_insensitive_collation_are_copied_exactly_under_writers() {
     let columns = "k VARCHAR(30) COLLATE utf8mb4_0900_ai_ci PRIMARY KEY, v INT";
-    let mut bed = CopyBed::new("strings", columns, &[]).await;
-    fill(&mut bed, |n| {
+    let mut fixture = CopyFixture::new("strings", columns, &[]).await;
+    fill(&mut fixture, |n| {
         format!("('{}{n:05}', {n})", ["a", "B", "ä", "Z"][n as usize % 4])
     })
     .await;
-    copy_under_writers(bed, |n| {
+    copy_under_writers(fixture, |n| {
         let (id, letter) = (mix(n) % 8000, ["A", "b", "Ä", "z", "é"][n as usize % 5]);
         match n % 4 {
             0 => format!("INSERT INTO {{t}} VALUES ('{letter}{id:05}x', {n})"),
@@ -459,9 +468,9 @@ async fn string_keys_of_a_case_insensitive_collation_are_copied_exactly_under_wr
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_a_key_is_copied_exactly_under_writers() {
-    let mut bed = CopyBed::new("keyless", "a INT, b VARCHAR(20), KEY (a)", &[]).await;
-    fill(&mut bed, |n| format!("({}, 'x')", n % 500)).await;
-    copy_under_writers(bed, |n| {
+    let mut fixture = CopyFixture::new("keyless", "a INT, b VARCHAR(20), KEY (a)", &[]).await;
+    fill(&mut fixture, |n| format!("({}, 'x')", n % 500)).await;
+    copy_under_writers(fixture, |n| {
         let a = mix(n) % 500;
         match n % 3 {
             0 => format!("INSERT INTO {{t}} VALUES ({a}, 'y'), ({a}, 'y')"),
@@ -473,9 +482,9 @@ async fn a_table_without_a_key_is_copied_exactly_under_writers() {
 }
 
 /// 8,000 rows.
-async fn fill(bed: &mut CopyBed, row: fn(u64) -> String) {
+async fn fill(fixture: &mut CopyFixture, row: fn(u64) -> String) {
     for start in (0..8000).step_by(2000) {
         let rows: Vec<String> = (start..start + 2000).map(row).collect();
-        bed.write(&format!("INSERT INTO {{t}} VALUES {}", rows.join(","))).await;
+        fixture.write(&format!("INSERT INTO {{t}} VALUES {}", rows.join(","))).await;
     }
 }

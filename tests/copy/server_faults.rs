@@ -15,7 +15,7 @@ use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{KeyRange, ReadOutcome};
 use peer::mysql::stages::chunk_tasks::ChunkTasks;
-use support::copy_bed::CopyBed;
+use support::copy::CopyFixture;
 use support::servers::{Server, servers, start};
 use support::target::database;
 use support::wait::until_async;
@@ -72,16 +72,16 @@ async fn steps_that_need_a_server_of_their_own() {
 
 /// T3: in the stream and not visible. The merger drops it, so the chunk must not be read before it is visible.
 async fn a_held_commit_that_was_dropped_before_the_chunk_opened_is_waited_for(server: Server) {
-    let mut bed = CopyBed::on(server, "t3", KEYED, &[ROWS]).await;
+    let mut fixture = CopyFixture::on(server, "t3", KEYED, &[ROWS]).await;
     let mut held = JoinSet::new();
-    commit_held(server, format!("INSERT INTO {} VALUES (12, 7)", bed.full_name), &mut held).await;
+    commit_held(server, format!("INSERT INTO {} VALUES (12, 7)", fixture.full_name), &mut held).await;
     // The dump delivers it before it is committed; the key is in no chunk yet: dropped.
-    bed.follow().await;
-    bed.open(1000).await;
-    let early = bed.source_rows().await;
+    fixture.follow().await;
+    fixture.open(1000).await;
+    let early = fixture.source_rows().await;
     assert_eq!(early.by_key.len(), 5, "read without the wait, the row is missing");
     {
-        let mut waiting = std::pin::pin!(bed.wait_for_w0());
+        let mut waiting = std::pin::pin!(fixture.wait_for_w0());
         let sql = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE INFO LIKE 'SELECT WAIT_FOR_EXECUTED%' AND TIME > 0";
         let blocked = until_async("the reader waits on the server", Duration::from_secs(20), || async {
             (server.number(sql).await > 0).then_some(())
@@ -93,27 +93,27 @@ async fn a_held_commit_that_was_dropped_before_the_chunk_opened_is_waited_for(se
         release(server, &mut held).await;
         waiting.await;
     }
-    bed.read().await;
-    bed.follow().await;
-    assert!(bed.close(), "the stream is at the mark");
-    assert_eq!(bed.sink.by_key.len(), 6);
-    bed.finish().await;
+    fixture.read().await;
+    fixture.follow().await;
+    assert!(fixture.close(), "the stream is at the mark");
+    assert_eq!(fixture.sink.by_key.len(), 6);
+    fixture.finish().await;
 }
 
 /// T1: in the binlog before the mark, committed in the engine after the view. The fold must carry it.
 async fn a_held_commit_between_view_and_high_mark_is_folded(server: Server) {
-    let mut bed = CopyBed::on(server, "t1", KEYED, &[ROWS]).await;
-    bed.open(1000).await;
-    bed.wait_for_w0().await;
+    let mut fixture = CopyFixture::on(server, "t1", KEYED, &[ROWS]).await;
+    fixture.open(1000).await;
+    fixture.wait_for_w0().await;
     let mut held = JoinSet::new();
-    let statement = format!("UPDATE {} SET v = 7 WHERE id = 10", bed.full_name);
+    let statement = format!("UPDATE {} SET v = 7 WHERE id = 10", fixture.full_name);
     commit_held(server, statement, &mut held).await;
     // Rows, then the mark: the view does not show the update, the binlog's end is behind it.
-    bed.read().await;
-    assert!(!bed.close(), "the stream has not shown what is before the mark");
-    bed.follow().await;
-    assert!(bed.close(), "the stream is at the mark");
-    let seven = bed
+    fixture.read().await;
+    assert!(!fixture.close(), "the stream has not shown what is before the mark");
+    fixture.follow().await;
+    assert!(fixture.close(), "the stream is at the mark");
+    let seven = fixture
         .sink
         .by_key
         .values()
@@ -121,34 +121,35 @@ async fn a_held_commit_between_view_and_high_mark_is_folded(server: Server) {
         .count();
     assert_eq!(seven, 1, "the chunk holds the update that its view did not show");
     release(server, &mut held).await;
-    bed.finish().await;
+    fixture.finish().await;
 }
 
 /// The same without a key: the rows do not show an event before the mark, so they are of no use.
 async fn a_held_commit_of_a_keyless_table_between_view_and_mark_makes_the_chunk_stale(server: Server) {
-    let mut bed = CopyBed::on(server, "t1bag", "a INT, v INT", &[ROWS]).await;
-    bed.open(1000).await;
-    bed.wait_for_w0().await;
+    let mut fixture = CopyFixture::on(server, "t1bag", "a INT, v INT", &[ROWS]).await;
+    fixture.open(1000).await;
+    fixture.wait_for_w0().await;
     let mut held = JoinSet::new();
-    commit_held(server, format!("INSERT INTO {} VALUES (10, 7)", bed.full_name), &mut held).await;
-    bed.read().await;
-    bed.follow().await;
-    assert!(bed.is_stale(), "an event before the mark is not in the rows");
+    commit_held(server, format!("INSERT INTO {} VALUES (10, 7)", fixture.full_name), &mut held).await;
+    fixture.read().await;
+    fixture.follow().await;
+    assert!(fixture.is_stale(), "an event before the mark is not in the rows");
     release(server, &mut held).await;
-    bed.finish().await;
+    fixture.finish().await;
 }
 
 /// The mark is the head of a file in which nothing follows: only a heartbeat can reach it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_chunk_whose_mark_is_in_a_new_binlog_file_closes() {
-    let mut bed = CopyBed::new("rotated", KEYED, &[ROWS]).await;
-    bed.open(2).await;
-    bed.read_around(&["UPDATE {t} SET v = 7 WHERE id = 10", "FLUSH BINARY LOGS"])
+    let mut fixture = CopyFixture::new("rotated", KEYED, &[ROWS]).await;
+    fixture.open(2).await;
+    fixture
+        .read_around(&["UPDATE {t} SET v = 7 WHERE id = 10", "FLUSH BINARY LOGS"])
         .await;
-    bed.follow().await;
-    assert!(bed.close(), "the stream is at the mark");
-    bed.write("UPDATE {t} SET v = 8").await;
-    bed.finish().await;
+    fixture.follow().await;
+    assert!(fixture.close(), "the stream is at the mark");
+    fixture.write("UPDATE {t} SET v = 8").await;
+    fixture.finish().await;
 }
 
 /// The server runs with native foreign keys, as every server before 9.6 does.
@@ -215,24 +216,24 @@ impl Proxy {
     }
 }
 
-/// The bed with its chunk connection through a proxy that led to the source and leads to the target now.
-async fn switched_mid_chunk(word: &str, columns: &str, rows: &[&str]) -> (CopyBed, Proxy) {
+/// The fixture with its chunk connection through a proxy that led to the source and leads to the target now.
+async fn switched_mid_chunk(word: &str, columns: &str, rows: &[&str]) -> (CopyFixture, Proxy) {
     let proxy = Proxy::to(servers().source).await;
     let behind = Server { port: proxy.addr.port() };
-    let mut bed = CopyBed::on(behind, word, columns, rows).await;
+    let mut fixture = CopyFixture::on(behind, word, columns, rows).await;
     // The same table with another row: what must never be read.
     servers()
         .target
         .run(&[
-            &format!("CREATE DATABASE {}", bed.schema.base),
-            &format!("CREATE TABLE {} ({columns})", bed.full_name),
-            &format!("INSERT INTO {} VALUES (1, 'other')", bed.full_name),
+            &format!("CREATE DATABASE {}", fixture.schema.base),
+            &format!("CREATE TABLE {} ({columns})", fixture.full_name),
+            &format!("INSERT INTO {} VALUES (1, 'other')", fixture.full_name),
         ])
         .await;
-    bed.open(1000).await;
-    bed.wait_for_w0().await;
+    fixture.open(1000).await;
+    fixture.wait_for_w0().await;
     proxy.switch(servers().target);
-    (bed, proxy)
+    (fixture, proxy)
 }
 
 /// By its identity, or already by its certificate.
@@ -243,10 +244,10 @@ fn is_of_another_server(error: &Error) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_switched_mid_chunk_never_answers_a_chunk_that_was_too_large() {
     let rows = ["(1, REPEAT('x', 100000))", "(2, REPEAT('y', 100000))"];
-    let (mut bed, _proxy) = switched_mid_chunk("wide", "id INT PRIMARY KEY, v LONGTEXT", &rows).await;
+    let (mut fixture, _proxy) = switched_mid_chunk("wide", "id INT PRIMARY KEY, v LONGTEXT", &rows).await;
     let range = KeyRange { low: None, high: None };
     // The reader gives up the connection in the middle of the rows and makes another: it leads elsewhere now.
-    let error = match bed.chunks.read(&bed.table, &range, 150_000).await {
+    let error = match fixture.chunks.read(&fixture.table, &range, 150_000).await {
         Err(error) => error,
         Ok(ReadOutcome::TooLarge) => panic!("the reader goes on at another server"),
         Ok(other) => panic!("expected an error, found {other:?}"),
@@ -256,19 +257,19 @@ async fn a_server_switched_mid_chunk_never_answers_a_chunk_that_was_too_large() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_switched_mid_chunk_is_not_locked_in_place_of_the_first() {
-    let (mut bed, _proxy) = switched_mid_chunk("bagswitch", "id INT, v TEXT", &["(1, 'x')"]).await;
-    let error = bed.chunks.read_keyless(&bed.table, 1 << 20, true).await;
+    let (mut fixture, _proxy) = switched_mid_chunk("bagswitch", "id INT, v TEXT", &["(1, 'x')"]).await;
+    let error = fixture.chunks.read_keyless(&fixture.table, 1 << 20, true).await;
     let error = error.expect_err("the lock would be on another server than the view");
     assert!(is_of_another_server(&error), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_switched_mid_chunk_is_not_read_over_a_new_connection() {
-    let (mut bed, _proxy) = switched_mid_chunk("switch", "id INT PRIMARY KEY, v TEXT", &["(1, 'x')", "(2, 'y')"]).await;
-    let first = bed.chunks.server_uuid().to_owned();
-    let mut tasks = ChunkTasks::new(bed.source.clone(), first);
-    bed.discard();
-    tasks.start(&mut bed.merger);
+    let (mut fixture, _proxy) = switched_mid_chunk("switch", "id INT PRIMARY KEY, v TEXT", &["(1, 'x')", "(2, 'y')"]).await;
+    let first = fixture.chunks.server_uuid().to_owned();
+    let mut tasks = ChunkTasks::new(fixture.source.clone(), first);
+    fixture.discard();
+    tasks.start(&mut fixture.merger);
     let error = tasks.next().await.expect_err("the connection leads to another server");
     assert!(is_of_another_server(&error), "{error}");
 }

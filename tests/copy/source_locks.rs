@@ -16,7 +16,7 @@ use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
 use peer::mysql::source::session;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::schema::TestSchema;
 use support::servers::{Server, servers};
 use support::target::database;
@@ -151,38 +151,37 @@ impl Application {
 }
 
 /// Removes the job and everything that it made.
-fn forget(bed: &JobBed) {
-    bed.act("stop");
-    bed.await_state("stopped");
-    bed.cluster.any().json(&["purge", &bed.job.name, "--yes"]).unwrap();
-    bed.on_target(&["DROP DATABASE IF EXISTS {}"]);
+fn forget(cluster: &TestCluster) {
+    cluster.act("stop");
+    cluster.await_state("stopped");
+    cluster.ask(&["purge", &cluster.job.name, "--yes"]);
+    cluster.on_target(&["DROP DATABASE IF EXISTS {}"]);
 }
 
 #[test]
 fn an_application_that_swaps_alters_truncates_and_writes_never_waits_for_a_job() {
     let altered: Vec<&'static str> = (0..ALTERED).map(|table| &*format!("a{table}").leak()).collect();
     let tables = [&["live", "emptied"], &altered[..]].concat();
-    let mut bed = JobBed::new("users", &tables);
-    bed.on_source(&["CREATE TABLE {}.keyless (id INT, v TEXT)"]);
-    bed.cluster.add("one", "dc1", &[]);
+    let mut cluster = TestCluster::builder("users").tables(&tables).one_peer().build();
+    cluster.on_source(&["CREATE TABLE {}.keyless (id INT, v TEXT)"]);
     let in_job = [&tables[..], &["keyless"]].concat();
-    let (source, base) = (bed.source, bed.schema.base.clone());
-    // Not the bed's own runtime: the application goes on while the bed waits.
+    let (source, base) = (cluster.source, cluster.schema.base.clone());
+    // Not the cluster's own runtime: the application goes on while the cluster waits.
     let users = Runtime::new().unwrap();
 
     let application = users.block_on(Application::start(source, &base));
     for round in 0..3 {
         if round > 0 {
-            forget(&bed);
+            forget(&cluster);
         }
-        bed.submit_tables(&in_job);
+        cluster.submit_tables(&in_job);
         // Some rounds end in the copy, some in the stream.
         std::thread::sleep(Duration::from_secs(5));
     }
     users.block_on(application.end());
 
-    bed.await_equal(Duration::from_secs(120));
-    let keyless = bed.runtime.block_on(bed.difference("keyless"));
+    cluster.await_equal(Duration::from_secs(120));
+    let keyless = cluster.runtime.block_on(cluster.difference("keyless"));
     assert_eq!(keyless, None);
 }
 

@@ -6,15 +6,15 @@ use crate::support;
 use std::time::Duration;
 
 use support::accounts;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::servers::{self, Server, servers};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// The number that the next row of a table gets.
-fn next_number(bed: &JobBed, server: &Server, table: &str) -> u64 {
-    let name = bed.filled(&format!("{{}}.{table}"));
-    bed.runtime.block_on(async {
+fn next_number(cluster: &TestCluster, server: &Server, table: &str) -> u64 {
+    let name = cluster.filled(&format!("{{}}.{table}"));
+    cluster.runtime.block_on(async {
         server.run(&[&format!("INSERT INTO {name} (v) VALUES ('next')")]).await;
         server.number(&format!("SELECT id FROM {name} WHERE v = 'next'")).await
     })
@@ -23,34 +23,38 @@ fn next_number(bed: &JobBed, server: &Server, table: &str) -> u64 {
 #[test]
 fn the_target_gives_out_no_number_that_the_source_has_used_up() {
     const TABLES: [&str; 3] = ["before", "during", "after"];
-    let mut bed = JobBed::new("numbers", &TABLES);
+    let mut cluster = TestCluster::builder("numbers").tables(&TABLES).build();
     for table in TABLES {
-        bed.on_source(&[
+        cluster.on_source(&[
             &format!("ALTER TABLE {{}}.{table} MODIFY id INT AUTO_INCREMENT"),
             &format!("INSERT INTO {{}}.{table} (v) VALUES ('1'), ('2'), ('3')"),
         ]);
     }
-    bed.on_source(&[
+    cluster.on_source(&[
         "INSERT INTO {}.before (v) VALUES ('4'), ('5'), ('6')",
         "DELETE FROM {}.before WHERE id > 3",
         "SET SESSION cte_max_recursion_depth = 20000",
         "INSERT INTO {}.during (v) WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 20000) \
          SELECT HEX(RANDOM_BYTES(100)) FROM s",
     ]);
-    bed.job.extra = "[link]\nrate = \"300 KB/s\"\ncompression = \"none\"\n".into();
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_status("rows are on the target", |status| {
+    cluster.job.extra = "[link]\nrate = \"300 KB/s\"\ncompression = \"none\"\n".into();
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.submit();
+    cluster.await_status("rows are on the target", |status| {
         status["state"] == "copying" && status["copy"]["rows"].as_u64() > Some(1000)
     });
-    bed.on_source(&[
+    cluster.on_source(&[
         "INSERT INTO {}.during (v) VALUES ('a'), ('b'), ('c')",
         "DELETE FROM {}.during WHERE v IN ('a', 'b', 'c')",
     ]);
-    assert_eq!(bed.status()["state"], "copying", "the copy was over before anything happened");
-    bed.cluster.any().json(&["set", &bed.job.name, "link.rate=0"]).unwrap();
-    bed.await_state("streaming");
-    bed.on_source(&[
+    assert_eq!(
+        cluster.status()["state"],
+        "copying",
+        "the copy was over before anything happened"
+    );
+    cluster.ask(&["set", &cluster.job.name, "link.rate=0"]);
+    cluster.await_state("streaming");
+    cluster.on_source(&[
         "START TRANSACTION",
         "INSERT INTO {}.after (v) VALUES ('4'), ('5'), ('6')",
         "DELETE FROM {}.after WHERE id > 3",
@@ -58,29 +62,28 @@ fn the_target_gives_out_no_number_that_the_source_has_used_up() {
         "INSERT INTO {}.before (id, v) VALUES (1000000, 'the last')",
         "DELETE FROM {}.before WHERE id = 1",
     ]);
-    bed.await_equal(LIMIT);
-    bed.act("pause");
-    bed.await_state("paused");
-    let next = |server: &Server| TABLES.map(|table| next_number(&bed, server, table));
-    assert_eq!(next(&servers().target), next(&bed.source), "of {TABLES:?}");
+    cluster.await_equal(LIMIT);
+    cluster.act("pause");
+    cluster.await_state("paused");
+    let next = |server: &Server| TABLES.map(|table| next_number(&cluster, server, table));
+    assert_eq!(next(&servers().target), next(&cluster.source), "of {TABLES:?}");
 }
 
 #[test]
 fn an_index_that_came_with_a_foreign_key_goes_on_the_target_when_the_source_gives_it_up() {
-    let mut bed = JobBed::new("implicit", &["p", "c", "d", "e"]);
+    let mut cluster = TestCluster::builder("implicit").tables(&["p", "c", "d", "e"]).build();
     for table in ["c", "d", "e"] {
-        bed.on_source(&[
+        cluster.on_source(&[
             &format!("ALTER TABLE {{}}.{table} ADD pid INT, ADD x INT"),
             &format!("ALTER TABLE {{}}.{table} ADD CONSTRAINT {table}_p FOREIGN KEY (pid) REFERENCES {{}}.p (id)"),
         ]);
     }
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.start_job();
     // Another one serves, and its name is free again.
-    bed.on_source(&["ALTER TABLE {}.c ADD INDEX i (pid, x)"]);
-    bed.await_equal(LIMIT);
-    bed.on_source(&[
+    cluster.on_source(&["ALTER TABLE {}.c ADD INDEX i (pid, x)"]);
+    cluster.await_equal(LIMIT);
+    cluster.on_source(&[
         "ALTER TABLE {}.c ADD INDEX c_p (x)",
         // One of its own name takes its place; and both in one statement.
         "ALTER TABLE {}.d ADD INDEX d_p (pid, x)",
@@ -88,23 +91,23 @@ fn an_index_that_came_with_a_foreign_key_goes_on_the_target_when_the_source_give
         "INSERT INTO {}.p VALUES (1, 'x')",
         "INSERT INTO {}.e VALUES (1, 'x', 1, 1)",
     ]);
-    bed.await_equal(LIMIT);
+    cluster.await_equal(LIMIT);
     // One that a user made stays until a user drops it, however far ahead the source is.
-    bed.act("pause");
-    bed.await_state("paused");
-    bed.on_source(&[
+    cluster.act("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&[
         "ALTER TABLE {}.d ADD INDEX mine (pid)",
         "ALTER TABLE {}.d ADD INDEX other (pid, id)",
         "ALTER TABLE {}.d DROP INDEX mine",
         "INSERT INTO {}.d VALUES (2, 'x', 1, 1)",
     ]);
-    bed.act("resume");
-    bed.await_equal(LIMIT);
+    cluster.act("resume");
+    cluster.await_equal(LIMIT);
 }
 
 #[test]
 fn doubles_in_documents_are_the_same_on_a_server_that_misreads_them_in_text() {
-    let mut bed = JobBed::new("doubles", &["t"]);
+    let mut cluster = TestCluster::builder("doubles").tables(&["t"]).build();
     let old = servers::start_series("8.0", "olddoubles", &[]);
     let rows = |from: u32| {
         format!(
@@ -112,25 +115,25 @@ fn doubles_in_documents_are_the_same_on_a_server_that_misreads_them_in_text() {
              SELECT n + {from}, 'x', JSON_ARRAY(RAND(n + {from}), JSON_OBJECT('a', RAND() * 1e25, 'b', 1.5e0)) FROM s"
         )
     };
-    bed.on_source(&["ALTER TABLE {}.t ADD j JSON", &rows(0)]);
-    bed.cluster.add("one", "dc1", &[]);
-    let path = bed.file();
+    cluster.on_source(&["ALTER TABLE {}.t ADD j JSON", &rows(0)]);
+    cluster.peers.add("one", "dc1", &[]);
+    let path = cluster.file();
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, accounts::at_server(&text, servers().target, old)).unwrap();
-    bed.cluster.any().json(&["submit", &path]).unwrap();
-    bed.await_state("streaming");
-    bed.on_source(&[&rows(1000)]);
+    cluster.ask(&["submit", &path]);
+    cluster.await_state("streaming");
+    cluster.on_source(&[&rows(1000)]);
     for n in 0..40 {
-        bed.on_source(&[&format!(
+        cluster.on_source(&[&format!(
             "INSERT INTO {{}}.t VALUES ({}, 'x', JSON_ARRAY(RAND({n})))",
             2000 + n
         )]);
     }
     let documents = |server: &Server| {
         let sql = "SELECT CONCAT(COUNT(*), ' ', SUM(CRC32(CAST(j AS CHAR)))) FROM {}.t";
-        bed.text(server, sql)
+        cluster.text(server, sql)
     };
-    let wanted = documents(&bed.source);
+    let wanted = documents(&cluster.source);
     support::wait::until("all rows are there", LIMIT, || {
         documents(&old).starts_with("1040 ").then_some(())
     });
@@ -139,8 +142,11 @@ fn doubles_in_documents_are_the_same_on_a_server_that_misreads_them_in_text() {
 
 #[test]
 fn the_copy_makes_what_a_server_takes_only_step_by_step() {
-    let mut bed = JobBed::new("stepwise", &["a", "b", "c", "e"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("stepwise")
+        .tables(&["a", "b", "c", "e"])
+        .one_peer()
+        .build();
+    cluster.on_source(&[
         "ALTER TABLE {}.b ADD k VARCHAR(10) CHARACTER SET latin1 NOT NULL DEFAULT '', ADD UNIQUE KEY (k)",
         "ALTER TABLE {}.a ADD k VARCHAR(10) CHARACTER SET latin1, ADD CONSTRAINT a_b FOREIGN KEY (k) REFERENCES {}.b (k)",
         "ALTER TABLE {}.c ADD k VARCHAR(10) CHARACTER SET latin1, ADD CONSTRAINT c_b FOREIGN KEY (k) REFERENCES {}.b (k)",
@@ -152,8 +158,6 @@ fn the_copy_makes_what_a_server_takes_only_step_by_step() {
         "INSERT INTO {}.a VALUES (1, 'x', 'one')",
         "INSERT INTO {}.e VALUES (1, 'x', 'y')",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed.await_equal(LIMIT);
+    cluster.start_job();
+    cluster.await_equal(LIMIT);
 }

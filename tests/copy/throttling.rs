@@ -10,7 +10,7 @@ use peer::mysql::source::chunks::chunk_reader::ChunkReader;
 use tokio::task::JoinSet;
 
 use crate::support::servers::{Server, servers};
-use crate::support::target::{Bed, complete, database, insert, submit};
+use crate::support::target::{TargetFixture, complete, database, insert, submit};
 
 const LIMIT: ThreadLimit = ThreadLimit(1);
 
@@ -26,8 +26,8 @@ async fn load(server: Server) -> JoinSet<()> {
 
 #[tokio::test]
 async fn a_busy_target_gets_one_transaction_at_a_time() {
-    let bed = Bed::new("busy").await;
-    let mut target = bed.started("a").await;
+    let fixture = TargetFixture::new("busy").await;
+    let mut target = fixture.started("a").await;
     let apply = ApplySpec {
         group_transactions: 1,
         group_bytes: 1,
@@ -38,7 +38,7 @@ async fn a_busy_target_gets_one_transaction_at_a_time() {
     target.queue_mut().set_limits(&apply, u64::MAX);
     let (_load, deadline) = (load(servers().target).await, Instant::now() + Duration::from_secs(30));
     for id in 1.. {
-        submit(&mut target, Work::Group(bed.group(10 + id as u64, vec![insert(id, 0)]))).await;
+        submit(&mut target, Work::Group(fixture.group(10 + id as u64, vec![insert(id, 0)]))).await;
         let has_room = target.queue().has_room();
         complete(&mut target).await.unwrap();
         if !has_room {

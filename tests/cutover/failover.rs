@@ -2,88 +2,93 @@
 
 use std::time::Duration;
 
-use crate::support::job_bed::JobBed;
+use crate::support::cluster::TestCluster;
 use crate::support::servers::{self, Server, servers};
 
 const READ_ONLY: &str = "SET GLOBAL read_only = ON";
 const WRITABLE: &str = "SET GLOBAL read_only = OFF";
 
 /// Writes a row, and returns the GTIDs of its server with it.
-fn insert(bed: &JobBed, server: Server, id: u32) -> String {
-    bed.run(&server, &[&format!("INSERT INTO {{}}.t VALUES ({id}, '')")]);
-    bed.runtime.block_on(server.executed()).to_string()
+fn insert(cluster: &TestCluster, server: Server, id: u32) -> String {
+    cluster.run(&server, &[&format!("INSERT INTO {{}}.t VALUES ({id}, '')")]);
+    cluster.runtime.block_on(server.executed()).to_string()
 }
 
-fn wait(bed: &JobBed, gtids: &str, limit: Duration) -> Result<(), String> {
+fn wait(cluster: &TestCluster, gtids: &str, limit: Duration) -> Result<(), String> {
     let limit = format!("{}ms", limit.as_millis());
-    bed.cluster
+    cluster
+        .peers
         .any()
-        .json(&["wait", &bed.job.name, "--gtid", gtids, "--timeout", &limit])
+        .json(&["wait", &cluster.job.name, "--gtid", gtids, "--timeout", &limit])
         .map(drop)
 }
 
-fn assert_arrives(bed: &JobBed, gtids: &str, rows: &str) {
-    wait(bed, gtids, Duration::from_secs(90)).unwrap_or_else(|talk| panic!("{talk}\n{:#}", bed.status()));
+fn assert_arrives(cluster: &TestCluster, gtids: &str, rows: &str) {
+    wait(cluster, gtids, Duration::from_secs(90)).unwrap_or_else(|talk| panic!("{talk}\n{:#}", cluster.status()));
     assert_eq!(
-        bed.text(&servers().target, "SELECT GROUP_CONCAT(id ORDER BY id) FROM {}.t"),
+        cluster.text(&servers().target, "SELECT GROUP_CONCAT(id ORDER BY id) FROM {}.t"),
         rows
     );
 }
 
-fn await_reason(bed: &JobBed, words: &str) {
-    bed.await_status(words, |status| {
+fn await_reason(cluster: &TestCluster, words: &str) {
+    cluster.await_status(words, |status| {
         status["headline"].as_str().is_some_and(|text| text.contains(words))
     });
 }
 
 #[test]
 fn p3_a_job_follows_a_switchover_waits_for_a_lagging_primary_and_a_split_brain_and_outlives_a_server() {
-    let mut bed = JobBed::with_own_source("failover", &["t"]);
-    let (first, second) = (bed.source, servers::start("standby", &[]));
-    bed.replicate(second, first);
-    bed.run(&second, &[READ_ONLY, "STOP REPLICA", "CREATE DATABASE errant"]);
-    let file = bed.file();
+    let mut cluster = TestCluster::builder("failover").tables(&["t"]).private_source(&[]).build();
+    let (first, second) = (cluster.source, servers::start("standby", &[]));
+    cluster.replicate(second, first);
+    cluster.run(&second, &[READ_ONLY, "STOP REPLICA", "CREATE DATABASE errant"]);
+    let file = cluster.file();
     let one = format!("host = \"127.0.0.1\"\nport = {}\n", first.port);
     let both = format!("hosts = [\"127.0.0.1:{}\", \"127.0.0.1:{}\"]\n", first.port, second.port);
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(&one, &both)).unwrap();
-    let submitted = bed.cluster.add("one", "dc1", &[]).json(&["submit", &file]).unwrap();
+    let submitted = cluster.peers.add("one", "dc1", &[]).json(&["submit", &file]).unwrap();
     assert!(
         submitted["warnings"].to_string().contains("errant transactions"),
         "{submitted}"
     );
-    assert_arrives(&bed, &insert(&bed, first, 1), "1");
+    assert_arrives(&cluster, &insert(&cluster, first, 1), "1");
 
     // The replica is promoted before it has the first row.
-    bed.run(&first, &[READ_ONLY]);
-    bed.run(&second, &[WRITABLE]);
-    let promoted = insert(&bed, second, 2);
-    await_reason(&bed, "lacks 1 transaction (");
+    cluster.run(&first, &[READ_ONLY]);
+    cluster.run(&second, &[WRITABLE]);
+    let promoted = insert(&cluster, second, 2);
+    await_reason(&cluster, "lacks 1 transaction (");
     assert!(
-        wait(&bed, &promoted, Duration::from_millis(100))
+        wait(&cluster, &promoted, Duration::from_millis(100))
             .unwrap_err()
             .contains("PEER1744")
     );
-    bed.run(&first, &[WRITABLE]);
-    await_reason(&bed, "accept writes; only");
-    bed.run(&first, &[READ_ONLY]);
-    bed.replicate(second, first);
-    assert_arrives(&bed, &promoted, "1,2");
-    bed.await_status("it names the new primary", |status| {
+    cluster.run(&first, &[WRITABLE]);
+    await_reason(&cluster, "accept writes; only");
+    cluster.run(&first, &[READ_ONLY]);
+    cluster.replicate(second, first);
+    assert_arrives(&cluster, &promoted, "1,2");
+    cluster.await_status("it names the new primary", |status| {
         status["source"]["endpoint"] == format!("127.0.0.1:{}", second.port)
     });
     // The first server lacks the second row, so this fails if it is compared.
-    bed.act("verify");
+    cluster.act("verify");
 
     // From here on the replica is semi-synchronous. The job must not count as one that confirms a commit.
     for (server, role) in [(second, "source"), (first, "replica")] {
         let install = format!("INSTALL PLUGIN rpl_semi_sync_{role} SONAME 'semisync_{role}.so'");
-        bed.run(&server, &[&install, &format!("SET GLOBAL rpl_semi_sync_{role}_enabled = ON")]);
+        cluster.run(&server, &[&install, &format!("SET GLOBAL rpl_semi_sync_{role}_enabled = ON")]);
     }
-    bed.replicate(first, second);
-    assert_arrives(&bed, &insert(&bed, second, 3), "1,2,3");
-    let counter = |name: &str| bed.runtime.block_on(second.status(&format!("Rpl_semi_sync_source_{name}")));
+    cluster.replicate(first, second);
+    assert_arrives(&cluster, &insert(&cluster, second, 3), "1,2,3");
+    let counter = |name: &str| {
+        cluster
+            .runtime
+            .block_on(second.status(&format!("Rpl_semi_sync_source_{name}")))
+    };
     assert_eq!((counter("clients"), counter("yes_tx")), (1, 1));
     second.kill();
-    bed.run(&first, &["STOP REPLICA IO_THREAD", WRITABLE]);
-    assert_arrives(&bed, &insert(&bed, first, 4), "1,2,3,4");
+    cluster.run(&first, &["STOP REPLICA IO_THREAD", WRITABLE]);
+    assert_arrives(&cluster, &insert(&cluster, first, 4), "1,2,3,4");
 }

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use crate::support::cluster::TestCluster;
 use crate::support::servers::RestoreWritable;
 use crate::support::servers::{self, Role, Server, servers};
-use crate::support::sites::Sites;
 use crate::support::wait::until;
 
 /// Sites 0 and 1, and a read-only replica of site 0 as number 2, which ends with them.
-struct WithReplica(Sites);
+struct WithReplica(TestCluster);
 
 impl WithReplica {
     fn new(word: &str) -> Self {
@@ -20,8 +20,12 @@ impl WithReplica {
             );
             replica.run(&[&earlier, "SET GLOBAL super_read_only = ON"]).await;
         });
-        let sites = Sites::new(word, Some(replica));
-        sites.bed.replicate(replica, sites.servers[0]);
+        let sites = TestCluster::builder(word)
+            .site_tables()
+            .extra_server(replica)
+            .one_peer()
+            .build();
+        sites.replicate(replica, sites.servers[0]);
         Self(sites)
     }
 }
@@ -38,17 +42,17 @@ fn p3_jobs_that_read_and_write_a_group_follow_its_switch_once_the_new_primary_is
     let _restore = RestoreWritable;
     let sites = &WithReplica::new("group").0;
     let [first, other, second] = [0, 1, 2].map(|site| sites.servers[site]);
-    sites.write(
+    sites.on_site(
         1,
         &[
             "CREATE DATABASE IF NOT EXISTS {}",
             "CREATE TABLE {}.marks (id INT PRIMARY KEY, v TEXT)",
         ],
     );
-    sites.write(0, &["DROP TABLE {}.marks"]);
+    sites.on_site(0, &["DROP TABLE {}.marks"]);
     let files = [(0, 1, "t"), (1, 0, "marks")].map(|(from, to, table)| {
-        let file = sites.file_with((from, ""), (to, ""), &format!("table = \"{table}\""));
-        sites.as_root(&file);
+        let file = sites.site_job_file_with((from, ""), (to, ""), &format!("table = \"{table}\""));
+        sites.use_root_login(&file);
         std::fs::write(
             &file,
             std::fs::read_to_string(&file)
@@ -69,17 +73,17 @@ fn p3_jobs_that_read_and_write_a_group_follow_its_switch_once_the_new_primary_is
         "--primary",
         "m1",
     ]);
-    files.iter().for_each(|file| sites.start(file));
+    files.iter().for_each(|file| sites.start_job_from(file));
 
     // A job that names the primary by its address is known to use the same server.
-    let direct = sites.file_with((0, ""), (1, ""), "table = \"bag\"");
-    sites.as_root(&direct);
+    let direct = sites.site_job_file_with((0, ""), (1, ""), "table = \"bag\"");
+    sites.use_root_login(&direct);
     std::fs::write(
         &direct,
         std::fs::read_to_string(&direct).unwrap().replace("\"0-1\"", "\"direct\""),
     )
     .unwrap();
-    sites.start(&direct);
+    sites.start_job_from(&direct);
     assert!(
         sites
             .refusal(&["switch", "direct", "--check"])
@@ -88,13 +92,13 @@ fn p3_jobs_that_read_and_write_a_group_follow_its_switch_once_the_new_primary_is
 
     let refusal = |member| sites.refusal(&["group", "switch", "db", member]);
     assert!(refusal("m2").contains("m1 still accepts writes"));
-    sites.write(2, &["STOP REPLICA"]);
-    sites.write(0, &["INSERT INTO {}.t VALUES (1, 'a')", "SET GLOBAL super_read_only = ON"]);
+    sites.on_site(2, &["STOP REPLICA"]);
+    sites.on_site(0, &["INSERT INTO {}.t VALUES (1, 'a')", "SET GLOBAL super_read_only = ON"]);
     assert!(refusal("m2").contains("m2 lacks") && refusal("wrong").contains("wrong lacks"));
-    sites.bed.replicate(second, first);
+    sites.replicate(second, first);
     assert!(refusal("m2").contains("m2 is read-only"));
     assert!(sites.refusal(&["group", "remove", "db"]).contains("uses it"));
-    sites.write(
+    sites.on_site(
         2,
         &[
             "STOP REPLICA",
@@ -102,11 +106,12 @@ fn p3_jobs_that_read_and_write_a_group_follow_its_switch_once_the_new_primary_is
             "INSERT INTO {}.t VALUES (2, 'b')",
         ],
     );
-    sites.write(1, &["INSERT INTO {}.marks VALUES (1, 'c')"]);
+    sites.on_site(1, &["INSERT INTO {}.marks VALUES (1, 'c')"]);
 
     let began = Instant::now();
     sites.ask(&["group", "switch", "db", "m2"]);
-    let arrived = || sites.text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t") + &sites.text(2, "SELECT v FROM {}.marks");
+    let arrived =
+        || sites.site_text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t") + &sites.site_text(2, "SELECT v FROM {}.marks");
     until("rows flow both ways through the new primary", Duration::from_secs(60), || {
         (arrived() == "a,bc").then_some(())
     });
@@ -118,9 +123,9 @@ fn p1_a_native_replica_between_two_members_does_not_break_the_loop_guard() {
     let _restore = RestoreWritable;
     let sites = &WithReplica::new("native").0;
     for (from, to, start) in [(2, 1, "snapshot"), (1, 0, "now")] {
-        let file = sites.file(from, to, start, "");
-        sites.as_root(&file);
-        sites.start(&file);
+        let file = sites.site_job_file(from, to, start, "");
+        sites.use_root_login(&file);
+        sites.start_job_from(&file);
     }
     for (site, statement) in [
         (0, "INSERT INTO {}.bag VALUES (0, 'one')"),
@@ -129,8 +134,8 @@ fn p1_a_native_replica_between_two_members_does_not_break_the_loop_guard() {
         (0, "ALTER TABLE {}.t ADD m INT"),
         (1, "INSERT INTO {}.marks VALUES (1, '')"),
     ] {
-        sites.write(site, &[statement]);
-        sites.await_equal(&sites.servers[1]);
+        sites.on_site(site, &[statement]);
+        sites.await_site_equal(&sites.servers[1]);
     }
-    assert_eq!(sites.text(0, "SELECT COUNT(*) FROM {}.bag"), "2");
+    assert_eq!(sites.site_text(0, "SELECT COUNT(*) FROM {}.bag"), "2");
 }

@@ -2,33 +2,30 @@
 
 use std::time::Duration;
 
-use crate::support::job_bed::JobBed;
-use crate::support::sites::Sites;
+use crate::support::cluster::TestCluster;
 use crate::support::wait::until;
 
 #[test]
 fn a_task_moves_to_the_named_peer_and_still_outlives_it() {
-    let mut bed = JobBed::streaming("move", &["t"]);
-    bed.cluster.add("other", "dc1", &[]);
-    bed.cluster.await_members(2);
+    let mut cluster = TestCluster::streaming("move", &["t"]);
+    cluster.peers.add("other", "dc1", &[]);
+    cluster.peers.await_members(2);
     for task in ["source", "sink"] {
-        bed.cluster
-            .any()
-            .json(&["move", "move", &format!("--{task}"), "other"])
-            .unwrap();
-        bed.await_status("it has moved", |status| {
+        cluster.ask(&["move", "move", &format!("--{task}"), "other"]);
+        cluster.await_status("it has moved", |status| {
             status[task]["peer"] == "other" && status["source"]["peer"] == "other"
         });
     }
     until("the new owner logs the move", Duration::from_secs(30), || {
-        let log = bed.cluster.peer("other").log();
+        let log = cluster.peers.peer("other").log();
         log.contains("sink task moved here").then_some(())
     });
-    bed.cluster.peer_mut("other").kill();
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    bed.await_equal(Duration::from_secs(90));
+    cluster.peers.peer_mut("other").kill();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.await_equal(Duration::from_secs(90));
     assert!(
-        bed.cluster
+        cluster
+            .peers
             .any()
             .json(&["move", "move", "--sink", "other"])
             .unwrap_err()
@@ -38,8 +35,8 @@ fn a_task_moves_to_the_named_peer_and_still_outlives_it() {
 
 #[test]
 fn shards_are_merged_and_the_switch_waits_until_they_are_quiet() {
-    let sites = Sites::new("shards", None);
-    sites.write(
+    let sites = TestCluster::builder("shards").site_tables().one_peer().build();
+    sites.on_site(
         0,
         &[
             "CREATE TABLE {}.orders_1 LIKE {}.t",
@@ -47,23 +44,23 @@ fn shards_are_merged_and_the_switch_waits_until_they_are_quiet() {
             "INSERT INTO {}.orders_1 VALUES (1, 'a')",
         ],
     );
-    let file = sites.file_with(
+    let file = sites.site_job_file_with(
         (0, ""),
         (1, ""),
         "table = '/orders_\\d+/'\nto = { table = 't' }\nmerge = true",
     );
-    sites.as_root(&file);
-    sites.start(&file);
+    sites.use_root_login(&file);
+    sites.start_job_from(&file);
     assert!(
         sites
             .refusal(&["switch", "0-1", "--wait-for-quiet"])
             .contains("--no-failback")
     );
-    sites.write(0, &["INSERT INTO {}.orders_2 VALUES (2, 'b')"]);
+    sites.on_site(0, &["INSERT INTO {}.orders_2 VALUES (2, 'b')"]);
     assert_eq!(
         sites.ask(&["switch", "0-1", "--wait-for-quiet", "--no-failback", "--timeout", "2m"])["phase"],
         "done"
     );
-    assert_eq!(sites.text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t"), "a,b");
+    assert_eq!(sites.site_text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t"), "a,b");
     assert_eq!(sites.ask(&["status", "0-1"])["state"], "stopped");
 }

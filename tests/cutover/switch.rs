@@ -11,22 +11,21 @@ use mysql_async::{Conn, OptsBuilder};
 use serde_json::Value;
 
 use crate::support::accounts;
+use crate::support::cluster::{Locked, TestCluster};
 use crate::support::guard;
-use crate::support::job_bed::{JobBed, Locked};
 use crate::support::servers::RestoreWritable;
 use crate::support::servers::{self, Dialect, Server};
-use crate::support::sites::Sites;
 use crate::support::wait::until;
 
 const READ_ONLY: u16 = 1290;
 
-fn ready(sites: &Sites, for_objects: bool) {
-    ready_with(sites, sites.file_with((0, ""), (1, ""), ""), for_objects);
+fn ready(sites: &TestCluster, for_objects: bool) {
+    ready_with(sites, sites.site_job_file_with((0, ""), (1, ""), ""), for_objects);
 }
 
 /// Starts job `0-1` with accounts of its own, which get what `peer grants` prints for it. Its target is closed to applications.
-fn ready_with(sites: &Sites, file: String, for_objects: bool) {
-    let base = &sites.bed.schema.base;
+fn ready_with(sites: &TestCluster, file: String, for_objects: bool) {
+    let base = &sites.schema.base;
     std::fs::write(
         &file,
         std::fs::read_to_string(&file)
@@ -48,13 +47,13 @@ fn ready_with(sites: &Sites, file: String, for_objects: bool) {
                 let is_before_8_2 = ["5.7", "8.0"]
                     .iter()
                     .any(|series| sites.servers[site].series().starts_with(series));
-                let dialect = sites.bed.runtime.block_on(sites.servers[site].dialect());
+                let dialect = sites.runtime.block_on(sites.servers[site].dialect());
                 let is_too_new = dialect == Dialect::MySql57 && (sql.contains("SET_USER_ID") || sql.contains("SYSTEM_USER"));
                 if accounts::is_meant_for(sql, dialect)
                     && !is_too_new
                     && !sql.contains(if is_before_8_2 { "SET_ANY_DEFINER" } else { "SET_USER_ID" })
                 {
-                    sites.write(
+                    sites.on_site(
                         site,
                         &[&sql.replace("<password>", &format!("'{}'", accounts::PASSWORD.replace('\'', "''")))],
                     );
@@ -63,15 +62,15 @@ fn ready_with(sites: &Sites, file: String, for_objects: bool) {
         }
     };
     grant(&["grants", &file]);
-    sites.write(1, &["SET GLOBAL read_only = ON"]);
-    sites.start(&file);
+    sites.on_site(1, &["SET GLOBAL read_only = ON"]);
+    sites.start_job_from(&file);
     sites.assert_refused(&["switch", "0-1", "--check"], "peer grants 0-1 --switch");
     grant(&["grants", "0-1", "--switch"]);
 }
 
-fn add_application(sites: &Sites, site: usize, name: &str) {
+fn add_application(sites: &TestCluster, site: usize, name: &str) {
     let password = accounts::PASSWORD.replace('\'', "''");
-    sites.write(
+    sites.on_site(
         site,
         &[
             &format!("DROP USER IF EXISTS {name}"),
@@ -97,24 +96,23 @@ async fn application(from: Server, to: Server, insert: String) -> (u64, Duration
 }
 
 /// Starts a switch whose job then cannot apply the last write until the lock is dropped. Returns when its hook has ended.
-fn stalled(sites: &Sites, flags: &[&str]) -> (Child, Locked) {
+fn stalled(sites: &TestCluster, flags: &[&str]) -> (Child, Locked) {
     let signal = guard::folder().join("hook");
     let hook = format!("touch {0}; while [ -e {0} ]; do sleep 0.05; done", signal.display());
     let mut command = sites
-        .bed
-        .cluster
+        .peers
         .any()
         .command(&["switch", "0-1", "--no-verify", "--exec-before", &hook]);
     let child = command.args(flags).spawn().unwrap();
     until("the hook runs", Duration::from_secs(60), || signal.exists().then_some(()));
-    let lock = sites.bed.locked("BEGIN; INSERT INTO {}.marks VALUES (1, 'in the way')");
-    sites.write(0, &["DELETE FROM {}.marks", "INSERT INTO {}.marks VALUES (1, 'last')"]);
+    let lock = sites.locked("BEGIN; INSERT INTO {}.marks VALUES (1, 'in the way')");
+    sites.on_site(0, &["DELETE FROM {}.marks", "INSERT INTO {}.marks VALUES (1, 'last')"]);
     std::fs::remove_file(signal).unwrap();
     (child, lock)
 }
 
 /// The same, and returns when the writes are held.
-fn holding(sites: &Sites, flags: &[&str]) -> (Child, Locked) {
+fn holding(sites: &TestCluster, flags: &[&str]) -> (Child, Locked) {
     let stalled = stalled(sites, &[flags, &["--timeout", "2m"]].concat());
     until("writes are held", Duration::from_secs(60), || {
         (closed(sites) == "11").then_some(())
@@ -122,19 +120,13 @@ fn holding(sites: &Sites, flags: &[&str]) -> (Child, Locked) {
     stalled
 }
 
-fn closed(sites: &Sites) -> String {
-    sites.text(0, "SELECT @@read_only") + &sites.text(1, "SELECT @@read_only")
+fn closed(sites: &TestCluster) -> String {
+    sites.site_text(0, "SELECT @@read_only") + &sites.site_text(1, "SELECT @@read_only")
 }
 
-fn await_switch(sites: &Sites, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+fn await_switch(sites: &TestCluster, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
     until(what, Duration::from_secs(120), || {
-        sites
-            .bed
-            .cluster
-            .any()
-            .json(&["switch", "0-1", "--show"])
-            .ok()
-            .filter(&is_wanted)
+        sites.peers.any().json(&["switch", "0-1", "--show"]).ok().filter(&is_wanted)
     })
 }
 
@@ -160,25 +152,25 @@ fn p1_from_5_7_to_8_4_without_gtids_with_failback() {
 #[test]
 fn a_trigger_of_5_7_moves_as_its_author_wrote_it() {
     servers::use_pair("5.7", "8.4");
-    let sites = Sites::apart("trigger");
-    sites.write(
+    let sites = TestCluster::builder("trigger").site_tables().peer_per_site().build();
+    sites.on_site(
         0,
         &[
             "SET sql_mode = 'NO_AUTO_CREATE_USER'",
             "create trigger {}.loud before insert on {}.t for each row set new.v = upper(new.v)",
         ],
     );
-    sites.write(1, &["SET GLOBAL log_bin_trust_function_creators = ON"]);
+    sites.on_site(1, &["SET GLOBAL log_bin_trust_function_creators = ON"]);
     ready(&sites, true);
     sites.ask(&["switch", "0-1", "--objects"]);
-    sites.write(1, &["INSERT INTO {}.t VALUES (1, 'a')"]);
-    sites.await_equal(&sites.servers[1]);
-    assert_eq!(sites.text(0, "SELECT v FROM {}.t"), "A");
+    sites.on_site(1, &["INSERT INTO {}.t VALUES (1, 'a')"]);
+    sites.await_site_equal(&sites.servers[1]);
+    assert_eq!(sites.site_text(0, "SELECT v FROM {}.t"), "A");
 }
 
 fn move_and_move_back() {
-    let sites = Sites::apart("switch");
-    sites.write(0, &["ALTER TABLE {}.t MODIFY id INT AUTO_INCREMENT"]);
+    let sites = TestCluster::builder("switch").site_tables().peer_per_site().build();
+    sites.on_site(0, &["ALTER TABLE {}.t MODIFY id INT AUTO_INCREMENT"]);
     (0..2).for_each(|site| add_application(&sites, site, "shop"));
     ready(&sites, false);
     assert!(
@@ -187,24 +179,23 @@ fn move_and_move_back() {
             .to_string()
             .contains("Would submit the failback job")
     );
-    sites.write(1, &["INSERT INTO {}.marks VALUES (1, 'stray')"]);
+    sites.on_site(1, &["INSERT INTO {}.marks VALUES (1, 'stray')"]);
     sites.assert_refused(&["switch", "0-1"], "1 rows differ");
-    sites.write(1, &["DELETE FROM {}.marks"]);
+    sites.on_site(1, &["DELETE FROM {}.marks"]);
     let mut written = 0;
     for (job, from, expected) in [("0-1", 0, "10"), ("0-1-back", 1, "01")] {
-        let insert = sites.bed.filled("INSERT INTO {}.t (v) VALUES ('order')");
+        let insert = sites.filled("INSERT INTO {}.t (v) VALUES ('order')");
         let writing = sites
-            .bed
             .runtime
             .spawn(application(sites.servers[from], sites.servers[1 - from], insert));
         let switched = sites.ask(&["switch", job]);
-        let (rows, gap) = sites.bed.runtime.block_on(writing).unwrap();
+        let (rows, gap) = sites.runtime.block_on(writing).unwrap();
         println!("{switched:#}\nthe application could not write for {} ms", gap.as_millis());
         sites.assert_refused(&["resume", job], "PEER2071");
         written += rows;
-        sites.await_equal(&sites.servers[1]);
+        sites.await_site_equal(&sites.servers[1]);
         assert_eq!(
-            (closed(&sites), sites.text(0, "SELECT COUNT(*) FROM {}.t")),
+            (closed(&sites), sites.site_text(0, "SELECT COUNT(*) FROM {}.t")),
             (expected.to_owned(), written.to_string())
         );
     }
@@ -213,10 +204,10 @@ fn move_and_move_back() {
 #[test]
 fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only() {
     let _restore = RestoreWritable;
-    let sites = Sites::new("objects", None);
+    let sites = TestCluster::builder("objects").site_tables().one_peer().build();
     add_application(&sites, 0, "owner");
-    sites.write(1, &["DROP USER IF EXISTS owner"]);
-    sites.write(0, &[
+    sites.on_site(1, &["DROP USER IF EXISTS owner"]);
+    sites.on_site(0, &[
         "GRANT RELOAD, FILE ON *.* TO owner",
         "DROP USER IF EXISTS administrator",
         "CREATE USER administrator",
@@ -235,9 +226,9 @@ fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only()
             .all(|what| listed.contains(&format!("is missing {what}"))),
         "{listed}"
     );
-    let is_before_9 = |site: usize| sites.bed.runtime.block_on(sites.servers[site].is_before_9());
+    let is_before_9 = |site: usize| sites.runtime.block_on(sites.servers[site].is_before_9());
     if is_before_9(0) && !is_before_9(1) {
-        sites.write(
+        sites.on_site(
             0,
             &[
                 "CREATE USER legacy IDENTIFIED WITH mysql_native_password",
@@ -246,16 +237,16 @@ fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only()
         );
         let refusal = sites.refusal(&["switch", "0-1", "--check", "--objects"]);
         assert!(refusal.contains("mysql_native_password, used by account legacy"), "{refusal}");
-        sites.write(0, &["DROP USER legacy"]);
+        sites.on_site(0, &["DROP USER legacy"]);
     }
     if !is_before_9(1) {
         sites.assert_refused(&["switch", "0-1", "--objects"], "log_bin_trust_function_creators = ON");
     }
-    (0..2).for_each(|site| sites.write(site, &["SET GLOBAL log_bin_trust_function_creators = ON"]));
+    (0..2).for_each(|site| sites.on_site(site, &["SET GLOBAL log_bin_trust_function_creators = ON"]));
     // SHOW CREATE turns these two bytes into a backslash, and so the second string into a statement.
-    sites.bed.runtime.block_on(async {
+    sites.runtime.block_on(async {
         let mut conn = sites.servers[0].conn().await;
-        conn.query_drop(sites.bed.filled("USE {}; SET NAMES sjis")).await.unwrap();
+        conn.query_drop(sites.filled("USE {}; SET NAMES sjis")).await.unwrap();
         conn.query_drop(
             &b"CREATE PROCEDURE p() SQL SECURITY INVOKER SELECT 'a\x81\x5F', '; INSERT INTO marks (id) VALUES (1); -- '"[..],
         )
@@ -263,12 +254,12 @@ fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only()
         .unwrap();
     });
     sites.assert_refused(&["switch", "0-1", "--objects"], "error 1064");
-    assert_eq!(sites.text(1, "SELECT COUNT(*) FROM {}.marks"), "0");
-    sites.write(0, &["DROP PROCEDURE {}.p"]);
+    assert_eq!(sites.site_text(1, "SELECT COUNT(*) FROM {}.marks"), "0");
+    sites.on_site(0, &["DROP PROCEDURE {}.p"]);
     for (job, to, seen) in [("0-1", 1, "it's 1"), ("0-1-back", 0, "it's 0,it's 1")] {
         sites.ask(&["switch", job, "--objects"]);
-        let insert = sites.bed.filled(&format!("INSERT INTO {{}}.t VALUES ({to}, {to})"));
-        sites.bed.runtime.block_on(async {
+        let insert = sites.filled(&format!("INSERT INTO {{}}.t VALUES ({to}, {to})"));
+        sites.runtime.block_on(async {
             accounts::conn(sites.servers[to], "owner")
                 .await
                 .query_drop(insert)
@@ -278,46 +269,46 @@ fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only()
         until(
             "the failback job brings the trigger's row once",
             Duration::from_secs(60),
-            || (sites.text(1 - to, "SELECT GROUP_CONCAT(v ORDER BY v) FROM {}.a_view") == seen).then_some(()),
+            || (sites.site_text(1 - to, "SELECT GROUP_CONCAT(v ORDER BY v) FROM {}.a_view") == seen).then_some(()),
         );
         let event = |site| {
-            sites.text(
+            sites.site_text(
                 site,
                 "SELECT CONCAT(DEFINER, STATUS) FROM information_schema.EVENTS WHERE EVENT_SCHEMA = '{}'",
             )
         };
         assert_eq!([event(to), event(1 - to)], ["owner@%ENABLED", "owner@%DISABLED"]);
     }
-    (0..2).for_each(|site| sites.write(site, &["SET GLOBAL log_bin_trust_function_creators = DEFAULT"]));
+    (0..2).for_each(|site| sites.on_site(site, &["SET GLOBAL log_bin_trust_function_creators = DEFAULT"]));
     let carried = "SELECT GROUP_CONCAT(user, File_priv) FROM mysql.user WHERE user IN ('owner', 'administrator')";
-    assert_eq!(sites.text(1, carried), "ownerN");
+    assert_eq!(sites.site_text(1, carried), "ownerN");
 }
 
 #[test]
 fn p3_a_switch_gives_the_source_back_when_its_time_is_up_and_outlives_its_peer() {
     let _restore = RestoreWritable;
-    let mut sites = Sites::new("switch_kill", None);
+    let mut sites = TestCluster::builder("switch_kill").site_tables().one_peer().build();
     ready(&sites, false);
     let (mut command, lock) = stalled(&sites, &["--timeout", "1s"]);
     assert!(!command.wait().unwrap().success());
     sites.assert_refused(&["switch", "0-1", "--show"], "\"aborted\"");
     drop(lock);
-    sites.write(0, &["DELETE FROM {}.marks"]);
+    sites.on_site(0, &["DELETE FROM {}.marks"]);
     assert_eq!(closed(&sites), "01");
 
-    sites.await_equal(&sites.servers[1]);
-    sites.write(0, &["INSERT INTO {}.t VALUES (1, 'a')"]);
-    sites.bed.cluster.add("two", "dc1", &[]);
-    sites.bed.cluster.await_members(2);
+    sites.await_site_equal(&sites.servers[1]);
+    sites.on_site(0, &["INSERT INTO {}.t VALUES (1, 'a')"]);
+    sites.peers.add("two", "dc1", &[]);
+    sites.peers.await_members(2);
     let (mut command, lock) = holding(&sites, &[]);
     sites.assert_refused(&["switch", "0-1"], "a switch is already in progress");
     sites.assert_refused(&["purge", "0-1", "--yes"], "PEER2071");
-    sites.bed.cluster.peer_mut("one").kill();
+    sites.peers.peer_mut("one").kill();
     drop((command.kill(), command.wait()));
     drop(lock);
     await_switch(&sites, "the other peer ends the switch", |switch| switch["phase"] == "done");
     assert_eq!(
-        (closed(&sites), sites.text(1, "SELECT v FROM {}.t")),
+        (closed(&sites), sites.site_text(1, "SELECT v FROM {}.t")),
         ("10".to_owned(), "a".to_owned())
     );
 }
@@ -325,65 +316,65 @@ fn p3_a_switch_gives_the_source_back_when_its_time_is_up_and_outlives_its_peer()
 #[test]
 fn p3_a_switch_whose_peer_is_killed_after_the_decision_goes_forward() {
     let _restore = RestoreWritable;
-    let mut sites = Sites::new("switch_late", None);
+    let mut sites = TestCluster::builder("switch_late").site_tables().one_peer().build();
     (0..2).for_each(|site| add_application(&sites, site, "owner"));
-    sites.write(
+    sites.on_site(
         0,
         &["CREATE DEFINER = owner TRIGGER {}.logged AFTER INSERT ON {}.t FOR EACH ROW DO 1"],
     );
     ready(&sites, true);
-    sites.write(1, &["SET GLOBAL log_bin_trust_function_creators = ON"]);
+    sites.on_site(1, &["SET GLOBAL log_bin_trust_function_creators = ON"]);
     // A reader keeps the trigger from being made. One that comes early ends the switch in time.
-    let reader = sites.bed.runtime.block_on(async {
+    let reader = sites.runtime.block_on(async {
         let mut conn = accounts::conn(sites.servers[1], "owner").await;
-        conn.query_drop(sites.bed.filled("BEGIN; SELECT id FROM {}.t"))
+        conn.query_drop(sites.filled("BEGIN; SELECT id FROM {}.t"))
             .await
             .map(|()| conn)
             .unwrap()
     });
     sites.assert_refused(&["switch", "0-1", "--objects"], "end the target transaction");
-    sites.bed.runtime.block_on(reader.disconnect()).unwrap();
+    sites.runtime.block_on(reader.disconnect()).unwrap();
     let (mut command, lock) = holding(&sites, &["--objects"]);
-    sites.bed.cluster.kill_all();
-    let reader = sites.bed.read_on_target("t");
+    sites.peers.kill_all();
+    let reader = sites.read_on_target("t");
     drop(lock);
-    sites.bed.cluster.restart_all();
+    sites.peers.restart_all();
     await_switch(&sites, "it is decided", |switch| switch["phase"] == "committed");
     sites.assert_refused(&["switch", "0-1", "--abort"], "is already committed or aborted");
     assert_eq!(closed(&sites), "11");
-    sites.bed.cluster.restart_all();
+    sites.peers.restart_all();
     drop(reader);
     assert!(command.wait().unwrap().success());
     assert_eq!(closed(&sites), "10");
-    sites.write(1, &["SET GLOBAL log_bin_trust_function_creators = DEFAULT"]);
+    sites.on_site(1, &["SET GLOBAL log_bin_trust_function_creators = DEFAULT"]);
 }
 
 #[test]
 fn p1_a_peer_that_has_missed_the_switch_does_not_run_the_old_job() {
     let _restore = RestoreWritable;
-    let mut sites = Sites::new("switch_missed", None);
+    let mut sites = TestCluster::builder("switch_missed").site_tables().one_peer().build();
     ready(&sites, false);
-    let late = sites.bed.cluster.add("late", "dc1", &[]);
+    let late = sites.peers.add("late", "dc1", &[]);
     until("it knows the job", Duration::from_secs(60), || {
         late.json(&["status", "0-1"]).ok()
     });
-    sites.bed.cluster.peer_mut("late").terminate();
+    sites.peers.peer_mut("late").terminate();
     sites.ask(&["switch", "0-1"]);
-    sites.write(1, &["INSERT INTO {}.bag VALUES (1, 'once')"]);
-    sites.await_equal(&sites.servers[1]);
-    sites.bed.cluster.kill_all();
-    sites.bed.cluster.peer_mut("late").restart(None);
+    sites.on_site(1, &["INSERT INTO {}.bag VALUES (1, 'once')"]);
+    sites.await_site_equal(&sites.servers[1]);
+    sites.peers.kill_all();
+    sites.peers.peer_mut("late").restart(None);
     until("the target refuses it", Duration::from_secs(90), || {
-        sites.bed.cluster.any().log().contains("by `peer switch`").then_some(())
+        sites.peers.any().log().contains("by `peer switch`").then_some(())
     });
-    assert_eq!(sites.text(1, "SELECT COUNT(*) FROM {}.bag"), "1");
+    assert_eq!(sites.site_text(1, "SELECT COUNT(*) FROM {}.bag"), "1");
 }
 
 #[test]
 fn w1_w2_w3_whatever_would_lose_a_write_is_refused_and_a_later_one_raises_an_alert() {
     let _restore = RestoreWritable;
-    let sites = Sites::new("fences", None);
-    sites.write(0, &["ALTER TABLE {}.marks ADD n INT UNIQUE"]);
+    let sites = TestCluster::builder("fences").site_tables().one_peer().build();
+    sites.on_site(0, &["ALTER TABLE {}.marks ADD n INT UNIQUE"]);
     ready(&sites, false);
     let prepared = "XA START 'x'; INSERT INTO {}.t VALUES (1, 'a'); XA END 'x'; XA PREPARE 'x'";
     for (site, obstacle, words, removal) in [
@@ -407,32 +398,30 @@ fn w1_w2_w3_whatever_would_lose_a_write_is_refused_and_a_later_one_raises_an_ale
             "SET GLOBAL read_only = ON",
         ),
     ] {
-        sites.write(site, &[obstacle]);
+        sites.on_site(site, &[obstacle]);
         let flags: &[&str] = if words == "unlogged" { &[] } else { &["--check"] };
         until(words, Duration::from_secs(20), || {
             sites
-                .bed
-                .cluster
+                .peers
                 .any()
                 .json(&[&["switch", "0-1"], flags].concat())
                 .err()
                 .filter(|talk| talk.contains(words))
         });
-        sites.write(site, &[removal]);
+        sites.on_site(site, &[removal]);
     }
-    sites.write(1, &["ALTER TABLE {}.marks DROP KEY n"]);
+    sites.on_site(1, &["ALTER TABLE {}.marks DROP KEY n"]);
     sites.assert_refused(&["switch", "0-1", "--no-verify"], "lacks UNIQUE KEY");
-    sites.write(1, &["ALTER TABLE {}.marks ADD UNIQUE (n)"]);
+    sites.on_site(1, &["ALTER TABLE {}.marks ADD UNIQUE (n)"]);
     sites.assert_refused(&["switch", "0-1", "--exec-before", "false"], "--exec-before failed");
 
-    let mut open = sites.bed.runtime.block_on(sites.servers[0].conn());
+    let mut open = sites.runtime.block_on(sites.servers[0].conn());
     sites
-        .bed
         .runtime
-        .block_on(open.query_drop(sites.bed.filled("BEGIN; INSERT INTO {}.t VALUES (2, 'open')")))
+        .block_on(open.query_drop(sites.filled("BEGIN; INSERT INTO {}.t VALUES (2, 'open')")))
         .unwrap();
     sites.assert_refused(&["switch", "0-1", "--wait-for-quiet", "--timeout", "4s"], "open transaction");
-    sites.bed.runtime.block_on(open.disconnect()).unwrap();
+    sites.runtime.block_on(open.disconnect()).unwrap();
 
     let repointed = guard::folder().join("proxy");
     sites.ask(&[
@@ -446,11 +435,11 @@ fn w1_w2_w3_whatever_would_lose_a_write_is_refused_and_a_later_one_raises_an_ale
         format!("127.0.0.1:{}", sites.servers[1].port)
     );
     let persisted = "SELECT VARIABLE_VALUE FROM performance_schema.persisted_variables WHERE VARIABLE_NAME = 'read_only'";
-    assert_eq!([sites.text(0, persisted), sites.text(1, persisted)], ["ON", "OFF"]);
-    sites.write(1, &["INSERT INTO {}.t VALUES (3, 'replicated back')"]);
-    sites.await_equal(&sites.servers[1]);
+    assert_eq!([sites.site_text(0, persisted), sites.site_text(1, persisted)], ["ON", "OFF"]);
+    sites.on_site(1, &["INSERT INTO {}.t VALUES (3, 'replicated back')"]);
+    sites.await_site_equal(&sites.servers[1]);
     assert!(sites.ask(&["status", "0-1"])["source_breach"].is_null());
-    sites.write(0, &["INSERT INTO {}.t VALUES (4, 'of an administrator')"]);
+    sites.on_site(0, &["INSERT INTO {}.t VALUES (4, 'of an administrator')"]);
     until("the alert", Duration::from_secs(60), || {
         sites.ask(&["alerts"]).to_string().contains("old_source").then_some(())
     });
@@ -467,29 +456,29 @@ fn w4_a_member_of_a_replication_group_is_read_but_not_switched() {
         group,
         &address,
     ];
-    let mut bed = JobBed::with_source_flags("member", &["t"], &flags);
-    bed.on_source(&["SET GLOBAL group_replication_bootstrap_group = ON", "START GROUP_REPLICATION"]);
+    let mut cluster = TestCluster::builder("member").tables(&["t"]).private_source(&flags).build();
+    cluster.on_source(&["SET GLOBAL group_replication_bootstrap_group = ON", "START GROUP_REPLICATION"]);
     until("it is the primary", Duration::from_secs(60), || {
-        (bed.source_text("SELECT CONCAT(@@read_only)") == "0").then_some(())
+        (cluster.source_text("SELECT CONCAT(@@read_only)") == "0").then_some(())
     });
-    bed.cluster.add("one", "dc1", &[]);
-    let file = bed.edited_file(&[(&accounts::login(bed.source, accounts::SOURCE), "user = \"root\"\n")]);
-    bed.ask(&["submit", &file]);
-    bed.await_state("streaming");
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    bed.await_equal(Duration::from_secs(60));
-    bed.act("restart");
-    bed.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
-    bed.await_equal(Duration::from_secs(60));
-    let refusal = bed.refusal(&["switch", "member", "--check"]);
+    cluster.peers.add("one", "dc1", &[]);
+    let file = cluster.edited_file(&[(&accounts::login(cluster.source, accounts::SOURCE), "user = \"root\"\n")]);
+    cluster.ask(&["submit", &file]);
+    cluster.await_state("streaming");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.await_equal(Duration::from_secs(60));
+    cluster.act("restart");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
+    cluster.await_equal(Duration::from_secs(60));
+    let refusal = cluster.refusal(&["switch", "member", "--check"]);
     assert!(refusal.contains("a Group Replication election"), "{refusal}");
 }
 
 #[test]
 fn w5_switching_there_and_back_keeps_the_hosts_of_the_source() {
     let _restore = RestoreWritable;
-    let sites = Sites::new("hosts", None);
-    let (file, port) = (sites.file_with((0, ""), (1, ""), ""), sites.servers[0].port);
+    let sites = TestCluster::builder("hosts").site_tables().one_peer().build();
+    let (file, port) = (sites.site_job_file_with((0, ""), (1, ""), ""), sites.servers[0].port);
     let (one, both) = (
         format!("host = \"127.0.0.1\"\nport = {port}\n"),
         format!("hosts = [\"127.0.0.1:{port}\", \"127.0.0.1:1\"]\n"),
@@ -541,11 +530,11 @@ async fn ordering(servers: [Server; 2], schema: String, stop: Arc<AtomicBool>) -
 #[test]
 fn w1_p1_no_acknowledged_call_of_a_procedure_is_lost_while_peers_are_killed() {
     let _restore = RestoreWritable;
-    let mut sites = Sites::new("procedures", None);
-    sites.write(0, &["ALTER TABLE {}.t MODIFY id INT AUTO_INCREMENT"]);
+    let mut sites = TestCluster::builder("procedures").site_tables().one_peer().build();
+    sites.on_site(0, &["ALTER TABLE {}.t MODIFY id INT AUTO_INCREMENT"]);
     ready(&sites, false);
     for site in 0..2 {
-        sites.write(
+        sites.on_site(
             site,
             &[
                 "SET sql_log_bin = 0",
@@ -555,23 +544,22 @@ fn w1_p1_no_acknowledged_call_of_a_procedure_is_lost_while_peers_are_killed() {
             ],
         );
     }
-    sites.write(1, &["SET GLOBAL offline_mode = ON"]);
-    sites.bed.cluster.add("two", "dc1", &[]);
-    sites.bed.cluster.await_members(2);
+    sites.on_site(1, &["SET GLOBAL offline_mode = ON"]);
+    sites.peers.add("two", "dc1", &[]);
+    sites.peers.await_members(2);
     let stop = Arc::new(AtomicBool::new(false));
-    let orders = sites.bed.runtime.spawn(ordering(
+    let orders = sites.runtime.spawn(ordering(
         [sites.servers[0], sites.servers[1]],
-        sites.bed.schema.base.clone(),
+        sites.schema.base.clone(),
         stop.clone(),
     ));
     let rounds = std::env::var("SWITCH_ROUNDS").map_or(1, |rounds| rounds.parse().unwrap());
     for job in ["0-1", "0-1-back"].repeat(rounds) {
         let mut is_disturbed = true;
         until(job, Duration::from_secs(120), || {
-            sites.bed.await_other(job, "streaming");
+            sites.await_other(job, "streaming");
             let mut command = sites
-                .bed
-                .cluster
+                .peers
                 .any()
                 .command(&["switch", job])
                 .stdout(Stdio::null())
@@ -584,35 +572,30 @@ fn w1_p1_no_acknowledged_call_of_a_procedure_is_lost_while_peers_are_killed() {
                     rand::random_range(0..2),
                 );
                 while command.try_wait().unwrap().is_none()
-                    && !sites
-                        .bed
-                        .cluster
-                        .any()
-                        .status(job)
-                        .is_ok_and(|status| status["switch"] == phase)
+                    && !sites.peers.any().status(job).is_ok_and(|status| status["switch"] == phase)
                 {
                     std::thread::sleep(Duration::from_millis(5));
                 }
                 println!("{job}: peer {victim} is killed in the phase {phase}");
-                let seed = sites.bed.cluster.peers[1 - victim].run_field("peer");
-                sites.bed.cluster.peers[victim].restart(Some(&seed));
+                let seed = sites.peers.members[1 - victim].run_field("peer");
+                sites.peers.members[victim].restart(Some(&seed));
             }
             command.wait().unwrap();
             let phase = until("the switch ends", Duration::from_secs(120), || {
-                let phase = sites.bed.cluster.any().status(job).ok()?["switch"].clone();
+                let phase = sites.peers.any().status(job).ok()?["switch"].clone();
                 (phase.is_null() || ["done", "aborted", "refused"].iter().any(|end| phase == *end)).then_some(phase)
             });
             (phase == "done").then_some(())
         });
     }
     stop.store(true, Ordering::Relaxed);
-    let acknowledged = sites.bed.runtime.block_on(orders).unwrap();
-    sites.await_equal(&sites.servers[1]);
-    let stored: BTreeSet<u64> = sites.bed.runtime.block_on(async {
+    let acknowledged = sites.runtime.block_on(orders).unwrap();
+    sites.await_site_equal(&sites.servers[1]);
+    let stored: BTreeSet<u64> = sites.runtime.block_on(async {
         sites.servers[0]
             .conn()
             .await
-            .query(sites.bed.filled("SELECT CAST(v AS UNSIGNED) FROM {}.t"))
+            .query(sites.filled("SELECT CAST(v AS UNSIGNED) FROM {}.t"))
             .await
             .unwrap()
             .into_iter()

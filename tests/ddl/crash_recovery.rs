@@ -5,8 +5,8 @@ use crate::support;
 use std::time::Duration;
 
 use serde_json::Value;
-use support::job_bed::JobBed;
-use support::peers::TestCluster;
+use support::cluster::TestCluster;
+use support::peers::PeerGroup;
 use support::servers::servers;
 use support::wait::{has_all, until};
 
@@ -14,126 +14,126 @@ use support::wait::{has_all, until};
 const LIMIT: Duration = Duration::from_secs(180);
 
 /// Waits until the job's status is as wanted; it never fails meanwhile.
-fn await_job(bed: &JobBed, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+fn await_job(cluster: &TestCluster, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     until(what, LIMIT, || {
-        let status = bed.cluster.any().status(&bed.job.name).ok()?;
+        let status = cluster.peers.any().status(&cluster.job.name).ok()?;
         assert_ne!(status["state"], "failed", "{status:#}");
         wanted(&status).then_some(status)
     })
 }
 
 /// A streaming job between three peers, any of which may run either task.
-fn bed(word: &str) -> JobBed {
-    streaming(JobBed::new(word, &["t", "u"]))
+fn set_up(word: &str) -> TestCluster {
+    streaming(TestCluster::builder(word).tables(&["t", "u"]).build())
 }
 
-fn streaming(mut bed: JobBed) -> JobBed {
+fn streaming(mut cluster: TestCluster) -> TestCluster {
     for name in ["a", "b", "c"] {
-        bed.cluster.add(name, "dc1", &[]);
+        cluster.peers.add(name, "dc1", &[]);
     }
-    bed.cluster.await_members(3);
-    bed.submit();
-    await_job(&bed, "the job is streaming", |status| status["state"] == "streaming");
-    bed
+    cluster.peers.await_members(3);
+    cluster.submit();
+    await_job(&cluster, "the job is streaming", |status| status["state"] == "streaming");
+    cluster
 }
 
 /// Kills the peer that runs the sink task and waits for another one; the killed one comes back.
-fn kill_sink(bed: &mut JobBed) {
-    let status = await_job(bed, "a sink", |status| status["sink"]["peer"].is_string());
+fn kill_sink(cluster: &mut TestCluster) {
+    let status = await_job(cluster, "a sink", |status| status["sink"]["peer"].is_string());
     let name = status["sink"]["peer"].as_str().unwrap().to_owned();
-    bed.cluster.peer_mut(&name).kill();
-    await_job(bed, "another sink", |status| {
+    cluster.peers.peer_mut(&name).kill();
+    await_job(cluster, "another sink", |status| {
         status["sink"]["peer"].is_string() && status["sink"]["peer"] != name.as_str()
     });
-    restart(&mut bed.cluster, &name);
+    restart(&mut cluster.peers, &name);
     // It has a new port and one seed. If that seed were killed now, it and the third peer would never find each other.
-    bed.cluster.await_members(bed.cluster.peers.len());
+    cluster.peers.await_members(cluster.peers.members.len());
 }
 
-fn restart(cluster: &mut TestCluster, name: &str) {
-    let seed = cluster.any().run_field("peer");
-    cluster.peer_mut(name).restart(Some(&seed));
+fn restart(peers: &mut PeerGroup, name: &str) {
+    let seed = peers.any().run_field("peer");
+    peers.peer_mut(name).restart(Some(&seed));
 }
 
-fn await_all(bed: &JobBed) {
-    let executed = bed.runtime.block_on(bed.source.executed());
-    await_job(bed, "the target has everything", |status| has_all(status, &executed));
+fn await_all(cluster: &TestCluster) {
+    let executed = cluster.runtime.block_on(cluster.source.executed());
+    await_job(cluster, "the target has everything", |status| has_all(status, &executed));
 }
 
 /// Waits until the target has all that the source has: before that, tables cannot be compared, their names and columns change.
-fn await_equal(bed: &JobBed) {
-    await_all(bed);
-    bed.await_equal(LIMIT);
+fn await_equal(cluster: &TestCluster) {
+    await_all(cluster);
+    cluster.await_equal(LIMIT);
 }
 
-/// Waits until the target has begun a change of this bed's tables and waits for a lock.
-fn await_waiting(bed: &JobBed) {
+/// Waits until the target has begun a change of this cluster's tables and waits for a lock.
+fn await_waiting(cluster: &TestCluster) {
     until("the target works on the change", LIMIT, || {
         let sql = "SELECT COUNT(*) FROM information_schema.processlist \
                    WHERE state LIKE 'Waiting for table metadata lock' AND info LIKE '%{}%'";
-        (bed.target_number(sql) > 0).then_some(())
+        (cluster.target_number(sql) > 0).then_some(())
     });
 }
 
 #[test]
 fn p3_an_alter_that_is_under_way_when_the_sink_dies_is_carried_out_once() {
-    let mut bed = bed("ddlwhile");
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    bed.await_equal(LIMIT);
-    let lock = bed.lock_on_target("t");
-    bed.on_source(&[
+    let mut cluster = set_up("ddlwhile");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    cluster.await_equal(LIMIT);
+    let lock = cluster.lock_on_target("t");
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD COLUMN n INT DEFAULT 5",
         "INSERT INTO {}.t VALUES (2, 'two', 6)",
         "ALTER TABLE {}.t ADD COLUMN m INT DEFAULT 8",
         "INSERT INTO {}.t VALUES (3, 'three', 6, 9)",
     ]);
-    await_waiting(&bed);
-    kill_sink(&mut bed);
+    await_waiting(&cluster);
+    kill_sink(&mut cluster);
     drop(lock);
-    await_equal(&bed);
+    await_equal(&cluster);
 }
 
 /// A streaming job with these rules between three peers, after these statements on the source.
-fn bed_of(word: &str, statements: &[&str], rules: &str) -> JobBed {
-    let mut bed = JobBed::new(word, &[]);
-    bed.on_source(statements);
-    bed.job.extra = bed.filled(rules);
-    streaming(bed)
+fn set_up_with(word: &str, statements: &[&str], rules: &str) -> TestCluster {
+    let mut cluster = TestCluster::builder(word).build();
+    cluster.on_source(statements);
+    cluster.job.extra = cluster.filled(rules);
+    streaming(cluster)
 }
 
 /// Waits until the target has all that the source has; then both queries give the same text.
-fn await_texts(bed: &JobBed, on_source: &str, on_target: &str) {
-    await_all(bed);
-    let expected = bed.text(&bed.source, on_source);
-    assert_eq!(bed.text(&servers().target, on_target), expected);
+fn await_texts(cluster: &TestCluster, on_source: &str, on_target: &str) {
+    await_all(cluster);
+    let expected = cluster.text(&cluster.source, on_source);
+    assert_eq!(cluster.text(&servers().target, on_target), expected);
 }
 
 #[test]
 fn p3_a_table_that_is_neither_as_before_nor_as_after_stops_the_job_with_both() {
-    let mut bed = JobBed::streaming("ddlneither", &["t"]);
-    let lock = bed.lock_on_target("t");
-    bed.on_source(&[
+    let mut cluster = TestCluster::streaming("ddlneither", &["t"]);
+    let lock = cluster.lock_on_target("t");
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD COLUMN n INT DEFAULT 5",
         "INSERT INTO {}.t VALUES (2, 'two', 6)",
     ]);
-    await_waiting(&bed);
-    bed.cluster.peer_mut("one").kill();
+    await_waiting(&cluster);
+    cluster.peers.peer_mut("one").kill();
     let waiting =
         "SELECT id FROM information_schema.processlist WHERE state LIKE 'Waiting for table metadata lock' AND info LIKE '%{}%'";
-    bed.on_target(&[&format!("KILL {}", bed.target_number(waiting))]);
+    cluster.on_target(&[&format!("KILL {}", cluster.target_number(waiting))]);
     drop(lock);
-    bed.on_target(&["ALTER TABLE {}.t ADD COLUMN other INT"]);
-    bed.cluster.peer_mut("one").restart(None);
-    let failed = bed.await_state("failed");
+    cluster.on_target(&["ALTER TABLE {}.t ADD COLUMN other INT"]);
+    cluster.peers.peer_mut("one").restart(None);
+    let failed = cluster.await_state("failed");
     let error = &failed["errors"][0];
     assert_eq!(error["code"], "PEER1321", "{failed:#}");
     let text = error["text"].as_str().unwrap();
     for shown in ["neither", "`other` int", "`n` int", "ADD COLUMN n INT"] {
         assert!(text.contains(shown), "{shown}: {text}");
     }
-    bed.on_target(&["ALTER TABLE {}.t DROP COLUMN other"]);
-    bed.act("restart");
-    await_equal(&bed);
+    cluster.on_target(&["ALTER TABLE {}.t DROP COLUMN other"]);
+    cluster.act("restart");
+    await_equal(&cluster);
 }
 
 #[test]
@@ -144,9 +144,9 @@ fn p3_a_table_that_two_become_changes_once_when_the_sink_dies() {
         "INSERT INTO {}.live VALUES (1, 'one')",
         "INSERT INTO {}.old VALUES (2, 'two')",
     ];
-    let mut bed = bed_of("ddlmerged", &[&make("live"), &make("old"), rows[0], rows[1]], rules);
-    let lock = bed.lock_on_target("every");
-    bed.on_source(&[
+    let mut cluster = set_up_with("ddlmerged", &[&make("live"), &make("old"), rows[0], rows[1]], rules);
+    let lock = cluster.lock_on_target("every");
+    cluster.on_source(&[
         "ALTER TABLE {}.live ADD x INT DEFAULT 7, ADD KEY by_x (x)",
         "INSERT INTO {}.live VALUES (3, 'three', 8)",
         "INSERT INTO {}.old VALUES (4, 'four')",
@@ -155,82 +155,82 @@ fn p3_a_table_that_two_become_changes_once_when_the_sink_dies() {
         "ALTER TABLE {}.old DROP KEY by_x",
         "ALTER TABLE {}.live DROP KEY by_x",
     ]);
-    await_waiting(&bed);
-    kill_sink(&mut bed);
+    await_waiting(&cluster);
+    kill_sink(&mut cluster);
     drop(lock);
     let all = |from: &str| format!("SELECT GROUP_CONCAT(CONCAT_WS('|', id, v, x) ORDER BY id) FROM {from}");
     await_texts(
-        &bed,
+        &cluster,
         &all("(SELECT * FROM {}.live UNION ALL SELECT * FROM {}.old) every"),
         &all("{}.every"),
     );
     let indexes = "SELECT COUNT(*) FROM information_schema.statistics WHERE table_schema = '{}' AND table_name = 'every'";
-    assert_eq!(bed.target_number(indexes), 1);
+    assert_eq!(cluster.target_number(indexes), 1);
 }
 
 #[test]
 fn p3_skipped_changes_stay_away_when_the_sink_dies_between_them() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\n[filter]\nskip = [\"ddl.alter-table\", \"ddl.create-index\"]\n";
-    let mut bed = bed_of("ddlskipped", &["CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"], rules);
+    let mut cluster = set_up_with("ddlskipped", &["CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"], rules);
     for round in 1..4 {
-        bed.on_source(&[
+        cluster.on_source(&[
             &format!("ALTER TABLE {{}}.t ADD COLUMN n{round} INT DEFAULT 5 FIRST"),
             &format!("INSERT INTO {{}}.t (id, v) VALUES ({round}, 'round')"),
             &format!("CREATE INDEX by_{round} ON {{}}.t (n{round})"),
             &format!("UPDATE {{}}.t SET v = CONCAT(v, n{round})"),
         ]);
-        kill_sink(&mut bed);
+        kill_sink(&mut cluster);
     }
     let all = "SELECT GROUP_CONCAT(CONCAT_WS('|', id, v) ORDER BY id) FROM {}.t";
-    await_texts(&bed, all, all);
+    await_texts(&cluster, all, all);
     let columns =
         "SELECT GROUP_CONCAT(column_name ORDER BY ordinal_position) FROM information_schema.columns WHERE table_schema = '{}'";
-    assert_eq!(bed.text(&servers().target, columns), "id,v");
+    assert_eq!(cluster.text(&servers().target, columns), "id,v");
 }
 
 #[test]
 fn p3_a_copy_that_must_begin_anew_leaves_the_rows_of_others_in_a_table_of_several() {
-    let mut bed = JobBed::new("merging", &[]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("merging").build();
+    cluster.on_source(&[
         "CREATE TABLE {}.live (id INT, v TEXT)",
         "CREATE TABLE {}.old (id INT, v TEXT)",
         "INSERT INTO {}.live VALUES (1, 'of live')",
     ]);
     let rows = "INSERT INTO {}.old WITH RECURSIVE n(i) AS (SELECT 100 UNION ALL SELECT i + 1 FROM n WHERE i < 900) SELECT i, CONCAT(SHA2(i, 512), SHA2(i + 7, 512), SHA2(i + 9, 512)) FROM n";
-    bed.on_source(&[rows]);
+    cluster.on_source(&[rows]);
     for step in 1..10 {
-        bed.on_source(&[&format!(
+        cluster.on_source(&[&format!(
             "INSERT INTO {{}}.old SELECT id + {step} * 1000, CONCAT(SHA2(id + {step}, 512), v) FROM {{}}.old WHERE id < 1000"
         )]);
     }
-    bed.job.extra = bed.filled(
+    cluster.job.extra = cluster.filled(
         "[[tables]]\nschema = \"{}\"\ntable = '/live|old/'\nto = { table = \"every\" }\nmerge = true\n[link]\nrate = \"150 KB/s\"\n[source.snapshot]\nparallel = 1\n",
     );
     for name in ["a", "b"] {
-        bed.cluster.add(name, "dc1", &[]);
+        cluster.peers.add(name, "dc1", &[]);
     }
-    bed.cluster.await_members(2);
-    bed.submit();
+    cluster.peers.await_members(2);
+    cluster.submit();
     // The status follows the target by a moment.
-    await_job(&bed, "rows of both are there, and it copies", |status| {
+    await_job(&cluster, "rows of both are there, and it copies", |status| {
         let found = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}' AND table_name = 'every'";
-        bed.target_number(found) == 1
-            && bed.target_number("SELECT COUNT(*) FROM {}.every WHERE id = 1") == 1
-            && bed.target_number("SELECT COUNT(*) FROM {}.every") > 1
+        cluster.target_number(found) == 1
+            && cluster.target_number("SELECT COUNT(*) FROM {}.every WHERE id = 1") == 1
+            && cluster.target_number("SELECT COUNT(*) FROM {}.every") > 1
             && status["state"] == "copying"
     });
-    let status = bed.status();
+    let status = cluster.status();
     let name = status["sink"]["peer"].as_str().unwrap().to_owned();
-    bed.cluster.peer_mut(&name).kill();
+    cluster.peers.peer_mut(&name).kill();
     let failed = until("the job stops before rows of others go", LIMIT, || {
-        let status = bed.cluster.any().status(&bed.job.name).ok()?;
+        let status = cluster.peers.any().status(&cluster.job.name).ok()?;
         assert_ne!(status["state"], "streaming", "the copy had ended before the kill: {status:#}");
         (status["state"] == "failed").then_some(status)
     });
     let text = failed["errors"][0]["text"].to_string();
     assert!(text.contains("must restart"), "{failed:#}");
     assert_eq!(
-        bed.target_number("SELECT COUNT(*) FROM {}.every WHERE id = 1"),
+        cluster.target_number("SELECT COUNT(*) FROM {}.every WHERE id = 1"),
         1,
         "nothing is lost"
     );
@@ -238,7 +238,7 @@ fn p3_a_copy_that_must_begin_anew_leaves_the_rows_of_others_in_a_table_of_severa
 
 #[test]
 fn p3_a_mapped_table_that_changes_when_the_sink_dies_changes_once() {
-    let mut bed = bed_of(
+    let mut cluster = set_up_with(
         "ddlmapped",
         &[
             "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT, x INT)",
@@ -246,48 +246,48 @@ fn p3_a_mapped_table_that_changes_when_the_sink_dies_changes_once() {
         ],
         "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nwhere = \"id < 100\"\nto = { table = \"m\", columns = { v = \"w\" } }\n",
     );
-    let lock = bed.lock_on_target("m");
-    bed.on_source(&[
+    let lock = cluster.lock_on_target("m");
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD COLUMN n INT DEFAULT 5, DROP COLUMN x",
         "INSERT INTO {}.t VALUES (2, 'two', 6), (200, 'not there', 6)",
         "ALTER TABLE {}.t DROP COLUMN n, ADD COLUMN n INT DEFAULT 8 FIRST, ADD INDEX (n)",
         "INSERT INTO {}.t VALUES (9, 3, 'three')",
         "UPDATE {}.t SET v = 'gone' WHERE id = 200",
     ]);
-    await_waiting(&bed);
-    kill_sink(&mut bed);
+    await_waiting(&cluster);
+    kill_sink(&mut cluster);
     drop(lock);
-    await_all(&bed);
+    await_all(&cluster);
     let rows = |columns: &str, table: &str| {
         format!("SELECT GROUP_CONCAT(CONCAT_WS('|', {columns}) ORDER BY id) FROM {{}}.{table} WHERE id < 100")
     };
-    let on_source = bed.text(&bed.source, &rows("n, id, v", "t"));
+    let on_source = cluster.text(&cluster.source, &rows("n, id, v", "t"));
     assert_eq!(on_source, "8|1|one,8|2|two,9|3|three");
-    assert_eq!(bed.text(&servers().target, &rows("n, id, w", "m")), on_source);
-    assert_eq!(bed.target_number("SELECT COUNT(*) FROM {}.m"), 3);
+    assert_eq!(cluster.text(&servers().target, &rows("n, id, w", "m")), on_source);
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.m"), 3);
 }
 
 #[test]
 fn p3_names_that_are_exchanged_when_the_sink_dies_are_exchanged_once() {
-    let mut bed = bed("ddlswap");
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'of t')", "INSERT INTO {}.u VALUES (2, 'of u')"]);
-    bed.await_equal(LIMIT);
-    let lock = bed.lock_on_target("t");
-    bed.on_source(&[
+    let mut cluster = set_up("ddlswap");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'of t')", "INSERT INTO {}.u VALUES (2, 'of u')"]);
+    cluster.await_equal(LIMIT);
+    let lock = cluster.lock_on_target("t");
+    cluster.on_source(&[
         "RENAME TABLE {}.t TO {}.tmp, {}.u TO {}.t, {}.tmp TO {}.u",
         "INSERT INTO {}.t VALUES (3, 'of u, called t')",
     ]);
-    await_waiting(&bed);
-    kill_sink(&mut bed);
+    await_waiting(&cluster);
+    kill_sink(&mut cluster);
     drop(lock);
-    await_equal(&bed);
+    await_equal(&cluster);
 }
 
 #[test]
 fn p3_kills_at_random_moments_between_many_changes_lose_and_double_nothing() {
-    let mut bed = bed("ddlrandom");
+    let mut cluster = set_up("ddlrandom");
     for round in 0..4u64 {
-        bed.on_source(&[
+        cluster.on_source(&[
             &format!("INSERT INTO {{}}.t (id, v) VALUES ({round}, 'before')"),
             &format!("ALTER TABLE {{}}.t ADD COLUMN c{round} INT DEFAULT {round}"),
             &format!("UPDATE {{}}.t SET c{round} = c{round} + 1"),
@@ -300,8 +300,8 @@ fn p3_kills_at_random_moments_between_many_changes_lose_and_double_nothing() {
         ]);
         std::thread::sleep(Duration::from_millis(90 * round));
         if round % 2 == 0 {
-            kill_sink(&mut bed);
+            kill_sink(&mut cluster);
         }
     }
-    await_equal(&bed);
+    await_equal(&cluster);
 }

@@ -8,15 +8,15 @@ use peer::core::table::schema::{ColumnKind, TableName};
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use support::accounts;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::servers::servers;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn p1_the_first_copy_keeps_every_character_of_a_definition() {
-    let mut bed = JobBed::new("exact", &[]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("exact").one_peer().build();
+    cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY AUTO_INCREMENT, n INT, mood VARCHAR(9) AS (IF(n > 0, '😀', '-')) STORED, \
          e ENUM('a', '😀', 'it''s 👍', 'why?') NOT NULL DEFAULT '😀', s SET('x', '😀', '🐬?') DEFAULT 'x,🐬?', \
          wide ENUM('é', '😀') CHARACTER SET utf16 DEFAULT '😀', d VARCHAR(9) DEFAULT '👍', u VARCHAR(9) CHARACTER SET utf16 DEFAULT 'a👍', \
@@ -24,25 +24,24 @@ fn p1_the_first_copy_keeps_every_character_of_a_definition() {
          CHECK (d <> '😁'))",
         "INSERT INTO {}.t (n, d) VALUES (1, '????')",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit_tables(&["t"]);
-    bed.await_state("streaming");
-    bed.await_same_schema(LIMIT);
+    cluster.submit_tables(&["t"]);
+    cluster.await_state("streaming");
+    cluster.await_same_schema(LIMIT);
     // A minimal image omits the columns that have their defaults.
     let minimal = "SET SESSION binlog_row_image = MINIMAL; INSERT INTO {}.t (n) VALUES (2)";
-    bed.on_source(&[minimal]);
-    bed.await_same_schema(LIMIT);
-    bed.on_source(&["ALTER TABLE {}.t ADD f ENUM('🐬', '🐳') DEFAULT '🐳'", minimal]);
-    bed.await_same_schema(LIMIT);
+    cluster.on_source(&[minimal]);
+    cluster.await_same_schema(LIMIT);
+    cluster.on_source(&["ALTER TABLE {}.t ADD f ENUM('🐬', '🐳') DEFAULT '🐳'", minimal]);
+    cluster.await_same_schema(LIMIT);
 }
 
 #[test]
 fn a_read_only_account_gets_the_real_labels_or_an_error() {
-    let bed = JobBed::new("labels", &[]);
-    let (name, user) = (TableName::new(&bed.schema.base, "t"), "label_reader");
+    let cluster = TestCluster::builder("labels").build();
+    let (name, user) = (TableName::new(&cluster.schema.base, "t"), "label_reader");
     for server in [servers().source, servers().target] {
         let password = accounts::PASSWORD.replace('\'', "''");
-        bed.run(
+        cluster.run(
             &server,
             &[
                 "CREATE DATABASE IF NOT EXISTS {}",
@@ -51,22 +50,22 @@ fn a_read_only_account_gets_the_real_labels_or_an_error() {
                 &format!("GRANT SELECT ON {{}}.* TO {user}"),
             ],
         );
-        let mut session = bed
+        let mut session = cluster
             .runtime
             .block_on(Session::connect(&accounts::endpoint(server, user)))
             .unwrap();
         let settings = "SELECT CONCAT_WS(' ', @@sql_mode, @@time_zone, @@character_set_results, @@collation_connection)";
-        let before = bed.runtime.block_on(session.first::<String>(settings)).unwrap();
+        let before = cluster.runtime.block_on(session.first::<String>(settings)).unwrap();
         let labels = "enum('a','😀')";
-        match bed.runtime.block_on(inspect::create_sql(&mut session, &name)) {
+        match cluster.runtime.block_on(inspect::create_sql(&mut session, &name)) {
             Ok(sql) => assert!(sql.unwrap().contains(labels)),
             Err(error) => {
-                assert!(bed.runtime.block_on(server.is_before_9()), "{error}");
+                assert!(cluster.runtime.block_on(server.is_before_9()), "{error}");
                 assert!(error.fix().to_string().contains("CREATE TEMPORARY TABLES"), "{error}");
             }
         }
-        bed.run(&server, &["INSERT INTO {}.t (e, s) VALUES (2, 7)"]);
-        bed.runtime.block_on(async {
+        cluster.run(&server, &["INSERT INTO {}.t (e, s) VALUES (2, 7)"]);
+        cluster.runtime.block_on(async {
             let sql = inspect::create_sql(&mut session, &name).await.unwrap().unwrap();
             assert!(sql.contains(labels) && sql.contains("set('x','👍','🐬')"), "{sql}");
             let missing = TableName::new(&name.schema, "missing");

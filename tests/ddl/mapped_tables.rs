@@ -6,27 +6,25 @@ use std::time::{Duration, Instant};
 
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::servers::{Server, servers};
 
 /// For what takes a second or two on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A job with these rules, streaming, after these statements on the source.
-fn streaming(word: &str, statements: &[&str], rules: &str) -> JobBed {
-    let mut bed = JobBed::new(word, &[]);
-    bed.on_source(statements);
-    bed.job.extra = bed.filled(rules);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed
+fn streaming(word: &str, statements: &[&str], rules: &str) -> TestCluster {
+    let mut cluster = TestCluster::builder(word).one_peer().build();
+    cluster.on_source(statements);
+    cluster.job.extra = cluster.filled(rules);
+    cluster.start_job();
+    cluster
 }
 
 /// The first column of all rows, moments in UTC; `None` if the server refused it, as while definitions differ.
-fn lines(bed: &JobBed, server: &Server, sql: &str) -> Option<Vec<String>> {
-    let sql = bed.filled(sql);
-    bed.runtime.block_on(async {
+fn lines(cluster: &TestCluster, server: &Server, sql: &str) -> Option<Vec<String>> {
+    let sql = cluster.filled(sql);
+    cluster.runtime.block_on(async {
         let mut conn = server.conn().await;
         conn.query_drop("SET time_zone = '+00:00'").await.unwrap();
         let found: Result<Vec<Option<String>>, _> = conn.query(&sql).await;
@@ -37,27 +35,27 @@ fn lines(bed: &JobBed, server: &Server, sql: &str) -> Option<Vec<String>> {
 }
 
 /// Waits until both queries give the same rows.
-fn await_rows(bed: &JobBed, on_source: &str, on_target: &str) {
+fn await_rows(cluster: &TestCluster, on_source: &str, on_target: &str) {
     let start = Instant::now();
     loop {
-        let source = lines(bed, &bed.source, on_source).unwrap_or_else(|| panic!("{on_source}"));
-        let target = lines(bed, &servers().target, on_target);
+        let source = lines(cluster, &cluster.source, on_source).unwrap_or_else(|| panic!("{on_source}"));
+        let target = lines(cluster, &servers().target, on_target);
         if target.as_ref() == Some(&source) {
             return;
         }
         assert!(
             start.elapsed() < LIMIT,
             "after {LIMIT:?}\nsource: {source:?}\ntarget: {target:?}\n{:#}",
-            bed.status()
+            cluster.status()
         );
         std::thread::sleep(Duration::from_millis(200));
     }
 }
 
 /// `SHOW CREATE TABLE` without the name, each line for itself, indexes in any order.
-fn definition(bed: &JobBed, server: &Server, table: &str) -> Vec<String> {
-    let sql = bed.filled(&format!("SHOW CREATE TABLE {table}"));
-    let text = bed.runtime.block_on(async {
+fn definition(cluster: &TestCluster, server: &Server, table: &str) -> Vec<String> {
+    let sql = cluster.filled(&format!("SHOW CREATE TABLE {table}"));
+    let text = cluster.runtime.block_on(async {
         let mut conn = server.conn().await;
         let found: Option<(String, String)> = conn.query_first(&sql).await.unwrap();
         conn.disconnect().await.unwrap();
@@ -73,11 +71,11 @@ fn definition(bed: &JobBed, server: &Server, table: &str) -> Vec<String> {
 }
 
 /// Waits until the target's table has these lines.
-fn await_definition(bed: &JobBed, table: &str, mut expected: Vec<String>) {
+fn await_definition(cluster: &TestCluster, table: &str, mut expected: Vec<String>) {
     expected.sort();
     let start = Instant::now();
     loop {
-        let found = definition(bed, &servers().target, table);
+        let found = definition(cluster, &servers().target, table);
         if found == expected {
             return;
         }
@@ -89,12 +87,12 @@ fn await_definition(bed: &JobBed, table: &str, mut expected: Vec<String>) {
     }
 }
 
-fn same_definition(bed: &JobBed, on_source: &str, on_target: &str) {
-    await_definition(bed, on_target, definition(bed, &bed.source, on_source));
+fn same_definition(cluster: &TestCluster, on_source: &str, on_target: &str) {
+    await_definition(cluster, on_target, definition(cluster, &cluster.source, on_source));
 }
 
-fn await_failed(bed: &JobBed, word: &str) -> Value {
-    let failed = bed.await_state("failed");
+fn await_failed(cluster: &TestCluster, word: &str) -> Value {
+    let failed = cluster.await_state("failed");
     let error = &failed["errors"][0];
     assert_eq!(error["code"], "PEER1318", "{failed:#}");
     let text = error["text"].as_str().unwrap();
@@ -107,12 +105,12 @@ const TABLE: &str = "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20), n INT
 #[test]
 fn p1_a_table_with_another_name_changes_as_on_the_source() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { schema = \"{}_dr\", table = \"other\" }\n";
-    let bed = streaming(
+    let cluster = streaming(
         "named",
         &[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1), (2, 'two', 2)"],
         rules,
     );
-    bed.on_source(&[
+    cluster.on_source(&[
         "SET timestamp = 1000000000; ALTER TABLE {}.t ADD COLUMN at TIMESTAMP DEFAULT CURRENT_TIMESTAMP, ADD first INT FIRST",
         "INSERT INTO {}.t VALUES (1, 3, 'three', 3, '2020-01-01 00:00:00')",
         "USE {}; ALTER TABLE t MODIFY v TEXT CHARACTER SET latin1, RENAME COLUMN n TO m, DROP INDEX by_v",
@@ -129,43 +127,43 @@ fn p1_a_table_with_another_name_changes_as_on_the_source() {
     ]);
     let all = "SELECT CONCAT_WS('|', id, m, v, first, at, g, `a\"b`) FROM";
     await_rows(
-        &bed,
+        &cluster,
         &format!("{all} {{}}.t ORDER BY id"),
         &format!("{all} {{}}_dr.other ORDER BY id"),
     );
-    let source = definition(&bed, &bed.source, "{}.t").into_iter();
+    let source = definition(&cluster, &cluster.source, "{}.t").into_iter();
     let without_parent = source.filter(|line| !line.contains("FOREIGN KEY"));
     await_definition(
-        &bed,
+        &cluster,
         "{}_dr.other",
         without_parent.map(|line| line.replace("`t_chk", "`other_chk")).collect(),
     );
-    bed.on_source(&[
+    cluster.on_source(&[
         "ALTER TABLE {}.t DROP CHECK t_chk_1, CONVERT TO CHARACTER SET latin1, DROP COLUMN `a\"b`",
         "TRUNCATE {}.t",
     ]);
-    await_rows(&bed, "SELECT 1 FROM {}.t", "SELECT 1 FROM {}_dr.other");
-    bed.on_source(&["INSERT INTO {}.t (id, v) VALUES (9, 'é')"]);
+    await_rows(&cluster, "SELECT 1 FROM {}.t", "SELECT 1 FROM {}_dr.other");
+    cluster.on_source(&["INSERT INTO {}.t (id, v) VALUES (9, 'é')"]);
     let all = "SELECT CONCAT_WS('|', id, m, v, first, g) FROM";
     await_rows(
-        &bed,
+        &cluster,
         &format!("{all} {{}}.t ORDER BY id"),
         &format!("{all} {{}}_dr.other ORDER BY id"),
     );
     let shadows =
         "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}_meta_shadow' AND table_name <> 'peer_meta_mark'";
-    assert_eq!(bed.target_number(shadows), 0);
+    assert_eq!(cluster.target_number(shadows), 0);
 }
 
 #[test]
 fn p1_of_a_table_with_chosen_columns_only_those_change() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\ncolumns = [\"v\", \"id\"]\nto = { table = \"few\", columns = { v = \"w\" } }\n";
-    let bed = streaming(
+    let cluster = streaming(
         "chosen",
         &[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1), (2, 'two', 2)"],
         rules,
     );
-    bed.on_source(&[
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD COLUMN x INT DEFAULT 3 FIRST, DROP COLUMN n",
         "INSERT INTO {}.t VALUES (3, 3, 'three')",
         "ALTER TABLE {}.t MODIFY v VARCHAR(200) NOT NULL DEFAULT 'w' FIRST, MODIFY id BIGINT, ADD INDEX by_x (x), ADD INDEX by_id (id, v)",
@@ -174,7 +172,7 @@ fn p1_of_a_table_with_chosen_columns_only_those_change() {
         "DROP INDEX by_v ON {}.t",
     ]);
     await_rows(
-        &bed,
+        &cluster,
         "SELECT CONCAT_WS('|', id, v) FROM {}.t ORDER BY id",
         "SELECT CONCAT_WS('|', id, w) FROM {}.few ORDER BY id",
     );
@@ -186,22 +184,22 @@ fn p1_of_a_table_with_chosen_columns_only_those_change() {
         "  `w` varchar(200) NOT NULL DEFAULT 'w'",
     ];
     let expected = Vec::from(expected.map(str::to_owned));
-    await_definition(&bed, "{}.few", expected.clone());
-    bed.on_source(&["ALTER TABLE {}.t DROP COLUMN v"]);
-    let failed = await_failed(&bed, "no column `v`");
+    await_definition(&cluster, "{}.few", expected.clone());
+    cluster.on_source(&["ALTER TABLE {}.t DROP COLUMN v"]);
+    let failed = await_failed(&cluster, "no column `v`");
     assert!(
         failed["errors"][0]["text"].as_str().unwrap().contains("DROP COLUMN v"),
         "{failed:#}"
     );
-    await_definition(&bed, "{}.few", expected);
+    await_definition(&cluster, "{}.few", expected);
 }
 
 #[test]
 fn p1_a_table_with_a_filter_changes_and_keeps_it() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nwhere = \"n < 10\"\n";
     let rows = "INSERT INTO {}.t VALUES (1, 'one', 1), (2, 'two', 20), (3, 'three', 3)";
-    let bed = streaming("filtered", &[TABLE, rows], rules);
-    bed.on_source(&[
+    let cluster = streaming("filtered", &[TABLE, rows], rules);
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD COLUMN x INT NOT NULL DEFAULT 3 FIRST, MODIFY n BIGINT",
         "INSERT INTO {}.t VALUES (1, 4, 'four', 4), (1, 5, 'five', 50)",
         "UPDATE {}.t SET n = 9 WHERE id = 2",
@@ -209,10 +207,10 @@ fn p1_a_table_with_a_filter_changes_and_keeps_it() {
         "CREATE INDEX by_n ON {}.t (n)",
     ]);
     let all = "SELECT CONCAT_WS('|', x, id, v, n) FROM {}.t WHERE n < 10 ORDER BY id";
-    await_rows(&bed, all, "SELECT CONCAT_WS('|', x, id, v, n) FROM {}.t ORDER BY id");
-    same_definition(&bed, "{}.t", "{}.t");
-    bed.on_source(&["ALTER TABLE {}.t DROP COLUMN n"]);
-    await_failed(&bed, "`where` filter of table");
+    await_rows(&cluster, all, "SELECT CONCAT_WS('|', x, id, v, n) FROM {}.t ORDER BY id");
+    same_definition(&cluster, "{}.t", "{}.t");
+    cluster.on_source(&["ALTER TABLE {}.t DROP COLUMN n"]);
+    await_failed(&cluster, "`where` filter of table");
 }
 
 #[test]
@@ -220,12 +218,12 @@ fn p1_partitions_of_a_mapped_table_come_and_go_with_their_rows() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"p\"\nto = { table = \"q\", columns = { v = \"w\" } }\n";
     let table = "CREATE TABLE {}.p (id INT PRIMARY KEY, v TEXT) PARTITION BY RANGE (id) \
                  (PARTITION a VALUES LESS THAN (10), PARTITION b VALUES LESS THAN (20), PARTITION c VALUES LESS THAN (30))";
-    let bed = streaming(
+    let cluster = streaming(
         "parts",
         &[table, "INSERT INTO {}.p VALUES (1, 'a'), (11, 'b'), (21, 'c')"],
         rules,
     );
-    bed.on_source(&[
+    cluster.on_source(&[
         "ALTER TABLE {}.p DROP PARTITION a",
         "ALTER TABLE {}.p TRUNCATE PARTITION b",
         "ALTER TABLE {}.p ADD PARTITION (PARTITION d VALUES LESS THAN (40))",
@@ -234,19 +232,19 @@ fn p1_partitions_of_a_mapped_table_come_and_go_with_their_rows() {
         "INSERT INTO {}.p VALUES (41, 'e')",
     ]);
     let rows = |table: &str, column: &str| format!("SELECT CONCAT_WS('|', id, {column}) FROM {{}}.{table} ORDER BY id");
-    await_rows(&bed, &rows("p", "v"), &rows("q", "w"));
+    await_rows(&cluster, &rows("p", "v"), &rows("q", "w"));
     let parts = |table: &str| {
         format!(
             "SELECT partition_name FROM information_schema.partitions WHERE table_schema = '{{}}' AND table_name = '{table}' ORDER BY 1"
         )
     };
-    await_rows(&bed, &parts("p"), &parts("q"));
-    bed.on_source(&[
+    await_rows(&cluster, &parts("p"), &parts("q"));
+    cluster.on_source(&[
         "ALTER TABLE {}.p ADD x INT REMOVE PARTITIONING",
         "INSERT INTO {}.p VALUES (51, 'f', 1)",
     ]);
-    await_rows(&bed, &rows("p", "v"), &rows("q", "w"));
-    await_rows(&bed, &parts("p"), &parts("q"));
+    await_rows(&cluster, &rows("p", "v"), &rows("q", "w"));
+    await_rows(&cluster, &parts("p"), &parts("q"));
 }
 
 #[test]
@@ -256,8 +254,8 @@ fn p1_mapped_tables_change_names_within_and_out_of_the_job() {
     let make = |table: &str| format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT, CHECK (id > 0))");
     let tables = ["m_1", "m_2", "m_3", "few"].map(make);
     let tables: Vec<&str> = tables.iter().map(String::as_str).collect();
-    let bed = streaming("renamed", &tables, rules);
-    bed.on_source(&[
+    let cluster = streaming("renamed", &tables, rules);
+    cluster.on_source(&[
         "INSERT INTO {}.m_1 VALUES (1, 'of 1')",
         "INSERT INTO {}.m_2 VALUES (2, 'of 2')",
         "INSERT INTO {}.m_3 VALUES (3, 'of 3')",
@@ -275,15 +273,15 @@ fn p1_mapped_tables_change_names_within_and_out_of_the_job() {
         ("m_3", "{}_dr.o_3", "id, v"),
     ] {
         let rows = |table: &str| format!("SELECT CONCAT_WS('|', {columns}) FROM {table} ORDER BY id");
-        await_rows(&bed, &rows(&format!("{{}}.{source}")), &rows(target));
+        await_rows(&cluster, &rows(&format!("{{}}.{source}")), &rows(target));
     }
     assert_eq!(
-        bed.target_number("SELECT SUM(id) FROM {}_dr.gone"),
+        cluster.target_number("SELECT SUM(id) FROM {}_dr.gone"),
         3,
         "it left the job with what it had"
     );
     assert_eq!(
-        bed.target_number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}'"),
+        cluster.target_number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}'"),
         0
     );
 }
@@ -291,31 +289,31 @@ fn p1_mapped_tables_change_names_within_and_out_of_the_job() {
 #[test]
 fn p1_a_table_of_which_kinds_are_skipped_changes() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\n[filter]\nskip = [\"dml.delete\"]\n";
-    let bed = streaming(
+    let cluster = streaming(
         "kept",
         &[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1), (2, 'two', 2)"],
         rules,
     );
-    bed.on_source(&[
+    cluster.on_source(&[
         "DELETE FROM {}.t WHERE id = 1",
         "ALTER TABLE {}.t ADD COLUMN x INT DEFAULT 3, ADD UNIQUE KEY (n)",
         "INSERT INTO {}.t VALUES (3, 'three', 3, 3)",
     ]);
     let rows = "SELECT CONCAT_WS('|', id, v, n, x) FROM {}.t ORDER BY id";
-    await_rows(&bed, &format!("SELECT '1|one|1|3' UNION ALL ({rows})"), rows);
-    same_definition(&bed, "{}.t", "{}.t");
+    await_rows(&cluster, &format!("SELECT '1|one|1|3' UNION ALL ({rows})"), rows);
+    same_definition(&cluster, "{}.t", "{}.t");
 }
 
 #[test]
 fn p1_skipped_changes_leave_the_target_and_rows_go_on_with_what_both_have() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = '/t.*/'\n[filter]\nskip = [\"ddl.alter-table\", \"ddl.create-index\", \"ddl.create-table\"]\n";
-    let bed = streaming(
+    let cluster = streaming(
         "skipped",
         &[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1), (2, 'two', 2)"],
         rules,
     );
-    let before = definition(&bed, &servers().target, "{}.t");
-    bed.on_source(&[
+    let before = definition(&cluster, &servers().target, "{}.t");
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD COLUMN x INT DEFAULT 3 FIRST, ADD INDEX (x)",
         "INSERT INTO {}.t VALUES (1, 3, 'three', 3)",
         "UPDATE {}.t SET x = 9 WHERE id = 3",
@@ -329,41 +327,39 @@ fn p1_skipped_changes_leave_the_target_and_rows_go_on_with_what_both_have() {
         "DELETE FROM {}.t WHERE id = 2",
     ]);
     await_rows(
-        &bed,
+        &cluster,
         "SELECT '1|v1|1' UNION ALL SELECT '3|three|3' UNION ALL SELECT '4|v4|5'",
         "SELECT CONCAT_WS('|', id, v, n) FROM {}.t ORDER BY id",
     );
-    await_definition(&bed, "{}.t", before);
+    await_definition(&cluster, "{}.t", before);
     assert_eq!(
-        bed.target_number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}'"),
+        cluster.target_number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}'"),
         1
     );
-    bed.on_source(&["ALTER TABLE {}.t MODIFY v VARCHAR(300)"]);
-    await_failed(&bed, "generated attribute of column `v` changes");
+    cluster.on_source(&["ALTER TABLE {}.t MODIFY v VARCHAR(300)"]);
+    await_failed(&cluster, "generated attribute of column `v` changes");
 }
 
 #[test]
 fn p1_a_column_that_was_skipped_stays_away_when_the_next_change_is_carried_out() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { table = \"u\" }\n";
-    let mut bed = JobBed::new("later", &[]);
-    bed.on_source(&[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1)"]);
-    bed.job.sink = "on_ddl = { alter-table = \"skip\", drop-column = \"apply\" }\n".into();
-    bed.job.extra = bed.filled(rules);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("later").one_peer().build();
+    cluster.on_source(&[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1)"]);
+    cluster.job.sink = "on_ddl = { alter-table = \"skip\", drop-column = \"apply\" }\n".into();
+    cluster.job.extra = cluster.filled(rules);
+    cluster.start_job();
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD COLUMN x INT DEFAULT 3",
         "ALTER TABLE {}.t DROP COLUMN n, ADD COLUMN y INT DEFAULT 4",
         "INSERT INTO {}.t VALUES (2, 'two', 5, 6)",
     ]);
     await_rows(
-        &bed,
+        &cluster,
         "SELECT CONCAT_WS('|', id, v, y) FROM {}.t ORDER BY id",
         "SELECT CONCAT_WS('|', id, v, y) FROM {}.u ORDER BY id",
     );
     let columns = "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = '{}' AND table_name = 'u'";
-    assert_eq!(bed.target_number(columns), 3, "x was skipped, n went");
+    assert_eq!(cluster.target_number(columns), 3, "x was skipped, n went");
 }
 
 #[test]
@@ -371,12 +367,12 @@ fn p1_tables_that_become_one_move_rows_between_them_and_change_together() {
     let make = |table: &str| format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT)");
     let rules = "[[tables]]\nschema = \"{}\"\ntable = '/live|old/'\nto = { table = \"every\" }\nmerge = true\n";
     let rows = "INSERT INTO {}.live VALUES (1, 'one'), (2, 'two'), (3, 'three')";
-    let bed = streaming(
+    let cluster = streaming(
         "merged",
         &[&make("live"), &make("old"), rows, "INSERT INTO {}.old VALUES (9, 'nine')"],
         rules,
     );
-    bed.on_source(&[
+    cluster.on_source(&[
         "BEGIN; DELETE FROM {}.old WHERE id = 9; INSERT INTO {}.live VALUES (9, 'moved'); COMMIT",
         "BEGIN; DELETE FROM {}.live WHERE id = 1; INSERT INTO {}.old VALUES (1, 'one, old'); COMMIT",
         "BEGIN; DELETE FROM {}.live WHERE id = 2; INSERT INTO {}.old VALUES (2, 'x'); DELETE FROM {}.old; INSERT INTO {}.live VALUES (2, 'back'); COMMIT",
@@ -387,26 +383,26 @@ fn p1_tables_that_become_one_move_rows_between_them_and_change_together() {
         "UPDATE {}.live SET x = 1 WHERE id = 3",
     ]);
     await_rows(
-        &bed,
+        &cluster,
         "SELECT CONCAT_WS('|', id, v, x) FROM (SELECT * FROM {}.live UNION ALL SELECT * FROM {}.old) every ORDER BY id",
         "SELECT CONCAT_WS('|', id, v, x) FROM {}.every ORDER BY id",
     );
-    bed.on_source(&["TRUNCATE {}.old"]);
-    await_failed(&bed, "live of this job is written into");
-    assert_eq!(bed.target_number("SELECT COUNT(*) FROM {}.every"), 5, "nothing is lost");
+    cluster.on_source(&["TRUNCATE {}.old"]);
+    await_failed(&cluster, "live of this job is written into");
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.every"), 5, "nothing is lost");
 }
 
 #[test]
 fn p1_a_second_job_goes_into_a_table_only_when_told_or_apart() {
-    let mut bed = JobBed::new("shared", &[]);
+    let mut cluster = TestCluster::builder("shared").build();
     let make = |table: &str| format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT)");
-    bed.on_source(&[&make("a"), &make("b"), &make("c"), &make("d")]);
-    bed.on_source(&[
+    cluster.on_source(&[&make("a"), &make("b"), &make("c"), &make("d")]);
+    cluster.on_source(&[
         "INSERT INTO {}.a VALUES (1, 'a'), (11, 'a')",
         "INSERT INTO {}.b VALUES (2, 'b'), (12, 'b')",
         "INSERT INTO {}.c VALUES (3, 'c'), (13, 'c')",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
+    cluster.peers.add("one", "dc1", &[]);
     let rule = |table: &str, more: &str| {
         format!("[[tables]]\nschema = \"{{}}\"\ntable = \"{table}\"\nto = {{ table = \"every\" }}\n{more}\n")
     };
@@ -416,27 +412,27 @@ fn p1_a_second_job_goes_into_a_table_only_when_told_or_apart() {
         ("both", "c", "", "refused"),
         ("told", "c", "merge = true", "streaming"),
     ] {
-        bed.job.name = name.into();
-        bed.job.extra = bed.filled(&rule(table, more));
-        let submitted = bed.cluster.any().json(&["submit", &bed.file()]);
+        cluster.job.name = name.into();
+        cluster.job.extra = cluster.filled(&rule(table, more));
+        let submitted = cluster.peers.any().json(&["submit", &cluster.file()]);
         match state {
             "refused" => {
-                let found = bed.filled("job first writes to {}.every from {}.a");
+                let found = cluster.filled("job first writes to {}.every from {}.a");
                 let told = submitted.expect_err("refused").to_string();
                 assert!(told.contains("PEER1826") && told.contains(&found), "{told}");
-                let plan = bed.cluster.any().cli(&["plan", &bed.file(), "--json"]);
+                let plan = cluster.peers.any().cli(&["plan", &cluster.file(), "--json"]);
                 let plan: serde_json::Value = serde_json::from_slice(&plan.stdout).unwrap();
                 let told = plan["faults"][0]["found"].as_str().unwrap_or_default();
                 assert!(plan["result"] == "refused" && told.contains(&found), "{plan:#}");
             }
             state => {
                 submitted.unwrap_or_else(|talk| panic!("{name}: {talk}"));
-                bed.await_state(state);
+                cluster.await_state(state);
             }
         }
     }
     await_rows(
-        &bed,
+        &cluster,
         "SELECT CONCAT_WS('|', id, v) FROM (SELECT * FROM {}.a WHERE id < 10 UNION ALL SELECT * FROM {}.b WHERE id >= 10 UNION ALL SELECT * FROM {}.c) every ORDER BY id",
         "SELECT CONCAT_WS('|', id, v) FROM {}.every ORDER BY id",
     );
@@ -445,21 +441,21 @@ fn p1_a_second_job_goes_into_a_table_only_when_told_or_apart() {
 #[test]
 fn p1_a_table_that_is_called_fence_on_the_target_changes_like_any_other() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { table = \"fence\", columns = { v = \"w\" } }\n";
-    let bed = streaming("fence", &[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1)"], rules);
-    bed.on_source(&[
+    let cluster = streaming("fence", &[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1)"], rules);
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD COLUMN c INT DEFAULT 3, ADD CHECK (c > 0), DROP INDEX by_v",
         "INSERT INTO {}.t VALUES (2, 'two', 2, 4)",
         "ALTER TABLE {}.t DROP CHECK t_chk_1",
     ]);
     let rows = |column: &str| format!("SELECT CONCAT_WS('|', id, {column}, n, c) FROM {{}}");
     await_rows(
-        &bed,
+        &cluster,
         &format!("{}.t ORDER BY id", rows("v")),
         &format!("{}.fence ORDER BY id", rows("w")),
     );
-    let expected = definition(&bed, &bed.source, "{}.t");
+    let expected = definition(&cluster, &cluster.source, "{}.t");
     await_definition(
-        &bed,
+        &cluster,
         "{}.fence",
         expected.iter().map(|line| line.replace("`v`", "`w`")).collect(),
     );
@@ -475,9 +471,9 @@ fn no_name_on_the_source_leads_into_a_schema_of_the_server_or_of_peer() {
         ("renamed", "PEER_META", "RENAME TABLE `{}x_{}_dr`.t TO `{}x_PEER_META`.fence"),
         ("altered", "Sys", "ALTER TABLE `{}x_{}_dr`.t RENAME TO `{}x_Sys`.t, ADD n INT"),
     ] {
-        let bed = streaming(word, &[first, &format!("CREATE SCHEMA `{{}}x_{schema}`")], rules);
-        bed.on_source(&[statement]);
-        let failed = bed.await_state("failed");
+        let cluster = streaming(word, &[first, &format!("CREATE SCHEMA `{{}}x_{schema}`")], rules);
+        cluster.on_source(&[statement]);
+        let failed = cluster.await_state("failed");
         let text = failed["errors"][0]["text"].as_str().unwrap().to_owned();
         println!("{word}: {text}");
         assert!(
@@ -490,25 +486,28 @@ fn no_name_on_the_source_leads_into_a_schema_of_the_server_or_of_peer() {
 #[test]
 fn p1_a_new_generated_column_that_the_target_cannot_compute_is_copied_as_a_plain_one() {
     // MySQL 9.7 has no MD5().
-    let mut bed = JobBed::from_source("plainnew", &["t"], support::servers::start_series("8.0", "plainnew", &[]));
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    bed.job.extra = bed.filled("[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { plain_columns = [\"h\"] }\n");
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit_tables(&[]);
-    bed.await_state("streaming");
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("plainnew")
+        .tables(&["t"])
+        .source(support::servers::start_series("8.0", "plainnew", &[]))
+        .one_peer()
+        .build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.job.extra = cluster.filled("[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { plain_columns = [\"h\"] }\n");
+    cluster.submit_tables(&[]);
+    cluster.await_state("streaming");
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD h BINARY(16) AS (UNHEX(MD5(v))) STORED",
         "INSERT INTO {}.t (id, v) VALUES (2, 'b')",
     ]);
     let rows = "SELECT CONCAT(id, HEX(h)) FROM {}.t ORDER BY id";
-    await_rows(&bed, rows, rows);
+    await_rows(&cluster, rows, rows);
 }
 
 #[test]
 fn a_table_that_moves_to_a_foreign_schema_stays_in_its_own_on_the_target() {
     let create = "CREATE TABLE {}.t (id INT PRIMARY KEY)";
-    let bed = streaming("departs", &[create], "[[tables]]\nschema = \"{}\"\n");
-    bed.on_source(&[
+    let cluster = streaming("departs", &[create], "[[tables]]\nschema = \"{}\"\n");
+    cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1)",
         "CREATE DATABASE {}_away",
         "RENAME TABLE {}.t TO {}_away.t",
@@ -516,8 +515,8 @@ fn a_table_that_moves_to_a_foreign_schema_stays_in_its_own_on_the_target() {
         create,
         "INSERT INTO {}.t VALUES (2)",
     ]);
-    await_rows(&bed, "SELECT CONCAT(id) FROM {}.t", "SELECT CONCAT(id) FROM {}.t");
-    assert_eq!(bed.target_number("SELECT SUM(id) FROM {}.t_peer1"), 1);
+    await_rows(&cluster, "SELECT CONCAT(id) FROM {}.t", "SELECT CONCAT(id) FROM {}.t");
+    assert_eq!(cluster.target_number("SELECT SUM(id) FROM {}.t_peer1"), 1);
     let schemas = "SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = '{}_away'";
-    assert_eq!(bed.target_number(schemas), 0);
+    assert_eq!(cluster.target_number(schemas), 0);
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::programs::tool;
 use support::servers::{self, Server, servers};
 use support::wait::has_all;
@@ -216,70 +216,70 @@ async fn pt_osc(server: Server, schema: &str, alter: &str) {
 }
 
 /// The job's table is as the tool left it, and none of its own tables came along.
-fn await_result(bed: &JobBed, line: &str) {
-    bed.await_status("the target has everything", |status| {
+fn await_result(cluster: &TestCluster, line: &str) {
+    cluster.await_status("the target has everything", |status| {
         status["caught_up"] == true && status["state"] == "streaming"
     });
-    bed.await_equal(LIMIT);
-    let found = bed.text(
+    cluster.await_equal(LIMIT);
+    let found = cluster.text(
         &support::servers::servers().target,
         "SELECT GROUP_CONCAT(table_name) FROM information_schema.tables WHERE table_schema = '{}'",
     );
     assert_eq!(found, "t", "the tools' tables are not shipped");
     let columns = "SELECT GROUP_CONCAT(CONCAT_WS(' ', column_name, column_type) ORDER BY ordinal_position SEPARATOR ', ') \
                    FROM information_schema.columns WHERE table_schema = '{}'";
-    assert_eq!(bed.text(&support::servers::servers().target, columns), line);
+    assert_eq!(cluster.text(&support::servers::servers().target, columns), line);
 }
 
-fn fill(bed: &JobBed) {
+fn fill(cluster: &TestCluster) {
     // Several chunks that compression makes little smaller, so that a slow link is busy for seconds.
     let value: Vec<String> = (1..80).map(|part| format!("SHA2(i * {part}, 512)")).collect();
     let value = value.join(", ");
-    bed.on_source(&[&format!(
+    cluster.on_source(&[&format!(
         "INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {ROWS}) SELECT i, CONCAT({value}) FROM n"
     )]);
 }
 
 const BOTH: &str = "id bigint, v mediumtext, a int, b int";
 
-fn both_tools(bed: &JobBed) {
-    let schema = bed.schema.base.clone();
-    bed.runtime.block_on(async {
+fn both_tools(cluster: &TestCluster) {
+    let schema = cluster.schema.base.clone();
+    cluster.runtime.block_on(async {
         gh_ost(
-            bed.source,
+            cluster.source,
             &schema,
             "MODIFY id BIGINT, MODIFY v MEDIUMTEXT, ADD COLUMN a INT DEFAULT 4",
         )
         .await;
-        pt_osc(bed.source, &schema, "ADD COLUMN b INT DEFAULT 5").await;
+        pt_osc(cluster.source, &schema, "ADD COLUMN b INT DEFAULT 5").await;
     });
-    await_result(bed, BOTH);
+    await_result(cluster, BOTH);
 }
 
 #[test]
 fn p1_the_online_tools_change_a_table_that_streams() {
-    let bed = JobBed::streaming("online", &["t"]);
-    fill(&bed);
-    both_tools(&bed);
-    assert_eq!(rows_copied(&bed), 0, "the table is altered in place");
+    let cluster = TestCluster::streaming("online", &["t"]);
+    fill(&cluster);
+    both_tools(&cluster);
+    assert_eq!(rows_copied(&cluster), 0, "the table is altered in place");
 }
 
-fn rows_copied(bed: &JobBed) -> u64 {
-    bed.target_number(&format!(
+fn rows_copied(cluster: &TestCluster) -> u64 {
+    cluster.target_number(&format!(
         "SELECT CAST(SUM(rows_copied) AS UNSIGNED) FROM {}.copy",
-        bed.schema.meta
+        cluster.schema.meta
     ))
 }
 
 /// Runs `work` while a reader of the target counts the rows of `t` that match `condition`. Returns the lowest count.
-fn lowest_count(bed: &JobBed, condition: &str, work: impl FnOnce()) -> u64 {
+fn lowest_count(cluster: &TestCluster, condition: &str, work: impl FnOnce()) -> u64 {
     let (sql, is_over) = (
-        bed.filled(&format!("SELECT COUNT(*) FROM {{}}.t WHERE {condition}")),
+        cluster.filled(&format!("SELECT COUNT(*) FROM {{}}.t WHERE {condition}")),
         CancellationToken::new(),
     );
     let _guard = is_over.clone().drop_guard();
     let stop = is_over.clone();
-    let reader = bed.runtime.spawn(async move {
+    let reader = cluster.runtime.spawn(async move {
         let (mut conn, mut lowest) = (servers().target.conn().await, u64::MAX);
         while !stop.is_cancelled() {
             lowest = lowest.min(conn.query_first(&sql).await.expect("the table is there").unwrap());
@@ -289,41 +289,39 @@ fn lowest_count(bed: &JobBed, condition: &str, work: impl FnOnce()) -> u64 {
     });
     work();
     is_over.cancel();
-    bed.runtime.block_on(reader).unwrap()
+    cluster.runtime.block_on(reader).unwrap()
 }
 
 #[test]
 fn p2_a_new_unique_key_that_drops_rows_is_copied_next_to_the_live_table() {
-    let mut bed = JobBed::new("onlineunique", &["t"]);
-    fill(&bed);
-    bed.on_source(&["ALTER TABLE {}.t ADD u INT", "UPDATE {}.t SET u = id DIV 2"]);
-    bed.job.extra = "[source.snapshot]\nchunk_rows = 50\n".into();
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_same_schema(LIMIT);
-    let lowest = lowest_count(&bed, "TRUE", || {
-        bed.on_source(&[
+    let mut cluster = TestCluster::builder("onlineunique").tables(&["t"]).build();
+    fill(&cluster);
+    cluster.on_source(&["ALTER TABLE {}.t ADD u INT", "UPDATE {}.t SET u = id DIV 2"]);
+    cluster.job.extra = "[source.snapshot]\nchunk_rows = 50\n".into();
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.submit();
+    cluster.await_same_schema(LIMIT);
+    let lowest = lowest_count(&cluster, "TRUE", || {
+        cluster.on_source(&[
             "create /* gh-ost */ table {}._t_gho like {}.t",
             "alter /* gh-ost */ table {}._t_gho ADD UNIQUE (u)",
             "insert /* gh-ost */ ignore into {}._t_gho select * from {}.t",
             "rename /* gh-ost */ table {}.t to {}._t_del, {}._t_gho to {}.t",
             "drop /* gh-ost */ table {}._t_del",
         ]);
-        bed.await_same_schema(LIMIT);
+        cluster.await_same_schema(LIMIT);
     });
     assert!(lowest > u64::from(ROWS / 2), "a reader saw {lowest} rows");
 }
 
 #[test]
 fn p1_an_archive_keeps_its_rows_through_online_changes_and_a_resync() {
-    let mut bed = JobBed::new("onlinearchive", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
-    bed.job.extra = "[filter]\nskip = [\"dml.delete\"]\n".into();
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
+    let mut cluster = TestCluster::builder("onlinearchive").tables(&["t"]).one_peer().build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
+    cluster.job.extra = "[filter]\nskip = [\"dml.delete\"]\n".into();
+    cluster.start_job();
     let change = |alter: &str, id: u32| {
-        bed.on_source(&[
+        cluster.on_source(&[
             "create /* gh-ost */ table {}._t_gho like {}.t",
             &format!("alter /* gh-ost */ table {{}}._t_gho {alter}"),
             "insert /* gh-ost */ ignore into {}._t_gho (id, v) select id, v from {}.t",
@@ -332,16 +330,13 @@ fn p1_an_archive_keeps_its_rows_through_online_changes_and_a_resync() {
             &format!("INSERT INTO {{}}.t (id, v) VALUES ({id}, 'n')"),
         ]);
     };
-    bed.on_source(&["DELETE FROM {}.t WHERE id = 1"]);
+    cluster.on_source(&["DELETE FROM {}.t WHERE id = 1"]);
     change("ADD a INT", 4);
     change("ADD at TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP", 5);
-    bed.await_rows(servers().target, "1a,2b,3c,4n,5n");
-    bed.on_target(&["UPDATE {}.t SET v = 'damaged' WHERE id = 2"]);
-    bed.cluster
-        .any()
-        .json(&["resync", &bed.job.name, "--table", &bed.filled("{}.t"), "--yes"])
-        .unwrap();
-    bed.await_rows(servers().target, "1a,2b,3c,4n,5n");
+    cluster.await_rows(servers().target, "1a,2b,3c,4n,5n");
+    cluster.on_target(&["UPDATE {}.t SET v = 'damaged' WHERE id = 2"]);
+    cluster.ask(&["resync", &cluster.job.name, "--table", &cluster.filled("{}.t"), "--yes"]);
+    cluster.await_rows(servers().target, "1a,2b,3c,4n,5n");
 }
 
 /// Changes the parent `t` and its children until `stop`. Rows up to `stable` are only updated. Only parents without children are
@@ -374,73 +369,79 @@ async fn write_family(server: Server, schema: String, stable: u32, stop: Cancell
 fn p2_the_real_pt_online_schema_change_alters_a_busy_parent_without_a_new_copy() {
     const PARENT_ROWS: u32 = 200_000;
     let program = tool(&["pt-online-schema-change"]);
-    let mut bed = JobBed::from_source("ptosc", &[], servers::start_series("8.0", "ptosc", &[]));
+    let mut cluster = TestCluster::builder("ptosc")
+        .source(servers::start_series("8.0", "ptosc", &[]))
+        .build();
     let child = |name, action| {
         format!("CREATE TABLE {{}}.{name} (id INT PRIMARY KEY, t INT, FOREIGN KEY (t) REFERENCES {{}}.t (id) ON DELETE {action})")
     };
-    bed.on_source(&[
+    cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(100))",
         &child("c1", "CASCADE"),
         &child("c2", "SET NULL"),
         &format!("SET cte_max_recursion_depth = {PARENT_ROWS}"),
         &format!("INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {PARENT_ROWS}) SELECT i, SHA2(i, 256) FROM n"),
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit_tables(&["t", "c1", "c2"]);
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.submit_tables(&["t", "c1", "c2"]);
     let link_bytes = || {
-        let executed = bed.runtime.block_on(bed.source.executed());
-        let status = bed.await_status("the target has everything", |status| {
+        let executed = cluster.runtime.block_on(cluster.source.executed());
+        let status = cluster.await_status("the target has everything", |status| {
             status["state"] == "streaming" && has_all(status, &executed)
         });
         status["totals"]["bytes_raw"].as_u64().unwrap()
     };
     for alter in ["ADD a INT NOT NULL DEFAULT 7", "MODIFY v VARCHAR(300), ADD KEY (a)"] {
         let (before, stop) = (link_bytes(), CancellationToken::new());
-        let last: u32 = bed.source_text(&bed.filled("SELECT MAX(id) FROM {}.t")).parse().unwrap();
-        let writer = bed
+        let last: u32 = cluster
+            .source_text(&cluster.filled("SELECT MAX(id) FROM {}.t"))
+            .parse()
+            .unwrap();
+        let writer = cluster
             .runtime
-            .spawn(write_family(bed.source, bed.schema.base.clone(), last, stop.clone()));
+            .spawn(write_family(cluster.source, cluster.schema.base.clone(), last, stop.clone()));
         let mut sent = 0;
-        let lowest = lowest_count(&bed, &format!("id <= {PARENT_ROWS}"), || {
+        let lowest = lowest_count(&cluster, &format!("id <= {PARENT_ROWS}"), || {
             let output = Command::new(&program)
                 .args(["--execute", "--recursion-method=none", "--no-version-check", "--force"])
                 .args(["--alter-foreign-keys-method", "rebuild_constraints", "--alter", alter])
-                .arg(format!("h=127.0.0.1,P={},u=root,D={},t=t", bed.source.port, bed.schema.base))
+                .arg(format!(
+                    "h=127.0.0.1,P={},u=root,D={},t=t",
+                    cluster.source.port, cluster.schema.base
+                ))
                 .output()
                 .expect("percona-toolkit is installed");
             assert!(output.status.success(), "{output:?}");
             stop.cancel();
-            bed.runtime.block_on(writer).unwrap();
+            cluster.runtime.block_on(writer).unwrap();
             sent = link_bytes() - before;
         });
         let table_bytes = u64::from(PARENT_ROWS) * 68;
         println!("{alter}: lowest count {lowest}, {sent} of {table_bytes} bytes sent");
         assert_eq!(lowest, u64::from(PARENT_ROWS));
         assert!(sent < table_bytes / 20, "{alter}: {sent} bytes crossed the link");
-        bed.on_source(&[&format!("DELETE FROM {{}}.t WHERE id > {PARENT_ROWS} AND id % 3 = 0")]);
-        bed.await_same_schema(LIMIT);
+        cluster.on_source(&[&format!("DELETE FROM {{}}.t WHERE id > {PARENT_ROWS} AND id % 3 = 0")]);
+        cluster.await_same_schema(LIMIT);
     }
 }
 
 #[test]
 fn p1_the_online_tools_change_a_table_that_is_being_copied() {
-    let mut bed = JobBed::new("onlinecopy", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    fill(&bed);
-    bed.job.extra = "[link]\nrate = \"1 MB/s\"\n".into();
-    bed.submit();
-    bed.await_status("rows are copied", |status| status["state"] == "copying");
-    both_tools(&bed);
+    let mut cluster = TestCluster::builder("onlinecopy").tables(&["t"]).one_peer().build();
+    fill(&cluster);
+    cluster.job.extra = "[link]\nrate = \"1 MB/s\"\n".into();
+    cluster.submit();
+    cluster.await_status("rows are copied", |status| status["state"] == "copying");
+    both_tools(&cluster);
 }
 
 #[test]
 fn p1_the_tables_of_online_tools_are_never_shipped_by_a_pattern() {
-    let mut bed = JobBed::new("onlineall", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    fill(&bed);
-    bed.on_source(&["CREATE TABLE {}._left_old (id INT PRIMARY KEY)"]);
-    bed.job.extra = bed.filled("[[tables]]\nschema = \"{}\"\ntable = \"/.*/\"\n");
-    bed.submit_tables(&[]);
-    bed.await_state("streaming");
-    both_tools(&bed);
+    let mut cluster = TestCluster::builder("onlineall").tables(&["t"]).one_peer().build();
+    fill(&cluster);
+    cluster.on_source(&["CREATE TABLE {}._left_old (id INT PRIMARY KEY)"]);
+    cluster.job.extra = cluster.filled("[[tables]]\nschema = \"{}\"\ntable = \"/.*/\"\n");
+    cluster.submit_tables(&[]);
+    cluster.await_state("streaming");
+    both_tools(&cluster);
 }

@@ -7,26 +7,24 @@ use crate::support;
 use std::time::{Duration, Instant};
 
 use peer::core::ddl::rewrite::NEWLY_RESERVED;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::servers::servers;
 
 /// For what takes seconds on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// A job that streams a table `t`, made and filled by these statements.
-fn streaming(word: &str, statements: &[&str]) -> JobBed {
-    let mut bed = JobBed::new(word, &["t"]);
-    bed.on_source(&["DROP TABLE {}.t"]);
-    bed.on_source(statements);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed
+fn streaming(word: &str, statements: &[&str]) -> TestCluster {
+    let mut cluster = TestCluster::builder(word).tables(&["t"]).one_peer().build();
+    cluster.on_source(&["DROP TABLE {}.t"]);
+    cluster.on_source(statements);
+    cluster.start_job();
+    cluster
 }
 
 #[test]
 fn p1_moments_in_a_statement_are_those_of_the_sources_time_zone() {
-    let bed = streaming(
+    let cluster = streaming(
         "zones",
         &[
             "CREATE TABLE {}.t (id INT NOT NULL, at TIMESTAMP NOT NULL, day DATETIME NULL) \
@@ -34,7 +32,7 @@ fn p1_moments_in_a_statement_are_those_of_the_sources_time_zone() {
             "INSERT INTO {}.t VALUES (1, '2026-12-01 23:30:00', '2020-02-02 02:02:02')",
         ],
     );
-    bed.on_source(&[
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD PARTITION (PARTITION b VALUES LESS THAN (UNIX_TIMESTAMP('2026-12-03')))",
         "INSERT INTO {}.t VALUES (2, '2026-12-02 00:00:00', NULL), (3, '2026-12-02 23:59:59', '2020-07-07 07:07:07')",
         "ALTER TABLE {}.t MODIFY day TIMESTAMP NULL",
@@ -45,49 +43,47 @@ fn p1_moments_in_a_statement_are_those_of_the_sources_time_zone() {
         "ALTER TABLE {}.t ADD PARTITION (PARTITION c VALUES LESS THAN (UNIX_TIMESTAMP('2027-01-15')), \
          PARTITION d VALUES LESS THAN (UNIX_TIMESTAMP('2027-07-15')))",
     ]);
-    bed.await_same_schema(LIMIT);
+    cluster.await_same_schema(LIMIT);
 }
 
 /// Such a server copies a table to alter it; DROP PARTITION then keeps the rows of the partition.
 #[test]
 fn p1_a_partition_is_dropped_with_its_rows_where_the_targets_old_alter_table_is_on() {
-    let mut bed = JobBed::new("by_copy", &["t"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("by_copy").tables(&["t"]).one_peer().build();
+    cluster.on_source(&[
         "DROP TABLE {}.t",
         "CREATE TABLE {}.t (id INT PRIMARY KEY) PARTITION BY RANGE (id) \
          (PARTITION a VALUES LESS THAN (10), PARTITION b VALUES LESS THAN (20))",
         "INSERT INTO {}.t VALUES (1), (2), (11)",
     ]);
-    bed.on_target(&["SET GLOBAL old_alter_table = ON"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed.on_source(&["ALTER TABLE {}.t DROP PARTITION a", "INSERT INTO {}.t VALUES (12)"]);
-    bed.await_same_schema(LIMIT);
-    bed.on_target(&["SET GLOBAL old_alter_table = OFF"]);
+    cluster.on_target(&["SET GLOBAL old_alter_table = ON"]);
+    cluster.start_job();
+    cluster.on_source(&["ALTER TABLE {}.t DROP PARTITION a", "INSERT INTO {}.t VALUES (12)"]);
+    cluster.await_same_schema(LIMIT);
+    cluster.on_target(&["SET GLOBAL old_alter_table = OFF"]);
 }
 
 #[test]
 fn p1_a_timestamp_column_is_what_the_sources_session_made_of_it() {
-    let bed = streaming(
+    let cluster = streaming(
         "stamps",
         &["CREATE TABLE {}.t (id INT PRIMARY KEY)", "INSERT INTO {}.t VALUES (1)"],
     );
-    bed.on_source(&[
+    cluster.on_source(&[
         "SET explicit_defaults_for_timestamp = OFF; ALTER TABLE {}.t ADD changed TIMESTAMP",
         "INSERT INTO {}.t (id) VALUES (2)",
         "SET explicit_defaults_for_timestamp = ON; ALTER TABLE {}.t ADD plain TIMESTAMP",
         "UPDATE {}.t SET id = 3 WHERE id = 1",
     ]);
-    bed.await_same_schema(LIMIT);
+    cluster.await_same_schema(LIMIT);
     let sql =
         "SELECT GROUP_CONCAT(is_nullable ORDER BY ordinal_position) FROM information_schema.columns WHERE table_schema = '{}'";
-    assert_eq!(bed.text(&servers().target, sql), "NO,NO,YES");
+    assert_eq!(cluster.text(&servers().target, sql), "NO,NO,YES");
 }
 
 #[test]
 fn p1_rows_without_a_key_get_the_numbers_that_the_source_gave_them() {
-    let bed = streaming(
+    let cluster = streaming(
         "numbers",
         &[
             "CREATE TABLE {}.t (id INT NOT NULL, v VARCHAR(9))",
@@ -95,15 +91,15 @@ fn p1_rows_without_a_key_get_the_numbers_that_the_source_gave_them() {
         ],
     );
     // The same rows in another order on the disk: nothing that a comparison could tell.
-    bed.on_target(&["DELETE FROM {}.t WHERE v = 'a'", "INSERT INTO {}.t VALUES (0, 'a')"]);
-    bed.on_source(&["ALTER TABLE {}.t MODIFY id INT NOT NULL AUTO_INCREMENT, ADD PRIMARY KEY (id)"]);
-    bed.await_same_schema(LIMIT);
-    assert_eq!(bed.target_number("SELECT id FROM {}.t WHERE v = 'a'"), 1);
+    cluster.on_target(&["DELETE FROM {}.t WHERE v = 'a'", "INSERT INTO {}.t VALUES (0, 'a')"]);
+    cluster.on_source(&["ALTER TABLE {}.t MODIFY id INT NOT NULL AUTO_INCREMENT, ADD PRIMARY KEY (id)"]);
+    cluster.await_same_schema(LIMIT);
+    assert_eq!(cluster.target_number("SELECT id FROM {}.t WHERE v = 'a'"), 1);
 }
 
 #[test]
 fn p1_a_schema_has_the_default_collation_of_the_sources() {
-    let bed = streaming(
+    let cluster = streaming(
         "defaults",
         &[
             "ALTER DATABASE {} COLLATE latin1_bin",
@@ -111,47 +107,47 @@ fn p1_a_schema_has_the_default_collation_of_the_sources() {
         ],
     );
     let sql = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = '{}'";
-    assert_eq!(bed.text(&servers().target, sql), "latin1_bin", "at the copy");
-    bed.on_source(&["ALTER DATABASE {} CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"]);
+    assert_eq!(cluster.text(&servers().target, sql), "latin1_bin", "at the copy");
+    cluster.on_source(&["ALTER DATABASE {} CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"]);
     let start = Instant::now();
-    while bed.text(&servers().target, sql) != "utf8mb4_bin" {
-        assert!(start.elapsed() < LIMIT, "{:#}", bed.status());
+    while cluster.text(&servers().target, sql) != "utf8mb4_bin" {
+        assert!(start.elapsed() < LIMIT, "{:#}", cluster.status());
         std::thread::sleep(Duration::from_millis(200));
     }
 }
 
 #[test]
 fn p1_a_comment_with_six_digits_is_read_as_the_source_read_it() {
-    let bed = streaming(
+    let cluster = streaming(
         "digits",
         &["CREATE TABLE {}.t (id INT PRIMARY KEY)", "INSERT INTO {}.t VALUES (1)"],
     );
-    bed.on_source(&[
+    cluster.on_source(&[
         "ALTER TABLE {}.t ADD a INT DEFAULT (5 + /*!800009 - */ 3)",
         "ALTER TABLE {}.t ADD b INT DEFAULT (/*!500007 - */ 3)",
         "INSERT INTO {}.t (id) VALUES (2)",
     ]);
-    bed.await_same_schema(LIMIT);
+    cluster.await_same_schema(LIMIT);
 }
 
 #[test]
 fn p1_a_name_that_only_the_target_reserves_is_a_name() {
     let reserved = "SELECT CAST(JSON_ARRAYAGG(LOWER(word)) AS CHAR) FROM information_schema.keywords WHERE reserved";
-    let bed = streaming("words", &["CREATE TABLE {}.t (id INT PRIMARY KEY)"]);
-    let words = |server| -> Vec<String> { serde_json::from_str(&bed.text(server, reserved)).unwrap() };
-    let (here, there) = (words(&bed.source), words(&servers().target));
+    let cluster = streaming("words", &["CREATE TABLE {}.t (id INT PRIMARY KEY)"]);
+    let words = |server| -> Vec<String> { serde_json::from_str(&cluster.text(server, reserved)).unwrap() };
+    let (here, there) = (words(&cluster.source), words(&servers().target));
     let unknown: Vec<&String> = there
         .iter()
         .filter(|word| !here.contains(word) && !NEWLY_RESERVED.contains(&word.as_str()))
         .collect();
     assert!(unknown.is_empty(), "words that `NEWLY_RESERVED` lacks: {unknown:?}");
     for word in NEWLY_RESERVED.iter().filter(|word| !here.contains(&(**word).to_owned())) {
-        bed.on_source(&[
+        cluster.on_source(&[
             &format!("ALTER TABLE {{}}.t ADD {word} INT"),
             &format!("CREATE INDEX by_{word} ON {{}}.t ({word})"),
         ]);
     }
-    bed.await_same_schema(LIMIT);
+    cluster.await_same_schema(LIMIT);
 }
 
 #[test]
@@ -161,56 +157,51 @@ fn p1_definitions_that_only_a_lenient_session_takes_are_copied_and_streamed() {
     let wide: String = (0..11)
         .map(|at| format!(", c{at} VARCHAR(770) CHARACTER SET latin1"))
         .collect();
-    let mut bed = JobBed::new("lenient", &["t", "u"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("lenient").tables(&["t", "u"]).one_peer().build();
+    cluster.on_source(&[
         "DROP TABLE {}.t, {}.u",
         &format!("{lenient} CREATE TABLE {{}}.t (id INT PRIMARY KEY, a INT, KEY (a){wide}) ROW_FORMAT=COMPACT"),
         &format!("{lenient} CREATE TABLE {{}}.u (id INT PRIMARY KEY, a INT, b INT, FOREIGN KEY (a) REFERENCES {{}}.t (a))"),
         "INSERT INTO {}.t (id, a) VALUES (1, 1)",
         "INSERT INTO {}.u VALUES (1, 1, 1)",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed.on_source(&[
+    cluster.start_job();
+    cluster.on_source(&[
         &format!("{lenient} ALTER TABLE {{}}.u ADD CONSTRAINT second FOREIGN KEY (b) REFERENCES {{}}.t (a)"),
         &format!("{lenient} ALTER TABLE {{}}.t ADD more VARCHAR(770) CHARACTER SET latin1 DEFAULT 'x'"),
     ]);
-    bed.await_same_schema(LIMIT);
+    cluster.await_same_schema(LIMIT);
 }
 
 #[test]
 fn p1_a_table_is_found_whatever_the_case_in_which_a_folding_source_was_given_its_name() {
-    let mut bed = JobBed::new("folded", &["t", "parent"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("folded").tables(&["t", "parent"]).one_peer().build();
+    cluster.on_source(&[
         "DROP TABLE {}.t, {}.parent",
         "CREATE TABLE {}.t (id INT PRIMARY KEY, a INT)",
         "CREATE TABLE {}.parent (id INT PRIMARY KEY)",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
+    cluster.start_job();
     // Other sources know the tables by one spelling only; PEER_TEST_SOURCE names one that folds.
-    let is_folding = bed.source_text("SELECT @@lower_case_table_names") != "0";
+    let is_folding = cluster.source_text("SELECT @@lower_case_table_names") != "0";
     let (child, parent) = if is_folding { ("T", "PARENT") } else { ("t", "parent") };
-    bed.on_source(&[
+    cluster.on_source(&[
         &format!("ALTER TABLE {{}}.{child} ADD b INT, ADD FOREIGN KEY (a) REFERENCES {{}}.{parent} (id)"),
         &format!("CREATE INDEX by_b ON {{}}.{child} (b)"),
     ]);
-    bed.await_same_schema(LIMIT);
+    cluster.await_same_schema(LIMIT);
 }
 
 #[test]
 fn p11_a_check_that_depends_on_the_time_zone_is_enforced_until_it_rejects_a_row() {
-    let mut bed = JobBed::new("zonedcheck", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.on_source(&["ALTER TABLE {}.t ADD at TIMESTAMP NULL, ADD CONSTRAINT late CHECK (at >= '2020-01-01')"]);
-    bed.submit();
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a', '2020-06-01')"]);
-    bed.await_same_schema(Duration::from_secs(60));
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("zonedcheck").tables(&["t"]).one_peer().build();
+    cluster.on_source(&["ALTER TABLE {}.t ADD at TIMESTAMP NULL, ADD CONSTRAINT late CHECK (at >= '2020-01-01')"]);
+    cluster.submit();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a', '2020-06-01')"]);
+    cluster.await_same_schema(Duration::from_secs(60));
+    cluster.on_source(&[
         "SET time_zone = '+08:00'",
         "INSERT INTO {}.t VALUES (2, 'b', '2020-01-01 01:00')",
     ]);
-    bed.await_rows(support::servers::servers().target, "1a,2b");
+    cluster.await_rows(support::servers::servers().target, "1a,2b");
 }

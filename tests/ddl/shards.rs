@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::job_bed::JobBed;
+use crate::support::cluster::TestCluster;
 use crate::support::servers::servers;
 use crate::support::wait::until;
 
@@ -13,21 +13,20 @@ fn rule(table: &str) -> String {
 }
 
 /// Both shards in one job, or one job for each.
-fn merged(word: &str, rules: &[&str]) -> JobBed {
-    let mut bed = JobBed::new(word, &SHARDS);
-    bed.on_source(&["INSERT INTO {}.s1 VALUES (1, 'a')", "INSERT INTO {}.s2 VALUES (2, 'b')"]);
-    bed.cluster.add("one", "dc1", &[]);
+fn merged(word: &str, rules: &[&str]) -> TestCluster {
+    let mut cluster = TestCluster::builder(word).tables(&SHARDS).one_peer().build();
+    cluster.on_source(&["INSERT INTO {}.s1 VALUES (1, 'a')", "INSERT INTO {}.s2 VALUES (2, 'b')"]);
     for (number, tables) in rules.iter().enumerate() {
-        (bed.job.name, bed.job.extra) = (format!("{word}{number}"), bed.filled(&rule(tables)));
-        bed.submit_tables(&[]);
-        bed.await_state("streaming");
+        (cluster.job.name, cluster.job.extra) = (format!("{word}{number}"), cluster.filled(&rule(tables)));
+        cluster.submit_tables(&[]);
+        cluster.await_state("streaming");
     }
-    bed.await_rows(servers().target, "1a,2b");
-    bed
+    cluster.await_rows(servers().target, "1a,2b");
+    cluster
 }
 
 /// Waits until the merged table has the columns of the first shard, and the rows of all.
-fn await_union(bed: &JobBed, columns: &str, shards: &[&str]) {
+fn await_union(cluster: &TestCluster, columns: &str, shards: &[&str]) {
     let rows = |from: &str| format!("SELECT GROUP_CONCAT(CONCAT_WS('|', {columns}) ORDER BY id) FROM {from} shards");
     let definition = |table: &str| {
         format!(
@@ -36,22 +35,22 @@ fn await_union(bed: &JobBed, columns: &str, shards: &[&str]) {
         )
     };
     let union: Vec<String> = shards.iter().map(|shard| format!("SELECT * FROM {{}}.{shard}")).collect();
-    let expected = bed.text(&bed.source, &rows(&format!("({})", union.join(" UNION ALL "))));
+    let expected = cluster.text(&cluster.source, &rows(&format!("({})", union.join(" UNION ALL "))));
     until("the merged table follows its shards", Duration::from_secs(60), || {
         // A job that waits for the other job's schema change makes no progress, and reports that as `stalled`.
-        let status = bed.status();
+        let status = cluster.status();
         let is_running = status["state"] == "streaming" || status["state"] == "stalled";
         assert!(
             is_running && status["errors"][0].is_null() && status["sink"]["epoch"] == 1,
             "{status:#}"
         );
-        let has_columns = bed.text(&servers().target, &definition("t")) == bed.text(&bed.source, &definition("s1"));
-        (has_columns && bed.text(&servers().target, &rows("{}.t")) == expected).then_some(())
+        let has_columns = cluster.text(&servers().target, &definition("t")) == cluster.text(&cluster.source, &definition("s1"));
+        (has_columns && cluster.text(&servers().target, &rows("{}.t")) == expected).then_some(())
     });
 }
 
-fn roll(bed: &JobBed) {
-    bed.on_source(&[
+fn roll(cluster: &TestCluster) {
+    cluster.on_source(&[
         "ALTER TABLE {}.s1 ADD c INT NOT NULL AFTER id",
         "ALTER TABLE {}.s1 ADD d VARCHAR(5) DEFAULT 'd', ADD KEY (c)",
         "INSERT INTO {}.s1 VALUES (3, 30, 'c', 'x')",
@@ -60,23 +59,23 @@ fn roll(bed: &JobBed) {
         "INSERT INTO {}.s2 VALUES (6, 60, 'e')",
         "ALTER TABLE {}.s2 ADD d VARCHAR(5) DEFAULT 'd', ADD KEY (c)",
     ]);
-    await_union(bed, "id, c, v, d", &SHARDS);
-    bed.on_source(&[
+    await_union(cluster, "id, c, v, d", &SHARDS);
+    cluster.on_source(&[
         "ALTER TABLE {}.s2 DROP c, MODIFY d VARCHAR(9) DEFAULT 'd'",
         "INSERT INTO {}.s2 VALUES (8, 'f', 'long text')",
         "INSERT INTO {}.s1 VALUES (5, 50, 'g', 'y')",
         "ALTER TABLE {}.s1 MODIFY d VARCHAR(9) DEFAULT 'd'",
         "ALTER TABLE {}.s1 DROP c",
     ]);
-    await_union(bed, "id, v, d", &SHARDS);
+    await_union(cluster, "id, v, d", &SHARDS);
 }
 
 #[test]
 fn p1_columns_come_with_the_first_shard_and_go_with_the_last() {
-    let bed = merged("shards", &["/s[0-9]/"]);
-    roll(&bed);
-    bed.on_source(&["CREATE TABLE {}.s3 LIKE {}.s1", "INSERT INTO {}.s3 VALUES (9, 'h', 'z')"]);
-    await_union(&bed, "id, v, d", &["s1", "s2", "s3"]);
+    let cluster = merged("shards", &["/s[0-9]/"]);
+    roll(&cluster);
+    cluster.on_source(&["CREATE TABLE {}.s3 LIKE {}.s1", "INSERT INTO {}.s3 VALUES (9, 'h', 'z')"]);
+    await_union(&cluster, "id, v, d", &["s1", "s2", "s3"]);
 }
 
 #[test]
@@ -94,31 +93,30 @@ fn p9_contradictory_changes_pause_the_job_and_name_both_shards() {
             "ALTER TABLE {}.s2 ADD c INT; ALTER TABLE {}.s2 DROP c; ALTER TABLE {}.s2 ADD c INT",
         ),
     ] {
-        let bed = merged(word, &["/s[0-9]/"]);
-        bed.on_source(&[
+        let cluster = merged(word, &["/s[0-9]/"]);
+        cluster.on_source(&[
             "ALTER TABLE {}.s1 ADD c INT",
             second,
             "INSERT INTO {}.s2 (id, v) VALUES (4, 'c')",
         ]);
-        let status = bed.await_state("paused").to_string();
+        let status = cluster.await_state("paused").to_string();
         assert!(
-            status.contains(&bed.filled("table {}.s2 ")) && status.contains(&bed.filled("table {}.s1 of this job")),
+            status.contains(&cluster.filled("table {}.s2 ")) && status.contains(&cluster.filled("table {}.s1 of this job")),
             "{status}"
         );
-        bed.act("resume");
-        bed.await_rows(servers().target, "1a,2b,4c");
+        cluster.act("resume");
+        cluster.await_rows(servers().target, "1a,2b,4c");
     }
 }
 
 #[test]
 fn jobs_of_the_same_name_with_different_meta_schemas_do_not_kill_each_others_schema_changes() {
     let [blocked, free] = ["namesake1", "namesake2"].map(|word| {
-        let mut bed = JobBed::new(word, &["t"]);
-        bed.job.name = "namesake".to_owned();
-        bed.cluster.add("one", "dc1", &[]);
-        bed.submit();
-        bed.await_state("streaming");
-        bed
+        let mut cluster = TestCluster::builder(word).tables(&["t"]).build();
+        cluster.job.name = "namesake".to_owned();
+        cluster.peers.add("one", "dc1", &[]);
+        cluster.start_job();
+        cluster
     });
     let change = ["ALTER TABLE {}.t ADD c INT", "INSERT INTO {}.t (id, v) VALUES (1, 'a')"];
     let reader = blocked.read_on_target("t");
@@ -131,6 +129,6 @@ fn jobs_of_the_same_name_with_different_meta_schemas_do_not_kill_each_others_sch
     free.await_rows(servers().target, "1a");
     drop(reader);
     blocked.await_rows(servers().target, "1a");
-    let log = blocked.cluster.any().log();
+    let log = blocked.peers.any().log();
     assert!(!log.contains("lost: "), "{log}");
 }

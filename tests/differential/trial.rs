@@ -15,7 +15,7 @@ use crate::differential::script::{Event, Options, Script, Step};
 use crate::differential::session::{SOURCE, Session, TARGET};
 use crate::differential::setting;
 use crate::support::broker::Broker;
-use crate::support::peers::TestCluster;
+use crate::support::peers::PeerGroup;
 use crate::support::servers::Dialect;
 use crate::support::{accounts, guard};
 
@@ -85,18 +85,18 @@ impl Display for Verdict {
 
 /// Runs one trial at a time. Each worker has its own peer and meta schema, so that a kill affects no other trial.
 pub struct Worker {
-    cluster: TestCluster,
+    peers: PeerGroup,
     meta_schema: String,
     source: Session,
 }
 
 impl Worker {
     pub fn new(number: u64) -> Self {
-        let mut cluster = TestCluster::new("differential");
+        let mut peers = PeerGroup::new("differential");
         let level = std::env::var("DIFFERENTIAL_LOG").unwrap_or_else(|_| "warn".to_owned());
-        cluster.add_knowing("one", "dc1", &[("PEER_LOG", &level)]);
+        peers.add_knowing("one", "dc1", &[("PEER_LOG", &level)]);
         Self {
-            cluster,
+            peers,
             meta_schema: format!("meta{number}"),
             source: Session::open(*SOURCE),
         }
@@ -107,7 +107,7 @@ impl Worker {
         let mut trial = Trial {
             // The broker is shared with other test processes.
             job: format!("d{}x{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed)),
-            log_start: self.cluster.any().log().len(),
+            log_start: self.peers.any().log().len(),
             worker: self,
             writer: Session::open(*SOURCE),
             script: Script {
@@ -257,7 +257,7 @@ impl Trial<'_> {
                 self.command(&["resume", &self.job])?;
                 self.is_paused = false;
             }
-            Event::Kill => self.worker.cluster.restart_all(),
+            Event::Kill => self.worker.peers.restart_all(),
             // A resync may be refused, for example if the job has not reached the table's CREATE yet.
             Event::Resync(table) => drop(self.command(&["resync", &self.job, "--table", &self.filled(table), "--yes"])),
             _ => {}
@@ -266,7 +266,7 @@ impl Trial<'_> {
     }
 
     fn command(&self, args: &[&str]) -> Result<Value, Verdict> {
-        self.worker.cluster.any().json(args).map_err(Verdict::refusal)
+        self.worker.peers.any().json(args).map_err(Verdict::refusal)
     }
 
     fn job_file(&self) -> String {
@@ -299,7 +299,7 @@ impl Trial<'_> {
 
     /// Fails if the job has stopped by itself.
     fn status(&self) -> Result<Value, Verdict> {
-        let status = self.worker.cluster.any().status(&self.job).map_err(Verdict::refusal)?;
+        let status = self.worker.peers.any().status(&self.job).map_err(Verdict::refusal)?;
         match status["failure"]["code"].as_str() {
             None => Ok(status),
             Some(code) => Err(Verdict::Stop {
@@ -339,13 +339,13 @@ impl Trial<'_> {
     pub fn finish(mut self) -> (Script, Verdict) {
         let verdict = self.judge().err().unwrap_or(Verdict::Equal);
         if verdict.failure_kind().is_some() && std::env::var_os("DIFFERENTIAL_LOG").is_some() {
-            println!("{}", &self.worker.cluster.any().log()[self.log_start..]);
+            println!("{}", &self.worker.peers.any().log()[self.log_start..]);
         }
         if self.is_submitted {
             self.command(&["purge", &self.job, "--yes"]).unwrap();
         }
         if matches!(verdict, Verdict::Hang(_)) {
-            self.worker.cluster.restart_all();
+            self.worker.peers.restart_all();
         }
         for (_, schema) in self.schemas(false) {
             self.writer

@@ -12,87 +12,87 @@ use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutcome};
 use peer::mysql::source::chunks::filter_oracle::{FilterOracle, FilterQuestion};
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::schema::TestSchema;
 use support::servers::{self, Server, servers};
 use support::target::database;
 
-fn submit(bed: &JobBed, name: &str, target: Server, start: &str, filter: &str) {
-    submit_with(bed, name, target, start, filter, &[]);
+fn submit(cluster: &TestCluster, name: &str, target: Server, start: &str, filter: &str) {
+    submit_with(cluster, name, target, start, filter, &[]);
 }
 
-fn submit_with(bed: &JobBed, name: &str, target: Server, start: &str, filter: &str, flags: &[&str]) {
-    bed.submit_other(name, (bed.source, target), start, &format!("where = \"{filter}\""), flags);
+fn submit_with(cluster: &TestCluster, name: &str, target: Server, start: &str, filter: &str, flags: &[&str]) {
+    cluster.submit_other(name, (cluster.source, target), start, &format!("where = \"{filter}\""), flags);
 }
 
 #[test]
 fn one_source_is_split_over_two_targets_and_an_update_moves_a_row_across_the_border() {
-    let mut bed = JobBed::new("split", &[]);
+    let mut cluster = TestCluster::builder("split").build();
     let (low, high) = (servers().target, servers::start("second-target", &[]));
-    bed.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))"]);
-    let begin = bed.text(&bed.source, "SELECT @@GLOBAL.gtid_executed").replace('\n', "");
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (9, 'b'), (10, 'c'), (11, 'd')"]);
-    bed.cluster.add("one", "dc1", &[]);
+    cluster.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))"]);
+    let begin = cluster
+        .text(&cluster.source, "SELECT @@GLOBAL.gtid_executed")
+        .replace('\n', "");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (9, 'b'), (10, 'c'), (11, 'd')"]);
+    cluster.peers.add("one", "dc1", &[]);
     let start = format!("{{ gtid = \"{begin}\" }}");
-    submit(&bed, "low", low, &start, "id < 10");
-    submit(&bed, "high", high, &start, "id >= 10");
-    bed.await_other("low", "streaming");
-    bed.await_other("high", "streaming");
-    bed.await_rows(low, "1a,9b");
-    bed.await_rows(high, "10c,11d");
-    bed.on_source(&[
+    submit(&cluster, "low", low, &start, "id < 10");
+    submit(&cluster, "high", high, &start, "id >= 10");
+    cluster.await_other("low", "streaming");
+    cluster.await_other("high", "streaming");
+    cluster.await_rows(low, "1a,9b");
+    cluster.await_rows(high, "10c,11d");
+    cluster.on_source(&[
         "UPDATE {}.t SET id = 20 WHERE id = 9",
         "UPDATE {}.t SET id = 2, v = 'D' WHERE id = 11",
         "UPDATE {}.t SET v = 'A' WHERE id = 1",
         "DELETE FROM {}.t WHERE id = 10",
     ]);
-    bed.await_rows(low, "1A,2D");
-    bed.await_rows(high, "20b");
-    bed.cluster.kill_all();
-    bed.on_source(&["UPDATE {}.t SET id = 30 - id", "INSERT INTO {}.t VALUES (3, 'e'), (40, 'f')"]);
-    bed.cluster.restart_all();
-    bed.await_rows(low, "3e");
-    bed.await_rows(high, "10b,28D,29A,40f");
+    cluster.await_rows(low, "1A,2D");
+    cluster.await_rows(high, "20b");
+    cluster.peers.kill_all();
+    cluster.on_source(&["UPDATE {}.t SET id = 30 - id", "INSERT INTO {}.t VALUES (3, 'e'), (40, 'f')"]);
+    cluster.peers.restart_all();
+    cluster.await_rows(low, "3e");
+    cluster.await_rows(high, "10b,28D,29A,40f");
 }
 
 #[test]
 fn copy_and_stream_agree_on_texts_that_only_the_server_can_compare() {
-    let mut bed = JobBed::new("texts", &[]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("texts").one_peer().build();
+    cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))",
         "INSERT INTO {}.t VALUES (1, 'äpfel'), (2, 'APFEL'), (3, 'birne'), (4, NULL), (5, 'Äpfel ')",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
     submit(
-        &bed,
+        &cluster,
         "texts",
         servers().target,
         "\"snapshot\"",
         "v = 'Apfel' OR UPPER(v) LIKE '%Ü%'",
     );
-    bed.await_other("texts", "streaming");
-    bed.await_rows(servers().target, "1äpfel,2APFEL");
-    bed.on_source(&[
+    cluster.await_other("texts", "streaming");
+    cluster.await_rows(servers().target, "1äpfel,2APFEL");
+    cluster.on_source(&[
         "UPDATE {}.t SET v = 'ÄPFEL' WHERE id IN (3, 4)",
         "UPDATE {}.t SET v = 'kürbis' WHERE id = 2",
         "UPDATE {}.t SET v = NULL WHERE id = 1",
         "INSERT INTO {}.t VALUES (6, 'gemüse'), (7, 'salat')",
     ]);
-    bed.await_rows(servers().target, "2kürbis,3ÄPFEL,4ÄPFEL,6gemüse");
+    cluster.await_rows(servers().target, "2kürbis,3ÄPFEL,4ÄPFEL,6gemüse");
 }
 
 #[test]
 fn a_filter_that_does_not_fit_the_table_is_refused_by_name() {
-    let mut bed = JobBed::new("unfit", &[]);
-    bed.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))"]);
-    bed.cluster.add("one", "dc1", &[]);
+    let mut cluster = TestCluster::builder("unfit").one_peer().build();
+    cluster.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))"]);
     // The check of a submit says the same; here the task does.
-    let unfit = |name, filter| submit_with(&bed, name, servers().target, "\"snapshot\"", filter, &["--no-check"]);
+    let unfit = |name, filter| submit_with(&cluster, name, servers().target, "\"snapshot\"", filter, &["--no-check"]);
     unfit("unfit", "id = '5' OR w = 1");
-    let status = bed.await_other("unfit", "failed").to_string();
+    let status = cluster.await_other("unfit", "failed").to_string();
     assert!(status.contains("PEER1124") && status.contains("no column `w`"), "{status}");
     unfit("types", "id = '5'");
-    let status = bed.await_other("types", "failed").to_string();
+    let status = cluster.await_other("types", "failed").to_string();
     assert!(status.contains("cannot compare a number with a string"), "{status}");
 }
 

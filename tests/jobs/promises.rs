@@ -6,15 +6,15 @@ use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::relay::Relay;
 use support::wait::until;
 
 const EQUAL_LIMIT: Duration = Duration::from_secs(15);
 
 /// The newest error, or the reason it failed for.
-fn failure(bed: &JobBed) -> String {
-    let status = bed.await_state("failed");
+fn failure(cluster: &TestCluster) -> String {
+    let status = cluster.await_state("failed");
     let text = status["errors"][0]["text"].as_str().unwrap_or_default().to_owned();
     format!("{text}; {}", status["reason"].as_str().unwrap_or_default())
 }
@@ -29,14 +29,14 @@ fn assert_says(text: &str, words: &[&str]) {
 
 #[test]
 fn p5_a_job_that_fits_nowhere_says_why_for_each_peer_and_starts_when_a_peer_joins() {
-    let mut bed = JobBed::new("nowhere", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    bed.job.sink_site = Some("beijing");
-    bed.cluster.add("paris-1", "paris", &[]);
-    bed.cluster.add("rome-1", "rome", &[]);
-    bed.cluster.await_members(2);
-    bed.submit();
-    let status = bed.await_state("unplaced");
+    let mut cluster = TestCluster::builder("nowhere").tables(&["t"]).build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    cluster.job.sink_site = Some("beijing");
+    cluster.peers.add("paris-1", "paris", &[]);
+    cluster.peers.add("rome-1", "rome", &[]);
+    cluster.peers.await_members(2);
+    cluster.submit();
+    let status = cluster.await_state("unplaced");
     for peer in ["paris-1", "rome-1"] {
         let lines = status["placement"].as_array().unwrap();
         let line = lines
@@ -47,19 +47,19 @@ fn p5_a_job_that_fits_nowhere_says_why_for_each_peer_and_starts_when_a_peer_join
         assert_says(line["rule"].as_str().unwrap(), &["node.datacenter", "beijing"]);
     }
     assert!(status["sink"]["peer"].is_null(), "{status:#}");
-    bed.cluster.add("bj-1", "beijing", &[]);
-    let status = bed.await_state("streaming");
+    cluster.peers.add("bj-1", "beijing", &[]);
+    let status = cluster.await_state("streaming");
     assert_eq!(status["sink"]["peer"], "bj-1");
-    bed.await_equal(EQUAL_LIMIT);
+    cluster.await_equal(EQUAL_LIMIT);
 }
 
 #[test]
 fn p5_placement_obeys_datacenter_class_meta_and_name() {
     let tables = ["by_datacenter", "by_class", "by_meta", "by_name"];
-    let mut bed = JobBed::new("obeys", &tables);
-    bed.cluster.add("a", "dc1", &["--class", "small", "--meta", "rack=r1"]);
-    bed.cluster.add("b", "dc2", &["--class", "big", "--meta", "rack=r7"]);
-    bed.cluster.await_members(2);
+    let mut cluster = TestCluster::builder("obeys").tables(&tables).build();
+    cluster.peers.add("a", "dc1", &["--class", "small", "--meta", "rack=r1"]);
+    cluster.peers.add("b", "dc2", &["--class", "big", "--meta", "rack=r7"]);
+    cluster.peers.await_members(2);
     let rules = [
         ("by_datacenter", "node.datacenter", "dc1", "dc2"),
         ("by_class", "node.class", "small", "big"),
@@ -69,13 +69,13 @@ fn p5_placement_obeys_datacenter_class_meta_and_name() {
     for (table, attribute, here, there) in rules {
         let rule =
             |task: &str, value: &str| format!("[[{task}.constraint]]\nattribute = \"${{{attribute}}}\"\nvalue = \"{value}\"\n");
-        bed.job.name = table.replace('_', "-");
-        bed.job.extra = format!("{}{}", rule("source", here), rule("sink", there));
-        bed.submit_tables(&[table]);
+        cluster.job.name = table.replace('_', "-");
+        cluster.job.extra = format!("{}{}", rule("source", here), rule("sink", there));
+        cluster.submit_tables(&[table]);
     }
     for (table, ..) in rules {
-        bed.job.name = table.replace('_', "-");
-        let status = bed.await_state("streaming");
+        cluster.job.name = table.replace('_', "-");
+        let status = cluster.await_state("streaming");
         assert_eq!(
             (status["source"]["peer"].as_str(), status["sink"]["peer"].as_str()),
             (Some("a"), Some("b")),
@@ -88,54 +88,48 @@ fn p5_placement_obeys_datacenter_class_meta_and_name() {
 
 #[test]
 fn p6_a_stop_that_an_idle_peer_accepted_outlives_all_peers_and_resume_goes_on() {
-    let mut bed = JobBed::new("stop", &["t"]);
-    bed.job.source_site = Some("work");
-    bed.job.sink_site = Some("work");
-    bed.cluster.add("idle", "elsewhere", &[]);
-    bed.cluster.add("worker", "work", &[]);
-    bed.cluster.await_members(2);
-    bed.submit();
-    bed.await_state("streaming");
+    let mut cluster = TestCluster::builder("stop").tables(&["t"]).build();
+    cluster.job.source_site = Some("work");
+    cluster.job.sink_site = Some("work");
+    cluster.peers.add("idle", "elsewhere", &[]);
+    cluster.peers.add("worker", "work", &[]);
+    cluster.peers.await_members(2);
+    cluster.start_job();
     // `act` asks the first peer: the one that runs nothing.
-    assert_eq!(bed.act("stop")["desired"], "stop");
+    assert_eq!(cluster.act("stop")["desired"], "stop");
     let is_stopped = |status: &Value| status["state"] == "stopped" && status["sink"]["peer"].is_null();
-    for peer in &bed.cluster.peers {
-        bed.await_seen(peer, &format!("{} sees it stopped", peer.name), is_stopped);
+    for peer in &cluster.peers.members {
+        cluster.await_seen(peer, &format!("{} sees it stopped", peer.name), is_stopped);
     }
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'while stopped')"]);
-    bed.cluster.restart_all();
-    for peer in &bed.cluster.peers {
-        bed.await_seen(peer, &format!("{} still sees it stopped", peer.name), is_stopped);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'while stopped')"]);
+    cluster.peers.restart_all();
+    for peer in &cluster.peers.members {
+        cluster.await_seen(peer, &format!("{} still sees it stopped", peer.name), is_stopped);
     }
-    std::thread::sleep(Duration::from_secs(2));
+    cluster.await_control_job("worker");
     assert_eq!(
-        bed.target_number("SELECT COUNT(*) FROM {}.t"),
+        cluster.target_number("SELECT COUNT(*) FROM {}.t"),
         0,
         "a stopped job applied a row"
     );
-    assert_eq!(bed.status()["state"], "stopped");
-    bed.act("resume");
-    bed.await_state("streaming");
-    bed.await_equal(EQUAL_LIMIT);
+    assert_eq!(cluster.status()["state"], "stopped");
+    cluster.act("resume");
+    cluster.await_state("streaming");
+    cluster.await_equal(EQUAL_LIMIT);
 }
 
 #[test]
 fn p3_all_peers_restarted_at_once_resume_from_disk() {
-    let mut bed = JobBed::new("allpeers", &["t"]);
-    bed.job.source_site = Some("shanghai");
-    bed.job.sink_site = Some("beijing");
-    bed.cluster.add("sh-1", "shanghai", &[]);
-    bed.cluster.add("bj-1", "beijing", &[]);
-    bed.cluster.await_members(2);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'copied')"]);
-    bed.submit();
-    let before = bed.await_state("streaming");
-    bed.on_source(&["INSERT INTO {}.t VALUES (2, 'followed')"]);
-    bed.cluster.kill_all();
-    bed.on_source(&["INSERT INTO {}.t VALUES (3, 'nobody there')", "DELETE FROM {}.t WHERE id = 1"]);
-    bed.cluster.restart_all();
-    let after = bed.await_state("streaming");
-    bed.await_equal(EQUAL_LIMIT);
+    let mut cluster = TestCluster::builder("allpeers").tables(&["t"]).two_sites(1, 1).build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'copied')"]);
+    cluster.submit();
+    let before = cluster.await_state("streaming");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'followed')"]);
+    cluster.peers.kill_all();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'nobody there')", "DELETE FROM {}.t WHERE id = 1"]);
+    cluster.peers.restart_all();
+    let after = cluster.await_state("streaming");
+    cluster.await_equal(EQUAL_LIMIT);
     assert!(
         after["sink"]["epoch"].as_u64() > before["sink"]["epoch"].as_u64(),
         "the fence was not taken anew: {after:#}"
@@ -144,66 +138,66 @@ fn p3_all_peers_restarted_at_once_resume_from_disk() {
 
 #[test]
 fn p6_a_paused_job_carries_nothing_and_a_resumed_or_restarted_one_goes_on() {
-    let bed = JobBed::streaming("pause", &["t"]);
-    bed.act("pause");
-    bed.await_status("the job is paused and nothing runs", |status| {
+    let cluster = TestCluster::streaming("pause", &["t"]);
+    cluster.act("pause");
+    cluster.await_status("the job is paused and nothing runs", |status| {
         status["state"] == "paused" && status["sink"]["peer"].is_null()
     });
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'while paused')"]);
-    std::thread::sleep(Duration::from_secs(1));
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'while paused')"]);
+    cluster.await_control_job("one");
     assert_eq!(
-        bed.target_number("SELECT COUNT(*) FROM {}.t"),
+        cluster.target_number("SELECT COUNT(*) FROM {}.t"),
         0,
         "a paused job applied a row"
     );
-    bed.act("resume");
-    bed.await_state("streaming");
-    bed.await_equal(EQUAL_LIMIT);
-    let epoch = bed.status()["sink"]["epoch"].as_u64();
-    bed.act("restart");
-    bed.await_status("it streams under a new epoch", |status| {
+    cluster.act("resume");
+    cluster.await_state("streaming");
+    cluster.await_equal(EQUAL_LIMIT);
+    let epoch = cluster.status()["sink"]["epoch"].as_u64();
+    cluster.act("restart");
+    cluster.await_status("it streams under a new epoch", |status| {
         status["state"] == "streaming" && status["sink"]["epoch"].as_u64() > epoch
     });
-    bed.on_source(&["INSERT INTO {}.t VALUES (2, 'after the restart')"]);
-    bed.await_equal(EQUAL_LIMIT);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'after the restart')"]);
+    cluster.await_equal(EQUAL_LIMIT);
 }
 
 #[test]
 fn p10_a_purged_job_submitted_again_is_refused_while_rows_are_left_and_then_copies_anew() {
-    let bed = JobBed::streaming("purge", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')"]);
-    bed.await_equal(EQUAL_LIMIT);
-    let first = bed.status()["incarnation"].as_u64();
-    let peer = bed.cluster.any();
+    let cluster = TestCluster::streaming("purge", &["t"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')"]);
+    cluster.await_equal(EQUAL_LIMIT);
+    let first = cluster.status()["incarnation"].as_u64();
+    let peer = cluster.peers.any();
     peer.json(&["purge", "purge", "--yes"]).unwrap();
     assert_eq!(peer.json(&["jobs"]).unwrap()["jobs"], serde_json::json!([]));
-    let meta = bed.schema.meta.clone();
+    let meta = cluster.schema.meta.clone();
     until("the target forgot the progress", Duration::from_secs(10), || {
-        let rows = bed.target_number(&format!("SELECT COUNT(*) FROM {meta}.progress WHERE job <> ''"));
+        let rows = cluster.target_number(&format!("SELECT COUNT(*) FROM {meta}.progress WHERE job <> ''"));
         (rows == 0).then_some(())
     });
 
-    assert_eq!(bed.submit_unchecked()["result"], "accepted");
-    assert_says(&failure(&bed), &["table", ".t", "existing rows", "TRUNCATE"]);
-    bed.on_target(&["TRUNCATE TABLE {}.t"]);
-    bed.act("restart");
-    let again = bed.await_state("streaming");
+    assert_eq!(cluster.submit_unchecked()["result"], "accepted");
+    assert_says(&failure(&cluster), &["table", ".t", "existing rows", "TRUNCATE"]);
+    cluster.on_target(&["TRUNCATE TABLE {}.t"]);
+    cluster.act("restart");
+    let again = cluster.await_state("streaming");
     assert!(again["incarnation"].as_u64() > first, "{again:#}");
     assert_eq!(again["copy"]["rows"], 2, "{again:#}");
-    bed.await_equal(EQUAL_LIMIT);
+    cluster.await_equal(EQUAL_LIMIT);
 }
 
 #[test]
 fn p6_an_update_of_the_rate_makes_version_2_and_the_job_goes_on() {
-    let mut bed = JobBed::streaming("update", &["t"]);
-    bed.job.extra = "[link]\nrate = \"3 MB/s\"\n".into();
-    let updated = bed.cluster.any().json(&["submit", &bed.file(), "--update"]).unwrap();
+    let mut cluster = TestCluster::streaming("update", &["t"]);
+    cluster.job.extra = "[link]\nrate = \"3 MB/s\"\n".into();
+    let updated = cluster.ask(&["submit", &cluster.file(), "--update"]);
     assert_eq!((&updated["result"], &updated["version"]), (&"updated".into(), &2.into()));
-    bed.await_status("version 2 streams", |status| {
+    cluster.await_status("version 2 streams", |status| {
         status["version"] == 2 && status["state"] == "streaming"
     });
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'under version 2')"]);
-    bed.await_equal(EQUAL_LIMIT);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'under version 2')"]);
+    cluster.await_equal(EQUAL_LIMIT);
 }
 
 // --- P8: rate
@@ -212,20 +206,20 @@ fn p6_an_update_of_the_rate_makes_version_2_and_the_job_goes_on() {
 fn p8_the_link_carries_no_more_than_its_rate() {
     const RATE: f64 = 300_000.0;
     const WINDOW: Duration = Duration::from_secs(5);
-    let mut bed = JobBed::new("rate", &["t"]);
-    bed.job.source_site = Some("shanghai");
-    bed.job.sink_site = Some("beijing");
-    bed.job.extra = "[link]\nrate = \"300 KB/s\"\n".into();
+    let mut cluster = TestCluster::builder("rate").tables(&["t"]).build();
+    cluster.job.source_site = Some("shanghai");
+    cluster.job.sink_site = Some("beijing");
+    cluster.job.extra = "[link]\nrate = \"300 KB/s\"\n".into();
     let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let relay = Relay::start(&port, false);
-    bed.cluster
+    cluster
+        .peers
         .add("sh-1", "shanghai", &["--listen", &port, "--advertise", &relay.front]);
-    bed.cluster.add("bj-1", "beijing", &[]);
-    bed.cluster.await_members(2);
-    bed.submit();
-    bed.await_state("streaming");
+    cluster.peers.add("bj-1", "beijing", &[]);
+    cluster.peers.await_members(2);
+    cluster.start_job();
     // 3 MB in base64 that no compression makes smaller.
-    bed.on_source(&[
+    cluster.on_source(&[
         "INSERT INTO {}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2200) \
         SELECT /*+ SET_VAR(cte_max_recursion_depth = 10000) */ i, TO_BASE64(RANDOM_BYTES(1024)) FROM n",
     ]);
@@ -241,107 +235,107 @@ fn p8_the_link_carries_no_more_than_its_rate() {
         "{rate:.0} bytes per second, expected at most 1.15 times {RATE}"
     );
     assert!(rate > 0.0, "the relay does not carry the rows");
-    bed.await_equal(EQUAL_LIMIT);
+    cluster.await_equal(EQUAL_LIMIT);
 }
 
 // --- P9: lag
 
 #[test]
 fn p9_lag_is_zero_when_idle_grows_when_the_target_or_the_source_is_stuck_and_is_zero_again() {
-    let mut bed = JobBed::new("lag", &["t"]);
-    bed.job.source_site = Some("shanghai");
-    bed.job.sink_site = Some("beijing");
-    bed.cluster.add("bj-1", "beijing", &[]);
-    bed.cluster.add("sh-1", "shanghai", &[]);
-    bed.cluster.await_members(2);
-    bed.submit();
+    let mut cluster = TestCluster::builder("lag").tables(&["t"]).build();
+    cluster.job.source_site = Some("shanghai");
+    cluster.job.sink_site = Some("beijing");
+    cluster.peers.add("bj-1", "beijing", &[]);
+    cluster.peers.add("sh-1", "shanghai", &[]);
+    cluster.peers.await_members(2);
+    cluster.submit();
     let is_level = |status: &Value| status["lag_ms"] == 0 && status["caught_up"] == true;
-    bed.await_status("lag is zero when idle", is_level);
+    cluster.await_status("lag is zero when idle", is_level);
 
-    let stuck = bed.lock_on_target("t");
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'stuck')"]);
+    let stuck = cluster.lock_on_target("t");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'stuck')"]);
     let is_lagging = |status: &Value| status["lag_ms"].as_u64() >= Some(500);
-    let first = bed.await_status("the lag is reported", is_lagging)["lag_ms"].as_u64();
-    bed.await_status("the lag grows", |status| {
+    let first = cluster.await_status("the lag is reported", is_lagging)["lag_ms"].as_u64();
+    cluster.await_status("the lag grows", |status| {
         assert_eq!(status["caught_up"], false, "nothing is on the target: {status:#}");
         status["lag_ms"].as_u64() >= first.map(|first| first + 3000)
     });
     drop(stuck);
-    bed.await_status("lag is zero again", is_level);
-    bed.await_equal(EQUAL_LIMIT);
+    cluster.await_status("lag is zero again", is_level);
+    cluster.await_equal(EQUAL_LIMIT);
 
-    bed.cluster.peer("sh-1").signal("STOP");
+    cluster.peers.peer("sh-1").signal("STOP");
     std::thread::sleep(Duration::from_secs(5));
-    let status = bed.status();
-    bed.cluster.peer("sh-1").signal("CONT");
+    let status = cluster.status();
+    cluster.peers.peer("sh-1").signal("CONT");
     assert!(
         status["lag_ms"].is_null() || status["lag_ms"].as_u64() >= Some(3000),
         "lag with a frozen source: {status:#}"
     );
     assert_eq!(status["caught_up"], false, "{status:#}");
-    bed.await_status("lag is zero after the source came back", is_level);
+    cluster.await_status("lag is zero after the source came back", is_level);
 }
 
 // --- P1: errors that stop a job, and their fixes
 
 #[test]
 fn p1_a_duplicate_key_pauses_the_job_with_table_and_key_and_the_job_resumes_after_a_repair() {
-    let bed = JobBed::streaming("planted", &["t"]);
-    bed.on_target(&["INSERT INTO {}.t VALUES (7, 'planted')"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (6, 'fits')", "INSERT INTO {}.t VALUES (7, 'real')"]);
-    let status = bed.await_state("paused");
+    let cluster = TestCluster::streaming("planted", &["t"]);
+    cluster.on_target(&["INSERT INTO {}.t VALUES (7, 'planted')"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (6, 'fits')", "INSERT INTO {}.t VALUES (7, 'real')"]);
+    let status = cluster.await_state("paused");
     let text = status["failure"]["text"].as_str().unwrap_or_default();
-    assert_says(text, &[&bed.filled("{}.t"), "7"]);
+    assert_says(text, &[&cluster.filled("{}.t"), "7"]);
     assert_eq!(
-        bed.target_number("SELECT COUNT(*) FROM {}.t WHERE id = 7 AND v = 'planted'"),
+        cluster.target_number("SELECT COUNT(*) FROM {}.t WHERE id = 7 AND v = 'planted'"),
         1,
         "the planted row was touched"
     );
-    bed.on_target(&["DELETE FROM {}.t WHERE id = 7"]);
-    bed.act("resume");
-    bed.await_state("streaming");
-    bed.await_equal(EQUAL_LIMIT);
+    cluster.on_target(&["DELETE FROM {}.t WHERE id = 7"]);
+    cluster.act("resume");
+    cluster.await_state("streaming");
+    cluster.await_equal(EQUAL_LIMIT);
 }
 
 #[test]
 fn p1_a_transaction_that_fills_the_window_and_does_not_compress_arrives() {
-    let bed = JobBed::streaming("window", &["t"]);
+    let cluster = TestCluster::streaming("window", &["t"]);
     let value: Vec<String> = (1..80).map(|part| format!("SHA2(i * {part}, 512)")).collect();
     let value = format!("CONCAT({})", value.join(", "));
-    bed.on_source(&[
+    cluster.on_source(&[
         "ALTER TABLE {}.t MODIFY v MEDIUMTEXT",
         &format!("INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 900) SELECT i, {value} FROM n"),
     ]);
-    bed.await_equal(EQUAL_LIMIT);
+    cluster.await_equal(EQUAL_LIMIT);
 }
 
 #[test]
 fn p1_ddl_elsewhere_is_passed_over_and_one_that_cannot_be_carried_out_fails_the_job_with_gtid_and_text() {
-    let bed = JobBed::streaming("ddl", &["t"]);
-    bed.on_source(&[
+    let cluster = TestCluster::streaming("ddl", &["t"]);
+    cluster.on_source(&[
         "CREATE TABLE {}.other (id INT PRIMARY KEY)",
         "INSERT INTO {}.other VALUES (1)",
         "ALTER TABLE {}.other ADD COLUMN more INT",
         "INSERT INTO {}.t VALUES (1, 'behind the ddl')",
     ]);
-    bed.await_equal(EQUAL_LIMIT);
-    assert_eq!(bed.status()["state"], "streaming");
-    bed.on_source(&["ALTER TABLE {}.t DISCARD TABLESPACE"]);
-    let uuid: String = bed.source_text("SELECT @@server_uuid");
-    assert_says(&failure(&bed), &[&uuid, "DISCARD TABLESPACE"]);
+    cluster.await_equal(EQUAL_LIMIT);
+    assert_eq!(cluster.status()["state"], "streaming");
+    cluster.on_source(&["ALTER TABLE {}.t DISCARD TABLESPACE"]);
+    let uuid: String = cluster.source_text("SELECT @@server_uuid");
+    assert_says(&failure(&cluster), &[&uuid, "DISCARD TABLESPACE"]);
 }
 
 #[test]
 fn p1_a_change_in_statement_format_fails_the_job_with_gtid_and_text() {
-    let bed = JobBed::streaming("odd", &["t"]);
-    let uuid: String = bed.source_text("SELECT @@server_uuid");
-    bed.on_source(&[
+    let cluster = TestCluster::streaming("odd", &["t"]);
+    let uuid: String = cluster.source_text("SELECT @@server_uuid");
+    cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'as a row')",
         "SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (2, 'as a statement')",
     ]);
-    assert_says(&failure(&bed), &[&uuid, "as a statement"]);
+    assert_says(&failure(&cluster), &[&uuid, "as a statement"]);
     assert_eq!(
-        bed.target_number("SELECT SUM(id) FROM {}.t"),
+        cluster.target_number("SELECT SUM(id) FROM {}.t"),
         1,
         "what came before is applied, nothing else"
     );

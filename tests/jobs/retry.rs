@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable;
 use serde_json::Value;
 use support::accounts;
 use support::job::JobFile;
-use support::peers::{TestCluster, TestPeer};
+use support::peers::{PeerGroup, TestPeer};
 use support::schema::TestSchema;
 use support::servers::{Server, servers};
 use support::wait::until;
@@ -34,17 +34,6 @@ fn await_status(peer: &TestPeer, job: &str, what: &str, mut wanted: impl FnMut(&
         eprintln!("last status: {last:#}");
         std::panic::resume_unwind(panic)
     })
-}
-
-/// One peer near the source and `sinks` near the target.
-fn cluster(word: &str, sinks: usize) -> TestCluster {
-    let mut cluster = TestCluster::new(word);
-    cluster.add("sh-1", "shanghai", &[]);
-    for n in 1..=sinks {
-        cluster.add(&format!("bj-{n}"), "beijing", &[]);
-    }
-    cluster.await_members(sinks + 1);
-    cluster
 }
 
 /// A table with a row, and the account that the job's sink logs in with.
@@ -106,11 +95,11 @@ async fn a_database_that_refuses_for_now_is_tried_again_and_every_peer_tells_whe
         .user(Some(&user))
         .pass(Some("right"));
     let only_connection = mysql_async::Conn::new(opts).await.unwrap();
-    let cluster = cluster("retry", 1);
+    let peers = PeerGroup::in_two_sites("retry", 1, 1);
     let policies = "[restart]\nattempts = 40\ninterval = \"5 m\"\ndelay = \"300 ms\"\nmax_delay = \"2 s\"\n";
-    submit(cluster.any(), &schema, &job(&schema, &user, None, policies), &[]);
+    submit(peers.any(), &schema, &job(&schema, &user, None, policies), &[]);
 
-    let (owner, other) = (cluster.peer("bj-1"), cluster.peer("sh-1"));
+    let (owner, other) = (peers.peer("bj-1"), peers.peer("sh-1"));
     for asked in [owner, other] {
         let seen = await_status(asked, &schema.base, "a second try that waits", |status| {
             let retry = &status["retries"][0];
@@ -153,11 +142,11 @@ async fn a_database_that_refuses_for_now_is_tried_again_and_every_peer_tells_whe
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_with_one_allowed_move_fails_on_the_second_peer_and_runs_once_it_is_fixed() {
     let (schema, user) = prepared("moves").await;
-    let cluster = cluster("moves", 2);
+    let peers = PeerGroup::in_two_sites("moves", 1, 2);
     let policies = "[reschedule]\nunlimited = false\nattempts = 1\ninterval = \"10 m\"\n";
     let wrong = job(&schema, &user, Some(closed_port()), policies);
-    submit(cluster.any(), &schema, &wrong, &[]);
-    let asked = cluster.peer("sh-1");
+    submit(peers.any(), &schema, &wrong, &[]);
+    let asked = peers.peer("sh-1");
     let failed = await_status(asked, &schema.base, "the job fails", |status| status["state"] == "failed");
     let failure = &failed["failure"];
     assert_eq!(
@@ -244,11 +233,11 @@ async fn a_running_job_goes_on_by_itself_after_a_password_or_a_privilege_was_wro
         .source
         .run(&[&format!("CREATE USER {account} IDENTIFIED BY 'right'"), &grant])
         .await;
-    let cluster = cluster("access", 1);
+    let peers = PeerGroup::in_two_sites("access", 1, 1);
     let login = accounts::login_with(servers.source, &user, "right");
     let text = accounts::with_login(&job(&schema, &user, None, ""), accounts::SOURCE, &login);
-    submit(cluster.any(), &schema, &text, &[]);
-    let asked = cluster.peer("sh-1");
+    submit(peers.any(), &schema, &text, &[]);
+    let asked = peers.peer("sh-1");
     await_status(asked, &schema.base, "the job streams", |status| {
         status["state"] == "streaming"
     });
@@ -287,11 +276,11 @@ async fn a_table_that_the_account_may_not_read_for_a_while_is_waited_for_and_not
     source
         .run(&[&format!("CREATE USER '{user}'@'%' IDENTIFIED BY 'right'"), &rights])
         .await;
-    let cluster = cluster("unseen", 1);
+    let peers = PeerGroup::in_two_sites("unseen", 1, 1);
     let login = accounts::login_with(source, &user, "right");
     let text = accounts::with_login(&job(&schema, &user, None, ""), accounts::SOURCE, &login).replace("table = \"t\"\n", "");
-    submit(cluster.any(), &schema, &text, &[]);
-    let asked = cluster.peer("sh-1");
+    submit(peers.any(), &schema, &text, &[]);
+    let asked = peers.peer("sh-1");
     await_status(asked, base, "the job streams", |status| status["state"] == "streaming");
 
     source
@@ -326,9 +315,9 @@ async fn a_wrong_password_fails_at_once_and_says_which_version_and_what_to_do() 
     let (schema, user) = prepared("fatal").await;
     let target = servers().target;
     target.run(&[&format!("ALTER USER '{user}'@'%' IDENTIFIED BY 'other'")]).await;
-    let cluster = cluster("fatal", 1);
-    submit(cluster.any(), &schema, &job(&schema, &user, None, ""), &["--no-check"]);
-    let asked = cluster.peer("sh-1");
+    let peers = PeerGroup::in_two_sites("fatal", 1, 1);
+    submit(peers.any(), &schema, &job(&schema, &user, None, ""), &["--no-check"]);
+    let asked = peers.peer("sh-1");
     let failed = await_status(asked, &schema.base, "the job fails", |status| status["state"] == "failed");
     let failure = &failed["failure"];
     assert_eq!(

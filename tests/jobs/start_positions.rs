@@ -7,41 +7,42 @@ use crate::support;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::servers::{self, Server, servers};
 use support::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-fn run(bed: &JobBed, server: &Server, statements: &[&str]) {
-    let statements: Vec<String> = statements.iter().map(|sql| bed.filled(sql)).collect();
+fn run(cluster: &TestCluster, server: &Server, statements: &[&str]) {
+    let statements: Vec<String> = statements.iter().map(|sql| cluster.filled(sql)).collect();
     let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
-    bed.runtime.block_on(server.run(&statements));
+    cluster.runtime.block_on(server.run(&statements));
 }
 
-fn executed(bed: &JobBed, server: &Server) -> String {
-    bed.text(server, "SELECT @@GLOBAL.gtid_executed").replace('\n', "")
+fn executed(cluster: &TestCluster, server: &Server) -> String {
+    cluster.text(server, "SELECT @@GLOBAL.gtid_executed").replace('\n', "")
 }
 
-/// Submits a job over table `t` of the bed's schema.
-fn submit(bed: &JobBed, name: &str, source: &Server, start: &str) {
-    submit_with(bed, name, source, start, &[]);
+/// Submits a job over table `t` of the cluster's schema.
+fn submit(cluster: &TestCluster, name: &str, source: &Server, start: &str) {
+    submit_with(cluster, name, source, start, &[]);
 }
 
 /// The same without the check, which would say what the task shall say.
-fn submit_unchecked(bed: &JobBed, name: &str, source: &Server, start: &str) {
-    submit_with(bed, name, source, start, &["--no-check"]);
+fn submit_unchecked(cluster: &TestCluster, name: &str, source: &Server, start: &str) {
+    submit_with(cluster, name, source, start, &["--no-check"]);
 }
 
-fn submit_with(bed: &JobBed, name: &str, source: &Server, start: &str, flags: &[&str]) {
+fn submit_with(cluster: &TestCluster, name: &str, source: &Server, start: &str, flags: &[&str]) {
     // Two sources into one table: somebody says that no key is in both.
     let merge = format!("merge = {}", matches!(name, "first" | "second"));
-    bed.submit_other(name, (*source, servers().target), start, &merge, flags);
+    cluster.submit_other(name, (*source, servers().target), start, &merge, flags);
 }
 
 /// A job that failed still owns its tables.
-fn purge(bed: &JobBed, name: &str) {
-    bed.cluster
+fn purge(cluster: &TestCluster, name: &str) {
+    cluster
+        .peers
         .any()
         .json(&["purge", name, "--yes"])
         .unwrap_or_else(|talk| panic!("{talk}"));
@@ -51,57 +52,57 @@ const TABLE: &str = "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))";
 
 #[test]
 fn two_sources_feed_one_table_from_given_gtid_sets() {
-    let mut bed = JobBed::new("two_into_one", &[]);
+    let mut cluster = TestCluster::builder("two_into_one").build();
     let (one, two) = (servers().source, servers::start("second-source", &[]));
-    run(&bed, &two, &["CREATE DATABASE {}"]);
-    bed.cluster.add("one", "dc1", &[]);
+    run(&cluster, &two, &["CREATE DATABASE {}"]);
+    cluster.peers.add("one", "dc1", &[]);
     for server in [&one, &two] {
-        run(&bed, server, &[TABLE]);
+        run(&cluster, server, &[TABLE]);
     }
-    let (begin_one, begin_two) = (executed(&bed, &one), executed(&bed, &two));
+    let (begin_one, begin_two) = (executed(&cluster, &one), executed(&cluster, &two));
     run(
-        &bed,
+        &cluster,
         &one,
         &[
             "INSERT INTO {}.t VALUES (1, 'a'), (2, 'a')",
             "INSERT INTO {}.t VALUES (3, 'a')",
         ],
     );
-    run(&bed, &two, &["INSERT INTO {}.t VALUES (4, 'b'), (5, 'b'), (6, 'b')"]);
-    submit(&bed, "first", &one, &format!("{{ gtid = \"{begin_one}\" }}"));
-    bed.await_other("first", "streaming");
-    bed.await_rows(servers().target, "1a,2a,3a");
-    submit(&bed, "second", &two, &format!("{{ gtid = \"{begin_two}\" }}"));
-    bed.await_other("second", "streaming");
-    bed.await_rows(servers().target, "1a,2a,3a,4b,5b,6b");
+    run(&cluster, &two, &["INSERT INTO {}.t VALUES (4, 'b'), (5, 'b'), (6, 'b')"]);
+    submit(&cluster, "first", &one, &format!("{{ gtid = \"{begin_one}\" }}"));
+    cluster.await_other("first", "streaming");
+    cluster.await_rows(servers().target, "1a,2a,3a");
+    submit(&cluster, "second", &two, &format!("{{ gtid = \"{begin_two}\" }}"));
+    cluster.await_other("second", "streaming");
+    cluster.await_rows(servers().target, "1a,2a,3a,4b,5b,6b");
     run(
-        &bed,
+        &cluster,
         &two,
         &["INSERT INTO {}.t VALUES (8, 'b')", "DELETE FROM {}.t WHERE id = 4"],
     );
     run(
-        &bed,
+        &cluster,
         &one,
         &["INSERT INTO {}.t VALUES (7, 'a')", "UPDATE {}.t SET v = 'A' WHERE id = 1"],
     );
-    bed.await_rows(servers().target, "1A,2a,3a,5b,6b,7a,8b");
+    cluster.await_rows(servers().target, "1A,2a,3a,5b,6b,7a,8b");
 }
 
 #[test]
 fn a_job_begins_at_a_position_of_the_binlog() {
-    let mut bed = JobBed::new("position", &[]);
+    let mut cluster = TestCluster::builder("position").build();
     let source = servers().source;
     run(
-        &bed,
+        &cluster,
         &source,
         &[TABLE, "INSERT INTO {}.t VALUES (1, 'before')", "FLUSH BINARY LOGS"],
     );
-    run(&bed, &source, &["INSERT INTO {}.t VALUES (2, 'before')"]);
-    let (file, position) = bed.runtime.block_on(async {
+    run(&cluster, &source, &["INSERT INTO {}.t VALUES (2, 'before')"]);
+    let (file, position) = cluster.runtime.block_on(async {
         let mut conn = source.conn().await;
         // The binary log has statements in the character set of their clients: this one is no UTF-8.
         conn.query_drop("SET NAMES latin1").await.unwrap();
-        let create = bed.filled("CREATE TABLE {}.place (id INT) COMMENT 'caf");
+        let create = cluster.filled("CREATE TABLE {}.place (id INT) COMMENT 'caf");
         conn.query_drop([create.as_bytes(), b"\xe9'"].concat()).await.unwrap();
         // The end of the last file, by a statement that servers of every version know.
         let files: Vec<(String, u64, String)> = conn.query("SHOW BINARY LOGS").await.unwrap();
@@ -109,108 +110,108 @@ fn a_job_begins_at_a_position_of_the_binlog() {
         files.last().map(|(name, size, _)| (name.clone(), *size)).unwrap()
     });
     run(
-        &bed,
+        &cluster,
         &source,
         &["INSERT INTO {}.t VALUES (3, 'after')", "INSERT INTO {}.t VALUES (4, 'after')"],
     );
-    bed.cluster.add("one", "dc1", &[]);
+    cluster.peers.add("one", "dc1", &[]);
     submit(
-        &bed,
+        &cluster,
         "inside",
         &source,
         &format!("{{ file = \"{file}\", position = {} }}", position + 80),
     );
-    let status = bed.await_other("inside", "failed").to_string();
+    let status = cluster.await_other("inside", "failed").to_string();
     assert!(
         status.contains("inside transaction") || status.contains("inside an event"),
         "{status}"
     );
-    purge(&bed, "inside");
-    submit_unchecked(&bed, "lost", &source, "{ file = \"binlog.999999\", position = 4 }");
-    let status = bed.await_other("lost", "failed").to_string();
+    purge(&cluster, "inside");
+    submit_unchecked(&cluster, "lost", &source, "{ file = \"binlog.999999\", position = 4 }");
+    let status = cluster.await_other("lost", "failed").to_string();
     assert!(
         status.contains("purged or never existed") && status.contains("one of `binlog.0"),
         "{status}"
     );
-    purge(&bed, "lost");
+    purge(&cluster, "lost");
     submit(
-        &bed,
+        &cluster,
         "position",
         &source,
         &format!("{{ file = \"{file}\", position = {position} }}"),
     );
-    bed.await_other("position", "streaming");
-    bed.await_rows(servers().target, "3after,4after");
+    cluster.await_other("position", "streaming");
+    cluster.await_rows(servers().target, "3after,4after");
 }
 
 #[test]
 fn a_set_that_was_purged_or_never_executed_is_named() {
-    let mut bed = JobBed::new("purged", &[]);
+    let mut cluster = TestCluster::builder("purged").build();
     let source = servers::start("purged-source", &[]);
-    run(&bed, &source, &["CREATE DATABASE {}", TABLE]);
-    let begin = executed(&bed, &source);
-    run(&bed, &source, &["INSERT INTO {}.t VALUES (1, 'a')", "FLUSH BINARY LOGS"]);
-    let last = bed.text(&source, "SELECT SUBSTRING_INDEX(@@log_bin_basename, '/', -1)");
-    run(&bed, &source, &[&format!("PURGE BINARY LOGS TO '{last}.000002'")]);
-    let purged = executed(&bed, &source);
-    bed.cluster.add("one", "dc1", &[]);
-    submit_unchecked(&bed, "purged", &source, &format!("{{ gtid = \"{begin}\" }}"));
-    let status = bed.await_other("purged", "failed").to_string();
+    run(&cluster, &source, &["CREATE DATABASE {}", TABLE]);
+    let begin = executed(&cluster, &source);
+    run(&cluster, &source, &["INSERT INTO {}.t VALUES (1, 'a')", "FLUSH BINARY LOGS"]);
+    let last = cluster.text(&source, "SELECT SUBSTRING_INDEX(@@log_bin_basename, '/', -1)");
+    run(&cluster, &source, &[&format!("PURGE BINARY LOGS TO '{last}.000002'")]);
+    let purged = executed(&cluster, &source);
+    cluster.peers.add("one", "dc1", &[]);
+    submit_unchecked(&cluster, "purged", &source, &format!("{{ gtid = \"{begin}\" }}"));
+    let status = cluster.await_other("purged", "failed").to_string();
     let number = purged.rsplit(['-', ':']).next().unwrap();
     assert!(
         status.contains("purged") && status.contains(&format!(":{number}")),
         "{purged}: {status}"
     );
-    let uuid = bed.text(&source, "SELECT @@server_uuid");
-    submit_unchecked(&bed, "ahead", &source, &format!("{{ gtid = \"{uuid}:1-999999\" }}"));
-    let status = bed.await_other("ahead", "failed").to_string();
+    let uuid = cluster.text(&source, "SELECT @@server_uuid");
+    submit_unchecked(&cluster, "ahead", &source, &format!("{{ gtid = \"{uuid}:1-999999\" }}"));
+    let status = cluster.await_other("ahead", "failed").to_string();
     assert!(status.contains("has not executed") && status.contains("999999"), "{status}");
 }
 
 #[test]
 fn purge_and_submit_again_starts_clean() {
-    let mut bed = JobBed::new("again", &[]);
+    let mut cluster = TestCluster::builder("again").build();
     let source = servers().source;
-    run(&bed, &source, &[TABLE, "INSERT INTO {}.t VALUES (1, 'a')"]);
-    bed.cluster.add("one", "dc1", &[]);
-    submit(&bed, "again", &source, "\"snapshot\"");
-    bed.await_other("again", "streaming");
-    run(&bed, &source, &["INSERT INTO {}.t VALUES (2, 'b')"]);
-    bed.await_rows(servers().target, "1a,2b");
-    let first = bed.await_other("again", "streaming")["incarnation"].as_u64().unwrap();
-    bed.cluster.any().json(&["purge", "again", "--yes"]).unwrap();
+    run(&cluster, &source, &[TABLE, "INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.peers.add("one", "dc1", &[]);
+    submit(&cluster, "again", &source, "\"snapshot\"");
+    cluster.await_other("again", "streaming");
+    run(&cluster, &source, &["INSERT INTO {}.t VALUES (2, 'b')"]);
+    cluster.await_rows(servers().target, "1a,2b");
+    let first = cluster.await_other("again", "streaming")["incarnation"].as_u64().unwrap();
+    cluster.ask(&["purge", "again", "--yes"]);
     run(
-        &bed,
+        &cluster,
         &source,
         &["DELETE FROM {}.t WHERE id = 1", "INSERT INTO {}.t VALUES (3, 'c')"],
     );
-    run(&bed, &servers().target, &["DROP TABLE {}.t"]);
-    submit(&bed, "again", &source, "\"snapshot\"");
-    let status = bed.await_other("again", "streaming");
+    run(&cluster, &servers().target, &["DROP TABLE {}.t"]);
+    submit(&cluster, "again", &source, "\"snapshot\"");
+    let status = cluster.await_other("again", "streaming");
     assert!(status["incarnation"].as_u64().unwrap() > first, "{status:#}");
-    bed.await_rows(servers().target, "2b,3c");
-    run(&bed, &source, &["INSERT INTO {}.t VALUES (4, 'd')"]);
-    bed.await_rows(servers().target, "2b,3c,4d");
+    cluster.await_rows(servers().target, "2b,3c");
+    run(&cluster, &source, &["INSERT INTO {}.t VALUES (4, 'd')"]);
+    cluster.await_rows(servers().target, "2b,3c,4d");
 }
 
 #[test]
 fn a_job_of_its_copy_alone_ends_as_done_and_stays_so() {
-    let mut bed = JobBed::new("only", &[]);
+    let mut cluster = TestCluster::builder("only").build();
     let source = servers().source;
-    run(&bed, &source, &[TABLE, "INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
-    bed.cluster.add("one", "dc1", &[]);
-    submit(&bed, "only", &source, "\"snapshot-only\"");
-    bed.await_other("only", "done");
-    run(&bed, &source, &["INSERT INTO {}.t VALUES (3, 'c')"]);
-    bed.cluster.restart_all();
-    bed.await_other("only", "done");
-    bed.await_rows(servers().target, "1a,2b");
+    run(&cluster, &source, &[TABLE, "INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
+    cluster.peers.add("one", "dc1", &[]);
+    submit(&cluster, "only", &source, "\"snapshot-only\"");
+    cluster.await_other("only", "done");
+    run(&cluster, &source, &["INSERT INTO {}.t VALUES (3, 'c')"]);
+    cluster.peers.restart_all();
+    cluster.await_other("only", "done");
+    cluster.await_rows(servers().target, "1a,2b");
     // Asked again, it finds that nothing is left to do.
-    bed.cluster.any().json(&["restart", "only"]).unwrap();
+    cluster.ask(&["restart", "only"]);
     until("it ran again and is done", LIMIT, || {
-        let status = bed.cluster.any().json(&["history", "only"]).ok()?;
+        let status = cluster.peers.any().json(&["history", "only"]).ok()?;
         (status.to_string().matches("done").count() >= 2).then_some(())
     });
-    bed.await_other("only", "done");
-    bed.await_rows(servers().target, "1a,2b");
+    cluster.await_other("only", "done");
+    cluster.await_rows(servers().target, "1a,2b");
 }

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::job_bed::JobBed;
+use crate::support::cluster::TestCluster;
 use crate::support::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Waits until the job has stopped, and returns the error, whose advice must have all these words.
-fn await_advice(bed: &JobBed, words: &[&str]) -> Value {
-    let status = bed.await_status("the job stops", |status| {
+fn await_advice(cluster: &TestCluster, words: &[&str]) -> Value {
+    let status = cluster.await_status("the job stops", |status| {
         status["state"] == "failed" || status["state"] == "paused"
     });
     let error = status["errors"][0].clone();
@@ -22,24 +22,24 @@ fn await_advice(bed: &JobBed, words: &[&str]) -> Value {
     error
 }
 
-fn copy_again(bed: &JobBed, existing_table: &str) {
+fn copy_again(cluster: &TestCluster, existing_table: &str) {
     let setting = format!("existing_table = \"{existing_table}\"");
-    await_advice(bed, &["peer purge", &setting]);
-    bed.ask(&["purge", &bed.job.name, "--yes"]);
-    bed.ask(&["submit", &bed.edited_file(&[("[sink]", &format!("[sink]\n{setting}"))])]);
-    bed.await_state("streaming");
-    bed.await_equal(LIMIT);
+    await_advice(cluster, &["peer purge", &setting]);
+    cluster.ask(&["purge", &cluster.job.name, "--yes"]);
+    cluster.ask(&["submit", &cluster.edited_file(&[("[sink]", &format!("[sink]\n{setting}"))])]);
+    cluster.await_state("streaming");
+    cluster.await_equal(LIMIT);
 }
 
 /// Changes the target under a running job, so that it refuses the source's next row.
 fn repair_target(word: &str, damage: &str, advice: &str, repair: &str) {
-    let bed = JobBed::streaming(word, &["t"]);
-    bed.on_target(&[damage]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1000, 'longer than three')"]);
-    await_advice(&bed, &[advice, "peer restart"]);
-    bed.on_target(&[repair]);
-    bed.act("restart");
-    bed.await_equal(LIMIT);
+    let cluster = TestCluster::streaming(word, &["t"]);
+    cluster.on_target(&[damage]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1000, 'longer than three')"]);
+    await_advice(&cluster, &[advice, "peer restart"]);
+    cluster.on_target(&[repair]);
+    cluster.act("restart");
+    cluster.await_equal(LIMIT);
 }
 
 #[test]
@@ -88,41 +88,42 @@ fn a_check_constraint_that_only_the_target_has() {
 
 #[test]
 fn a_change_in_statement_format() {
-    let bed = JobBed::streaming("statement", &["t"]);
-    bed.on_source(&["SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (1, 'as a statement')"]);
+    let cluster = TestCluster::streaming("statement", &["t"]);
+    cluster.on_source(&["SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (1, 'as a statement')"]);
     let (error, job) = (
-        await_advice(&bed, &["peer skip", "peer resync", "peer restart"]),
-        &bed.job.name,
+        await_advice(&cluster, &["peer skip", "peer resync", "peer restart"]),
+        &cluster.job.name,
     );
     let words = error["text"].as_str().unwrap().split(' ');
     let gtid = words.skip_while(|word| *word != "transaction").nth(1).unwrap();
-    bed.ask(&["skip", job, gtid, "--reason", "the table is copied again"]);
-    bed.ask(&["resync", job, "--table", &bed.filled("{}.t"), "--yes"]);
-    bed.act("restart");
-    bed.await_equal(LIMIT);
+    cluster.ask(&["skip", job, gtid, "--reason", "the table is copied again"]);
+    cluster.ask(&["resync", job, "--table", &cluster.filled("{}.t"), "--yes"]);
+    cluster.act("restart");
+    cluster.await_equal(LIMIT);
 }
 
 #[test]
 fn a_table_that_was_altered_without_logging() {
-    let bed = JobBed::streaming("unlogged", &["t"]);
-    bed.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t MODIFY v BIGINT"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 1)"]);
-    copy_again(&bed, "drop");
+    let cluster = TestCluster::streaming("unlogged", &["t"]);
+    cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t MODIFY v BIGINT"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 1)"]);
+    copy_again(&cluster, "drop");
 }
 
 #[test]
 fn a_binary_log_that_was_purged_during_a_pause() {
-    let mut bed = JobBed::with_own_source("expired", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed.cluster.kill_all();
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'purged')", "FLUSH BINARY LOGS"]);
+    let mut cluster = TestCluster::builder("expired")
+        .tables(&["t"])
+        .private_source(&[])
+        .one_peer()
+        .start();
+    cluster.peers.kill_all();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'purged')", "FLUSH BINARY LOGS"]);
     // A file is kept until the server has noticed that its reader is gone.
     until("the log is purged", LIMIT, || {
-        bed.on_source(&["PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"]);
-        (bed.source_text("SELECT CONCAT(@@gtid_purged = @@gtid_executed)") == "1").then_some(())
+        cluster.on_source(&["PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"]);
+        (cluster.source_text("SELECT CONCAT(@@gtid_purged = @@gtid_executed)") == "1").then_some(())
     });
-    bed.cluster.restart_all();
-    copy_again(&bed, "truncate");
+    cluster.peers.restart_all();
+    copy_again(&cluster, "truncate");
 }

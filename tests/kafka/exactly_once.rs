@@ -11,10 +11,10 @@ use peer::kafka::client::producer::{KafkaProducer, ProducerSettings};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
-use crate::kafka::bed::{KafkaBed, LIMIT};
 use crate::support::broker::Broker;
-use crate::support::peers::TestCluster;
-use crate::support::servers::servers;
+use crate::support::cluster::TestCluster;
+use crate::support::kafka::LIMIT;
+use crate::support::peers::PeerGroup;
 use crate::support::wait::until;
 
 const TWO_SITES: &str = "[[sink.constraint]]\nattribute = \"${node.datacenter}\"\nvalue = \"beijing\"\n\
@@ -27,10 +27,10 @@ fn kills() -> usize {
 }
 
 /// Inserts, updates and deletes rows of `t` while `faults` runs, then compares a consumer's view with the source.
-fn under_load(bed: &mut KafkaBed, faults: impl FnOnce(&mut KafkaBed)) {
-    let (stop, source, table) = (CancellationToken::new(), bed.source, bed.filled("{}.t"));
+fn under_load(cluster: &mut TestCluster, faults: impl FnOnce(&mut TestCluster)) {
+    let (stop, source, table) = (CancellationToken::new(), cluster.source, cluster.filled("{}.t"));
     let stopping = stop.clone().drop_guard();
-    let writing = bed.runtime.spawn(async move {
+    let writing = cluster.runtime.spawn(async move {
         let mut conn = source.conn().await;
         for n in (0_u64..).take_while(|_| !stop.is_cancelled()) {
             let upsert = format!(
@@ -46,17 +46,18 @@ fn under_load(bed: &mut KafkaBed, faults: impl FnOnce(&mut KafkaBed)) {
             tokio::time::sleep(Duration::from_millis(if kills() > 2 { 2 } else { 40 })).await;
         }
     });
-    faults(bed);
+    faults(cluster);
     drop(stopping);
-    bed.runtime.block_on(writing).unwrap();
-    bed.await_same_rows();
+    cluster.runtime.block_on(writing).unwrap();
+    cluster.await_consumer_equal();
 }
 
 /// Returns a record of the meta topic; `null` if it has none.
-fn meta(bed: &KafkaBed, key: &str) -> Value {
-    let topic = bed.filled("peer.{}");
-    let values = bed.runtime.block_on(async {
-        bed.broker
+fn meta(cluster: &TestCluster, key: &str) -> Value {
+    let topic = cluster.filled("peer.{}");
+    let values = cluster.runtime.block_on(async {
+        cluster
+            .broker()
             .client()
             .await
             .read_compacted(&topic, ReadEnd::Stable)
@@ -64,127 +65,136 @@ fn meta(bed: &KafkaBed, key: &str) -> Value {
             .unwrap()
     });
     values
-        .get(&bed.filled(key))
+        .get(&cluster.filled(key))
         .map_or(Value::Null, |value| serde_json::from_slice(value).unwrap())
 }
 
 /// Returns a producer with this transactional id, whose open transaction has the first record of `t`.
-fn open_transaction(bed: &KafkaBed, id: &str) -> KafkaProducer {
+fn open_transaction(cluster: &TestCluster, id: &str) -> KafkaProducer {
     let settings = ProducerSettings {
-        transactional_id: bed.filled(id),
+        transactional_id: cluster.filled(id),
         compression: "none",
         transaction_timeout: LIMIT * 10,
         record_bytes_max: 1000,
     };
-    let mut other = bed
+    let mut other = cluster
         .runtime
-        .block_on(async { bed.broker.client().await.producer(settings).await.unwrap() });
-    let topic = bed.filled("{}.{}.t");
-    bed.runtime
+        .block_on(async { cluster.broker().client().await.producer(settings).await.unwrap() });
+    let topic = cluster.filled("{}.{}.t");
+    cluster
+        .runtime
         .block_on(other.send(&topic.as_str().into(), 0, None, Some("1".into()), Vec::new()))
         .unwrap();
     until("the broker has that record", LIMIT, || {
-        first_segment(bed).metadata().ok().filter(|file| file.len() > 0)
+        first_segment(cluster).metadata().ok().filter(|file| file.len() > 0)
     });
     other
 }
 
 /// Returns the broker's file with the first records of `t`.
-fn first_segment(bed: &KafkaBed) -> PathBuf {
-    bed.broker.folder.join(bed.filled("data/{}.{}.t-0/00000000000000000000.log"))
+fn first_segment(cluster: &TestCluster) -> PathBuf {
+    cluster
+        .broker()
+        .folder
+        .join(cluster.filled("data/{}.{}.t-0/00000000000000000000.log"))
 }
 
-fn delete_topic(bed: &KafkaBed, topic: &str) {
+fn delete_topic(cluster: &TestCluster, topic: &str) {
     let deleting = async {
-        bed.broker
+        cluster
+            .broker()
             .connect()
             .await
             .admin()
-            .delete_topics([bed.filled(topic)], Default::default())
+            .delete_topics([cluster.filled(topic)], Default::default())
             .await
     };
-    bed.runtime.block_on(deleting).unwrap();
+    cluster.runtime.block_on(deleting).unwrap();
 }
 
 /// Kills a peer and starts it again.
-fn crash(bed: &mut KafkaBed, name: &str) {
-    bed.cluster.peer_mut(name).kill();
-    let seed = bed
-        .cluster
+fn crash(cluster: &mut TestCluster, name: &str) {
+    cluster.peers.peer_mut(name).kill();
+    let seed = cluster
         .peers
+        .members
         .iter()
         .find(|peer| peer.is_running())
         .map(|peer| peer.run_field("peer"));
-    bed.cluster.peer_mut(name).restart(seed.as_deref());
+    cluster.peers.peer_mut(name).restart(seed.as_deref());
 }
 
 #[test]
 fn kf07_kf08_killed_and_frozen_peers_lose_and_double_nothing() {
-    let mut bed = KafkaBed::new("kills");
-    bed.cluster.add("bj-1", "beijing", &[]);
-    bed.cluster.add("bj-2", "beijing", &[]);
-    bed.fill(1, 2000);
-    let owner = |bed: &KafkaBed| meta(bed, "fence")["owner_name"].as_str().unwrap().to_owned();
-    under_load(&mut bed, |bed| {
-        bed.stream(&format!("topics.partitions = 3\n{TWO_SITES}"));
+    let mut cluster = TestCluster::builder("kills").kafka(Broker::shared()).build();
+    cluster.peers.add("bj-1", "beijing", &[]);
+    cluster.peers.add("bj-2", "beijing", &[]);
+    cluster.insert_rows(1, 2000);
+    let owner = |cluster: &TestCluster| meta(cluster, "fence")["owner_name"].as_str().unwrap().to_owned();
+    under_load(&mut cluster, |cluster| {
+        cluster.start_kafka_job(&format!("topics.partitions = 3\n{TWO_SITES}"));
         for round in 0..kills() {
-            let victim = if round % 2 == 0 { owner(bed) } else { "one".to_owned() };
-            crash(bed, &victim);
-            bed.await_applied();
+            let victim = if round % 2 == 0 { owner(cluster) } else { "one".to_owned() };
+            crash(cluster, &victim);
+            cluster.await_applied();
         }
-        let frozen = bed.cluster.peer(&owner(bed));
+        let frozen = cluster.peers.peer(&owner(cluster));
         frozen.signal("STOP");
         until("the other peer takes over", LIMIT, || {
-            (owner(bed) != frozen.name).then_some(())
+            (owner(cluster) != frozen.name).then_some(())
         });
-        bed.await_applied();
-        let epoch = meta(bed, "fence")["epoch"].clone();
+        cluster.await_applied();
+        let epoch = meta(cluster, "fence")["epoch"].clone();
         frozen.signal("CONT");
-        bed.await_seen(frozen, "the old owner knows of the new one", |status| {
-            status["sink"]["peer"] == owner(bed)
+        cluster.await_seen(frozen, "the old owner knows of the new one", |status| {
+            status["sink"]["peer"] == owner(cluster)
         });
-        bed.await_applied();
-        assert_eq!(meta(bed, "fence")["epoch"], epoch, "the old owner has not taken the job back");
+        cluster.await_applied();
+        assert_eq!(
+            meta(cluster, "fence")["epoch"],
+            epoch,
+            "the old owner has not taken the job back"
+        );
     });
 }
 
 #[test]
 fn kf06_kf16_a_broker_that_restarts_or_answers_late_loses_and_doubles_nothing() {
-    let mut bed = KafkaBed::between("broker", servers().source, Broker::own("broken"));
-    bed.stream("transaction_timeout = \"3 s\"\ntopics.partitions = 2");
-    under_load(&mut bed, |bed| {
-        bed.await_applied();
-        bed.broker.signal("STOP");
-        let has_given_up = || bed.cluster.any().log().contains("target failed").then_some(());
+    let mut cluster = TestCluster::builder("broker").kafka(Broker::own("broken")).build();
+    cluster.start_kafka_job("transaction_timeout = \"3 s\"\ntopics.partitions = 2");
+    under_load(&mut cluster, |cluster| {
+        cluster.await_applied();
+        cluster.broker().signal("STOP");
+        let has_given_up = || cluster.peers.any().log().contains("target failed").then_some(());
         until(
             "the peer has given up on a request that the broker will still carry out",
             LIMIT,
             has_given_up,
         );
-        bed.broker.signal("CONT");
+        cluster.broker().signal("CONT");
         for _ in 0..kills().div_ceil(4) {
-            bed.await_applied();
-            bed.broker.signal("KILL");
-            bed.broker.script("stop", &[]);
-            bed.broker.script("start", &[]);
+            cluster.await_applied();
+            cluster.broker().signal("KILL");
+            cluster.broker().script("stop", &[]);
+            cluster.broker().script("start", &[]);
         }
     });
-    bed.broker.script("remove", &[]);
+    cluster.broker().script("remove", &[]);
 }
 
 /// Each broker leads one of the job's partitions at first. `scripts/test --long` kills all of them in turn, and so the coordinator too.
 #[test]
 fn a_job_goes_on_while_one_of_three_brokers_is_dead() {
     let brokers = Broker::three("three");
-    let mut bed = KafkaBed::between("three", servers().source, brokers[0].clone());
-    bed.connection = format!("brokers = {:?}", Vec::from_iter(brokers.iter().map(Broker::address)));
-    bed.stream("topics.partitions = 3\ntopics.replication = 3");
-    under_load(&mut bed, |bed| {
+    let mut cluster = TestCluster::builder("three").kafka(brokers[0].clone()).build();
+    cluster.job.sink = format!("brokers = {:?}", Vec::from_iter(brokers.iter().map(Broker::address)));
+    cluster.start_kafka_job("topics.partitions = 3\ntopics.replication = 3");
+    under_load(&mut cluster, |cluster| {
         for broker in brokers.iter().cycle().take(kills().div_ceil(4)) {
-            bed.await_applied();
+            cluster.await_applied();
             broker.signal("KILL");
             broker.script("stop", &[]);
-            bed.await_applied();
+            cluster.await_applied();
             broker.script("start", &[]);
             until("all replicas are in sync again", LIMIT, || {
                 let lagging = broker.script("tool", &["topics", "--describe", "--under-replicated-partitions"]);
@@ -198,14 +208,14 @@ fn a_job_goes_on_while_one_of_three_brokers_is_dead() {
 }
 
 /// Pauses a new job and, under its transactional id, writes one record in a transaction that ends in this way.
-fn ended_transaction(word: &str, broker: &Broker, is_commit: bool) -> (KafkaBed, KafkaProducer) {
-    let bed = KafkaBed::between(word, servers().source, broker.clone());
-    bed.stream("topics.partitions = 1");
-    bed.act("pause");
+fn ended_transaction(word: &str, broker: &Broker, is_commit: bool) -> (TestCluster, KafkaProducer) {
+    let cluster = TestCluster::builder(word).kafka(broker.clone()).build();
+    cluster.start_kafka_job("topics.partitions = 1");
+    cluster.act("pause");
     until("the job has given its producer up", LIMIT, || {
-        meta(&bed, "fence")["owner_id"].is_null().then_some(())
+        meta(&cluster, "fence")["owner_id"].is_null().then_some(())
     });
-    let mut producer = open_transaction(&bed, meta(&bed, "takeover")[0].as_str().unwrap());
+    let mut producer = open_transaction(&cluster, meta(&cluster, "takeover")[0].as_str().unwrap());
     let ending = async {
         if is_commit {
             producer.commit().await
@@ -213,8 +223,8 @@ fn ended_transaction(word: &str, broker: &Broker, is_commit: bool) -> (KafkaBed,
             producer.abort().await
         }
     };
-    bed.runtime.block_on(ending).unwrap();
-    (bed, producer)
+    cluster.runtime.block_on(ending).unwrap();
+    (cluster, producer)
 }
 
 #[test]
@@ -234,65 +244,66 @@ fn a_marker_that_the_broker_lost_is_written_again_or_stops_the_job() {
 
     broker.signal("KILL");
     broker.script("stop", &[]);
-    for bed in [&committed, &aborted, &forgotten] {
-        let segment = File::options().write(true).open(first_segment(bed)).unwrap();
+    for cluster in [&committed, &aborted, &forgotten] {
+        let segment = File::options().write(true).open(first_segment(cluster)).unwrap();
         segment.set_len(segment.metadata().unwrap().len() - MARKER_BYTES).unwrap();
     }
     broker.script("start", &[]);
     assert!(committed.read("{}.{}.t").is_empty(), "consumers wait for the marker");
 
-    for bed in [&committed, &aborted, &forgotten] {
-        bed.act("resume");
+    for cluster in [&committed, &aborted, &forgotten] {
+        cluster.act("resume");
     }
     committed.records("t", 1);
-    forgotten.run_printed(forgotten.await_failure("PEER1512")["fix"].as_str().unwrap());
+    forgotten.run_kafka_commands(forgotten.await_error("PEER1512")["fix"].as_str().unwrap());
     forgotten.act("restart");
     forgotten.await_state("streaming");
-    for bed in [&aborted, &forgotten] {
-        bed.fill(7, 7);
-        assert_eq!(bed.records("t", 1)[0].key["id"], 7);
+    for cluster in [&aborted, &forgotten] {
+        cluster.insert_rows(7, 7);
+        assert_eq!(cluster.records("t", 1)[0].key["id"], 7);
     }
     broker.script("remove", &[]);
 }
 
 #[test]
 fn kf12_a_copy_resumes_after_a_kill_while_rows_change() {
-    let mut bed = KafkaBed::new("resume");
-    bed.fill(1, 20_000);
-    under_load(&mut bed, |bed| {
-        bed.peer(&[
-            "submit",
-            &bed.job_file(&format!("{SLOW_LINK}\n[source.snapshot]\nchunk_rows = 500")),
-        ])
-        .unwrap();
-        bed.await_state("copying");
+    let mut cluster = TestCluster::builder("resume").kafka(Broker::shared()).build();
+    cluster.insert_rows(1, 20_000);
+    under_load(&mut cluster, |cluster| {
+        cluster
+            .try_cli(&[
+                "submit",
+                &cluster.kafka_job_file(&format!("{SLOW_LINK}\n[source.snapshot]\nchunk_rows = 500")),
+            ])
+            .unwrap();
+        cluster.await_state("copying");
         until("a part is copied", LIMIT, || {
-            meta(bed, "copy/`{}`.`t`")["rows"].as_u64().filter(|rows| *rows > 0)
+            meta(cluster, "copy/`{}`.`t`")["rows"].as_u64().filter(|rows| *rows > 0)
         });
-        crash(bed, "one");
-        assert_eq!(meta(bed, "copy/`{}`.`t`")["is_done"], false);
-        bed.peer(&["set", "{}", "link.rate=0"]).unwrap();
+        crash(cluster, "one");
+        assert_eq!(meta(cluster, "copy/`{}`.`t`")["is_done"], false);
+        cluster.try_cli(&["set", "{}", "link.rate=0"]).unwrap();
     });
 }
 
 #[test]
 fn kf15_a_transaction_longer_than_the_timeout_resumes_in_its_middle() {
-    let mut bed = KafkaBed::new("long");
-    bed.stream(&format!(
+    let mut cluster = TestCluster::builder("long").kafka(Broker::shared()).build();
+    cluster.start_kafka_job(&format!(
         "transaction_timeout = \"3 s\"\ndebezium.transactions = true\n{SLOW_LINK}"
     ));
-    bed.fill(1, 20_000);
+    cluster.insert_rows(1, 20_000);
     until("a part is committed", LIMIT, || {
-        meta(&bed, "progress")["split"].is_object().then_some(())
+        meta(&cluster, "progress")["split"].is_object().then_some(())
     });
-    crash(&mut bed, "one");
-    assert!(meta(&bed, "progress")["split"].is_object());
-    bed.peer(&["set", "{}", "link.rate=0"]).unwrap();
-    for (number, record) in (1..).zip(bed.records("t", 20_000)) {
+    crash(&mut cluster, "one");
+    assert!(meta(&cluster, "progress")["split"].is_object());
+    cluster.try_cli(&["set", "{}", "link.rate=0"]).unwrap();
+    for (number, record) in (1..).zip(cluster.records("t", 20_000)) {
         assert_eq!([&record.key["id"], &record.value["transaction"]["total_order"]], [number; 2]);
     }
     let borders = until("END is visible", LIMIT, || {
-        Some(bed.read("{}.transaction")).filter(|records| records.len() > 1)
+        Some(cluster.read_topic("{}.transaction")).filter(|records| records.len() > 1)
     });
     assert_eq!(
         Vec::from_iter(borders.iter().map(|record| record.value["event_count"].as_u64())),
@@ -302,77 +313,86 @@ fn kf15_a_transaction_longer_than_the_timeout_resumes_in_its_middle() {
 
 #[test]
 fn what_cannot_be_split_is_written_whole_or_not_at_all() {
-    let bed = KafkaBed::new("whole");
-    bed.stream(&format!(
+    let cluster = TestCluster::builder("whole").kafka(Broker::shared()).build();
+    cluster.start_kafka_job(&format!(
         "transaction_timeout = \"3 s\"\nlarge_transactions = \"whole\"\n{SLOW_LINK}"
     ));
-    bed.fill(1, 12_000);
-    bed.await_failure("PEER1509");
-    assert!(bed.read("{}.{}.t").is_empty());
-    bed.peer(&["submit", "--update", &bed.job_file("large_transactions = \"whole\"")])
+    cluster.insert_rows(1, 12_000);
+    cluster.await_error("PEER1509");
+    assert!(cluster.read_topic("{}.{}.t").is_empty());
+    cluster
+        .try_cli(&[
+            "submit",
+            "--update",
+            &cluster.kafka_job_file("large_transactions = \"whole\""),
+        ])
         .unwrap();
-    bed.act("restart");
-    bed.await_state("streaming");
-    bed.await_same_rows();
+    cluster.act("restart");
+    cluster.await_state("streaming");
+    cluster.await_consumer_equal();
 }
 
 #[test]
 fn kf14_an_open_transaction_of_somebody_else_stops_consumers_but_not_the_job() {
-    let bed = KafkaBed::new("foreign");
-    bed.stream("");
-    let mut other = open_transaction(&bed, "other.{}");
-    bed.fill(1, 10);
-    bed.records("t", 0);
-    bed.runtime.block_on(other.abort()).unwrap();
-    bed.await_same_rows();
+    let cluster = TestCluster::builder("foreign").kafka(Broker::shared()).build();
+    cluster.start_kafka_job("");
+    let mut other = open_transaction(&cluster, "other.{}");
+    cluster.insert_rows(1, 10);
+    cluster.records("t", 0);
+    cluster.runtime.block_on(other.abort()).unwrap();
+    cluster.await_consumer_equal();
 }
 
 #[test]
 fn kf19_a_new_cluster_goes_on_from_the_meta_topic_only_when_told_to() {
-    let mut bed = KafkaBed::new("adopt");
-    bed.fill(1, 10);
-    bed.stream("");
-    bed.cluster = TestCluster::new("adopt");
-    bed.cluster.add("new", "shanghai", &[]);
-    bed.fill(11, 20);
-    let unfenced = bed.peer(&["submit", "--adopt", &bed.job_file("transactional_id_prefix = \"other.\"")]);
+    let mut cluster = TestCluster::builder("adopt").kafka(Broker::shared()).build();
+    cluster.insert_rows(1, 10);
+    cluster.start_kafka_job("");
+    cluster.peers = PeerGroup::new("adopt");
+    cluster.peers.add("new", "shanghai", &[]);
+    cluster.insert_rows(11, 20);
+    let unfenced = cluster.try_cli(&[
+        "submit",
+        "--adopt",
+        &cluster.kafka_job_file("transactional_id_prefix = \"other.\""),
+    ]);
     assert!(unfenced.unwrap_err().contains("PEER1507"));
-    bed.peer(&["submit", &bed.job_file("")]).unwrap();
-    bed.await_failure("PEER1316");
-    bed.peer(&["submit", "--adopt", &bed.job_file("")]).unwrap();
-    bed.act("restart");
-    bed.await_state("streaming");
-    bed.await_same_rows();
+    cluster.try_cli(&["submit", &cluster.kafka_job_file("")]).unwrap();
+    cluster.await_error("PEER1316");
+    cluster.try_cli(&["submit", "--adopt", &cluster.kafka_job_file("")]).unwrap();
+    cluster.act("restart");
+    cluster.await_state("streaming");
+    cluster.await_consumer_equal();
 }
 
 #[test]
 fn kf20_a_job_whose_meta_topic_was_deleted_does_not_begin_anew() {
-    let bed = KafkaBed::new("deleted");
-    bed.fill(1, 10);
-    bed.stream("");
-    bed.peer(&["stop", "{}", "--fence"]).unwrap();
-    delete_topic(&bed, "peer.{}");
-    bed.act("resume");
-    bed.await_failure("PEER1507");
-    assert_eq!(bed.read("{}.{}.t").len(), 10);
+    let cluster = TestCluster::builder("deleted").kafka(Broker::shared()).build();
+    cluster.insert_rows(1, 10);
+    cluster.start_kafka_job("");
+    cluster.try_cli(&["stop", "{}", "--fence"]).unwrap();
+    delete_topic(&cluster, "peer.{}");
+    cluster.act("resume");
+    cluster.await_error("PEER1507");
+    assert_eq!(cluster.read_topic("{}.{}.t").len(), 10);
     for copies in [2, 3] {
-        bed.peer(&["purge", "{}", "--yes"]).unwrap();
-        bed.stream("");
-        bed.records("t", copies * 10);
+        cluster.try_cli(&["purge", "{}", "--yes"]).unwrap();
+        cluster.start_kafka_job("");
+        cluster.records("t", copies * 10);
     }
 }
 
 #[test]
 fn a_table_that_is_copied_again_still_publishes_its_deletes() {
-    let bed = KafkaBed::new("resync");
-    bed.fill(1, 3);
-    bed.stream("debezium.tombstones = false");
-    bed.act("pause");
-    bed.await_state("paused");
-    bed.on_source(&["DELETE FROM {}.t WHERE id = 2", "ALTER TABLE {}.t ADD w INT"]);
-    bed.peer(&["resync", "{}", "--table", "{}.t", "--yes"]).unwrap();
-    bed.act("resume");
-    let operations = bed
+    let cluster = TestCluster::builder("resync").kafka(Broker::shared()).build();
+    cluster.insert_rows(1, 3);
+    cluster.start_kafka_job("debezium.tombstones = false");
+    cluster.act("pause");
+    cluster.await_state("paused");
+    cluster.on_source(&["DELETE FROM {}.t WHERE id = 2", "ALTER TABLE {}.t ADD w INT"]);
+    cluster.try_cli(&["resync", "{}", "--table", "{}.t", "--yes"]).unwrap();
+    cluster.act("resume");
+    let operations = cluster
         .records("t", 6)
         .into_iter()
         .map(|record| format!("{}{}", record.value["op"].as_str().unwrap(), record.key["id"]));
@@ -381,71 +401,71 @@ fn a_table_that_is_copied_again_still_publishes_its_deletes() {
 
 #[test]
 fn kf08_an_owner_with_an_open_transaction_cannot_commit_it_after_a_takeover() {
-    let mut bed = KafkaBed::new("zombie");
-    bed.stream("");
-    bed.cluster.kill_all();
-    let mut old_owner = open_transaction(&bed, "peer.{}");
-    bed.fill(1, 10);
-    bed.cluster.restart_all();
-    bed.await_applied();
-    let late = bed.runtime.block_on(old_owner.commit());
+    let mut cluster = TestCluster::builder("zombie").kafka(Broker::shared()).build();
+    cluster.start_kafka_job("");
+    cluster.peers.kill_all();
+    let mut old_owner = open_transaction(&cluster, "peer.{}");
+    cluster.insert_rows(1, 10);
+    cluster.peers.restart_all();
+    cluster.await_applied();
+    let late = cluster.runtime.block_on(old_owner.commit());
     assert!(matches!(late, Err(ClientError::Fenced(_))), "{late:?}");
-    bed.await_same_rows();
+    cluster.await_consumer_equal();
 }
 
 #[test]
 fn another_filter_waits_for_the_end_of_a_split_transaction() {
-    let mut bed = KafkaBed::new("refilter");
-    bed.rule = "table = \"t\"";
-    bed.stream(SLOW_LINK);
-    bed.fill(1, 20_000);
+    let mut cluster = TestCluster::builder("refilter").kafka(Broker::shared()).build();
+    cluster.job.table_rule = "table = \"t\"";
+    cluster.start_kafka_job(SLOW_LINK);
+    cluster.insert_rows(1, 20_000);
     until("a part is committed", LIMIT, || {
-        meta(&bed, "progress")["split"].is_object().then_some(())
+        meta(&cluster, "progress")["split"].is_object().then_some(())
     });
-    bed.act("pause");
-    bed.await_state("paused");
-    bed.rule = "table = \"t\"\nwhere = \"id = 20000\"";
-    bed.peer(&["submit", "--update", &bed.job_file("")]).unwrap();
-    bed.act("resume");
-    assert_eq!(bed.records("t", 20_001)[19_999].value["op"], "c");
+    cluster.act("pause");
+    cluster.await_state("paused");
+    cluster.job.table_rule = "table = \"t\"\nwhere = \"id = 20000\"";
+    cluster.try_cli(&["submit", "--update", &cluster.kafka_job_file("")]).unwrap();
+    cluster.act("resume");
+    assert_eq!(cluster.records("t", 20_001)[19_999].value["op"], "c");
 }
 
 #[test]
 fn a_deleted_topic_stops_the_job_until_its_table_leaves() {
-    let mut bed = KafkaBed::new("gone");
-    bed.on_source(&["CREATE TABLE {}.u LIKE {}.t"]);
-    bed.stream("");
-    delete_topic(&bed, "{}.{}.u");
-    bed.behind_its_back(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    bed.await_failure("PEER1506");
-    bed.rule = "table = \"t\"";
-    bed.peer(&["submit", "--update", &bed.job_file("")]).unwrap();
-    bed.act("restart");
-    bed.await_state("streaming");
-    bed.await_same_rows();
+    let mut cluster = TestCluster::builder("gone").kafka(Broker::shared()).build();
+    cluster.on_source(&["CREATE TABLE {}.u LIKE {}.t"]);
+    cluster.start_kafka_job("");
+    delete_topic(&cluster, "{}.{}.u");
+    cluster.run_while_paused(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.await_error("PEER1506");
+    cluster.job.table_rule = "table = \"t\"";
+    cluster.try_cli(&["submit", "--update", &cluster.kafka_job_file("")]).unwrap();
+    cluster.act("restart");
+    cluster.await_state("streaming");
+    cluster.await_consumer_equal();
 }
 
 #[test]
 fn a_new_table_does_not_bring_the_deleted_topic_of_another_back() {
-    let bed = KafkaBed::new("unrelated");
-    bed.stream("");
-    delete_topic(&bed, "{}.{}.t");
-    bed.on_source(&["CREATE TABLE {}.u (id INT PRIMARY KEY)"]);
-    bed.await_failure("PEER1506");
+    let cluster = TestCluster::builder("unrelated").kafka(Broker::shared()).build();
+    cluster.start_kafka_job("");
+    delete_topic(&cluster, "{}.{}.t");
+    cluster.on_source(&["CREATE TABLE {}.u (id INT PRIMARY KEY)"]);
+    cluster.await_error("PEER1506");
 }
 
 #[test]
 fn a_purge_in_the_old_cluster_leaves_adopted_progress_alone() {
-    let mut bed = KafkaBed::new("moved");
-    bed.stream("");
-    let old = std::mem::replace(&mut bed.cluster, TestCluster::new("moved"));
-    bed.cluster.add("new", "shanghai", &[]);
-    bed.peer(&["submit", "--adopt", &bed.job_file("")]).unwrap();
-    bed.await_applied();
-    old.any().json(&["purge", &bed.job.name, "--yes"]).unwrap();
+    let mut cluster = TestCluster::builder("moved").kafka(Broker::shared()).build();
+    cluster.start_kafka_job("");
+    let old = std::mem::replace(&mut cluster.peers, PeerGroup::new("moved"));
+    cluster.peers.add("new", "shanghai", &[]);
+    cluster.try_cli(&["submit", "--adopt", &cluster.kafka_job_file("")]).unwrap();
+    cluster.await_applied();
+    old.any().json(&["purge", &cluster.job.name, "--yes"]).unwrap();
     until("the old cluster has looked", LIMIT, || {
         old.any().log().contains("no saved progress for this cluster").then_some(())
     });
-    bed.fill(1, 3);
-    bed.await_same_rows();
+    cluster.insert_rows(1, 3);
+    cluster.await_consumer_equal();
 }

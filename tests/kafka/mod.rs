@@ -1,6 +1,5 @@
 //! Jobs that write to Kafka, with real servers, peers and brokers. `kfNN` in a name is a case of docs/algorithms/kafka.md.
 
-mod bed;
 mod exactly_once;
 mod golden;
 mod operations;

@@ -1,40 +1,42 @@
 //! What an operator does with a job that writes to Kafka: topics, logins, rights, updates.
 
-use crate::kafka::bed::{KafkaBed, LIMIT};
-use crate::support::peers::TestCluster;
+use crate::support::broker::Broker;
+use crate::support::cluster::TestCluster;
+use crate::support::kafka::LIMIT;
+use crate::support::peers::PeerGroup;
 use crate::support::wait::until;
 
-fn with_login(bed: &mut KafkaBed, login: &str) {
-    let ca = std::fs::read_to_string(bed.broker.folder.join("ca.pem")).unwrap();
-    bed.connection = format!(
+fn with_login(cluster: &mut TestCluster, login: &str) {
+    let ca = std::fs::read_to_string(cluster.broker().folder.join("ca.pem")).unwrap();
+    cluster.job.sink = format!(
         "brokers = [\"127.0.0.1:{}\"]\nca = \"\"\"{ca}\"\"\"\n{login}",
-        bed.broker.port + 2
+        cluster.broker().port + 2
     );
 }
 
-fn refusal(bed: &KafkaBed, words: &[&str], code: &str) -> String {
-    let text = bed.peer(words).unwrap_err();
+fn refusal(cluster: &TestCluster, words: &[&str], code: &str) -> String {
+    let text = cluster.try_cli(words).unwrap_err();
     assert!(text.contains(code), "no {code} in {text}");
     text
 }
 
 #[test]
 fn kf10_check_prints_the_rights_and_topics_with_which_a_job_runs() {
-    let mut bed = KafkaBed::new("rights");
+    let mut cluster = TestCluster::builder("rights").kafka(Broker::shared()).build();
     let sink = "topics.create = false\ndebezium.schema_changes = false\ncompression = \"gzip\"";
-    with_login(&mut bed, "user = \"limited\"\npassword = \"wrong\"");
-    refusal(&bed, &["check", &bed.job_file(sink)], "PEER1502");
-    with_login(&mut bed, "user = \"limited\"\npassword = \"secret\"");
+    with_login(&mut cluster, "user = \"limited\"\npassword = \"wrong\"");
+    refusal(&cluster, &["check", &cluster.kafka_job_file(sink)], "PEER1502");
+    with_login(&mut cluster, "user = \"limited\"\npassword = \"secret\"");
     for code in ["PEER1503", "PEER1506"] {
-        bed.run_printed(&refusal(&bed, &["check", &bed.job_file(sink)], code));
+        cluster.run_kafka_commands(&refusal(&cluster, &["check", &cluster.kafka_job_file(sink)], code));
     }
-    bed.fill(1, 3);
-    bed.stream(sink);
-    bed.peer(&["check", &bed.job_file(sink)]).unwrap();
-    bed.fill(4, 5);
-    bed.await_same_rows();
+    cluster.insert_rows(1, 3);
+    cluster.start_kafka_job(sink);
+    cluster.try_cli(&["check", &cluster.kafka_job_file(sink)]).unwrap();
+    cluster.insert_rows(4, 5);
+    cluster.await_consumer_equal();
     assert_eq!(
-        bed.cluster.any().log().matches("target acquired").count(),
+        cluster.peers.any().log().matches("target acquired").count(),
         1,
         "the check has not fenced the job"
     );
@@ -42,12 +44,12 @@ fn kf10_check_prints_the_rights_and_topics_with_which_a_job_runs() {
 
 #[test]
 fn a_job_cannot_have_a_secret_sent_in_plain_to_brokers_of_its_choice() {
-    let mut bed = KafkaBed::new("plain");
-    with_login(&mut bed, "user = \"peer\"\nsasl = \"plain\"\npassword = \"secret\"");
-    bed.peer(&["check", &bed.job_file("")]).unwrap();
-    bed.cluster = TestCluster::new("plain");
-    let endpoint = format!("127.0.0.1:{}", bed.broker.port + 2);
-    bed.cluster.add_knowing(
+    let mut cluster = TestCluster::builder("plain").kafka(Broker::shared()).build();
+    with_login(&mut cluster, "user = \"peer\"\nsasl = \"plain\"\npassword = \"secret\"");
+    cluster.try_cli(&["check", &cluster.kafka_job_file("")]).unwrap();
+    cluster.peers = PeerGroup::new("plain");
+    let endpoint = format!("127.0.0.1:{}", cluster.broker().port + 2);
+    cluster.peers.add_knowing(
         "one",
         "dc1",
         &[
@@ -56,27 +58,33 @@ fn a_job_cannot_have_a_secret_sent_in_plain_to_brokers_of_its_choice() {
             ("PEER_SECRET_KAFKA_USES", "write"),
         ],
     );
-    with_login(&mut bed, "user = \"peer\"\npassword = { secret = \"kafka\" }");
-    refusal(&bed, &["check", &bed.job_file("sasl = \"plain\"")], "SASL PLAIN would send");
-    bed.peer(&["check", &bed.job_file("sasl = \"scram-sha-256\"")]).unwrap();
+    with_login(&mut cluster, "user = \"peer\"\npassword = { secret = \"kafka\" }");
+    refusal(
+        &cluster,
+        &["check", &cluster.kafka_job_file("sasl = \"plain\"")],
+        "SASL PLAIN would send",
+    );
+    cluster
+        .try_cli(&["check", &cluster.kafka_job_file("sasl = \"scram-sha-256\"")])
+        .unwrap();
 }
 
 #[test]
 fn what_would_harm_consumers_or_needs_mysql_is_refused() {
-    let bed = KafkaBed::new("refusals");
-    bed.on_source(&["CREATE TABLE {}.bag (n INT)"]);
+    let cluster = TestCluster::builder("refusals").kafka(Broker::shared()).build();
+    cluster.on_source(&["CREATE TABLE {}.bag (n INT)"]);
     refusal(
-        &bed,
+        &cluster,
         &[
             "submit",
-            &bed.job_file("topics.config = { \"cleanup.policy\" = \"compact\" }"),
+            &cluster.kafka_job_file("topics.config = { \"cleanup.policy\" = \"compact\" }"),
         ],
         "records without a key",
     );
-    bed.stream("");
+    cluster.start_kafka_job("");
     refusal(
-        &bed,
-        &["submit", "--update", &bed.job_file("debezium.schemas = true")],
+        &cluster,
+        &["submit", "--update", &cluster.kafka_job_file("debezium.schemas = true")],
         "sink.debezium.schemas",
     );
     for command in [
@@ -84,54 +92,57 @@ fn what_would_harm_consumers_or_needs_mysql_is_refused() {
         &["switch", "{}"],
         &["set", "{}", "sink.on_conflict=source-wins"],
     ] {
-        refusal(&bed, command, "PEER1111");
+        refusal(&cluster, command, "PEER1111");
     }
     for verb in ["grants", "conflicts", "history"] {
-        bed.act(verb);
+        cluster.act(verb);
     }
-    bed.peer(&["plan", &bed.job_file("compression = \"zstd\"")]).unwrap();
+    cluster
+        .try_cli(&["plan", &cluster.kafka_job_file("compression = \"zstd\"")])
+        .unwrap();
 }
 
 #[test]
 fn a_job_is_planned_moved_shown_and_alerted_of_like_any_other() {
-    let mut bed = KafkaBed::new("usual");
+    let mut cluster = TestCluster::builder("usual").kafka(Broker::shared()).build();
     assert!(
-        bed.peer(&["plan", &bed.job_file("")])
+        cluster
+            .try_cli(&["plan", &cluster.kafka_job_file("")])
             .unwrap()
             .to_string()
-            .contains(&bed.filled(r#""topic":"{}.{}.t""#))
+            .contains(&cluster.filled(r#""topic":"{}.{}.t""#))
     );
-    bed.stream("");
-    bed.cluster.add("two", "beijing", &[]);
-    bed.cluster.await_members(2);
-    bed.peer(&["move", "{}", "--sink", "two"]).unwrap();
-    bed.fill(1, 3);
-    bed.await_same_rows();
-    bed.on_source(&["SET binlog_row_image = MINIMAL", "DELETE FROM {}.t"]);
-    bed.await_failure("PEER1508");
+    cluster.start_kafka_job("");
+    cluster.peers.add("two", "beijing", &[]);
+    cluster.peers.await_members(2);
+    cluster.try_cli(&["move", "{}", "--sink", "two"]).unwrap();
+    cluster.insert_rows(1, 3);
+    cluster.await_consumer_equal();
+    cluster.on_source(&["SET binlog_row_image = MINIMAL", "DELETE FROM {}.t"]);
+    cluster.await_error("PEER1508");
     until("the page has the alert", LIMIT, || {
-        (bed.peer(&["status"]).ok()?["alerts"][0]["rule"] == "failed").then_some(())
+        (cluster.try_cli(&["status"]).ok()?["alerts"][0]["rule"] == "failed").then_some(())
     });
 }
 
 #[test]
 fn peer_copy_writes_a_schema_to_kafka_and_can_be_repeated() {
-    let bed = KafkaBed::new("copied");
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
-    let source = bed.filled(&format!("mysql://root@127.0.0.1:{}/{{}}", bed.source.port));
+    let cluster = TestCluster::builder("copied").kafka(Broker::shared()).build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
+    let source = cluster.filled(&format!("mysql://root@127.0.0.1:{}/{{}}", cluster.source.port));
     for expected in [2, 4] {
-        let mut command = bed
-            .cluster
+        let mut command = cluster
+            .peers
             .any()
-            .command(&["copy", &source, &format!("kafka://{}", bed.broker.address())]);
+            .command(&["copy", &source, &format!("kafka://{}", cluster.broker().address())]);
         let output = command
-            .env("XDG_CONFIG_HOME", bed.cluster.any().data_dir())
+            .env("XDG_CONFIG_HOME", cluster.peers.any().data_dir())
             .stdin(std::process::Stdio::null())
             .output()
             .unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         crate::support::wait::until("the rows are published", std::time::Duration::from_secs(20), || {
-            (bed.read("{}.{}.t").len() == expected).then_some(())
+            (cluster.read_topic("{}.{}.t").len() == expected).then_some(())
         });
     }
 }

@@ -4,40 +4,44 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use crate::kafka::bed::{KafkaBed, story};
 use crate::support::broker::Broker;
+use crate::support::cluster::TestCluster;
+use crate::support::kafka::story;
 use crate::support::servers;
 
 #[test]
 fn p1_a_source_without_mysql_gtids_arrives_once_across_a_kill() {
     for series in ["mariadb-11", "5.7-nogtid"] {
-        let mut bed = KafkaBed::between("flavor", servers::start_series(series, series, &[]), Broker::shared());
-        bed.on_source(&["INSERT INTO {}.t VALUES (1, 'copied')"]);
-        bed.stream("");
-        bed.on_source(&[
+        let mut cluster = TestCluster::builder("flavor")
+            .source(servers::start_series(series, series, &[]))
+            .kafka(Broker::shared())
+            .build();
+        cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'copied')"]);
+        cluster.start_kafka_job("");
+        cluster.on_source(&[
             "INSERT INTO {}.t VALUES (2, 'a')",
             "FLUSH BINARY LOGS",
             "UPDATE {}.t SET v = 'b'",
         ]);
-        bed.records("t", 4);
-        bed.cluster.restart_all();
-        bed.on_source(&["ALTER TABLE {}.t MODIFY v VARCHAR(9)", "INSERT INTO {}.t VALUES (3, 'c')"]);
-        bed.records("t", 5);
-        bed.await_same_rows();
+        cluster.records("t", 4);
+        cluster.peers.restart_all();
+        cluster.on_source(&["ALTER TABLE {}.t MODIFY v VARCHAR(9)", "INSERT INTO {}.t VALUES (3, 'c')"]);
+        cluster.records("t", 5);
+        cluster.await_consumer_equal();
     }
 }
 
 #[test]
 fn kf03_key_changes_and_filters_leave_tombstones_in_a_compacted_topic() {
-    let mut bed = KafkaBed::new("keys");
-    bed.rule = "table = \"t\"\nwhere = \"v <> 'out'\"";
-    bed.stream("topics.config = { \"cleanup.policy\" = \"compact\" }");
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("keys").kafka(Broker::shared()).build();
+    cluster.job.table_rule = "table = \"t\"\nwhere = \"v <> 'out'\"";
+    cluster.start_kafka_job("topics.config = { \"cleanup.policy\" = \"compact\" }");
+    cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'out'), (2, 'in')",
         "UPDATE {}.t SET v = IF(v = 'in', 'out', 'in')",
         "UPDATE {}.t SET id = 3 WHERE id = 1",
     ]);
-    let records = bed.records("t", 7);
+    let records = cluster.records("t", 7);
     let row = |operation, id| format!(r#"{operation} {{"id":{id},"v":"in"}}"#);
     let tombstone = |id| format!(r#"tombstone {{"id":{id}}}"#);
     assert_eq!(
@@ -59,7 +63,7 @@ fn kf03_key_changes_and_filters_leave_tombstones_in_a_compacted_topic() {
 
     let source = &records[0].value["source"];
     assert_eq!(source["row"], 1, "the row before it in its event was filtered out");
-    assert_eq!(source["server_id"].to_string(), bed.source_text("SELECT @@server_id"));
+    assert_eq!(source["server_id"].to_string(), cluster.source_text("SELECT @@server_id"));
     assert!(
         source["thread"].as_u64() > Some(0) && source["pos"].as_u64() > Some(4),
         "{source}"
@@ -68,20 +72,20 @@ fn kf03_key_changes_and_filters_leave_tombstones_in_a_compacted_topic() {
 
 #[test]
 fn kf04_kf05_rows_that_belong_together_stay_in_one_partition_in_order() {
-    let bed = KafkaBed::new("order");
-    bed.on_source(&[
+    let cluster = TestCluster::builder("order").kafka(Broker::shared()).build();
+    cluster.on_source(&[
         "CREATE TABLE {}.bag (n INT)",
         "INSERT INTO {}.bag VALUES (1), (1)",
         "CREATE TABLE {}.line (id INT, n INT, PRIMARY KEY (id, n))",
     ]);
-    bed.stream("topics.partitions = 4\npartition_columns = { \"{}.line\" = [\"id\"], \"{}.t\" = [\"id\"] }");
-    bed.fill(1, 20);
-    bed.on_source(&[
+    cluster.start_kafka_job("topics.partitions = 4\npartition_columns = { \"{}.line\" = [\"id\"], \"{}.t\" = [\"id\"] }");
+    cluster.insert_rows(1, 20);
+    cluster.on_source(&[
         "INSERT INTO {}.line SELECT id, 7 FROM {}.t",
         "UPDATE {}.bag SET n = 2 LIMIT 1",
         "DELETE FROM {}.bag WHERE n = 1",
     ]);
-    let bag = bed.records("bag", 4);
+    let bag = cluster.records("bag", 4);
     assert_eq!(story(&bag), [r#"r {"n":1}"#, r#"r {"n":1}"#, r#"u {"n":2}"#, r#"d {"n":1}"#]);
     assert!(
         bag.iter()
@@ -89,7 +93,8 @@ fn kf04_kf05_rows_that_belong_together_stay_in_one_partition_in_order() {
     );
     let places = |table| {
         Vec::from_iter(
-            bed.records(table, 20)
+            cluster
+                .records(table, 20)
                 .iter()
                 .map(|record| (record.partition, record.key["id"].as_u64())),
         )
@@ -105,24 +110,25 @@ fn kf04_kf05_rows_that_belong_together_stay_in_one_partition_in_order() {
 
 #[test]
 fn kf09_an_oversized_row_stops_its_whole_transaction_until_the_job_says_what_to_do() {
-    let bed = KafkaBed::new("oversized");
+    let cluster = TestCluster::builder("oversized").kafka(Broker::shared()).build();
     let small = "topics.config = { \"max.message.bytes\" = \"20000\" }\ncompression = \"none\"";
-    bed.stream(small);
-    bed.behind_its_back(&[
+    cluster.start_kafka_job(small);
+    cluster.run_while_paused(&[
         "INSERT INTO {}.t VALUES (1, 'a')",
         "INSERT INTO {}.t VALUES (2, 'b'), (3, REPEAT('c', 30000))",
     ]);
-    bed.await_failure("PEER1508");
-    assert!(bed.read("{}.{}.t").iter().all(|record| record.key["id"] == 1));
-    bed.peer(&[
-        "submit",
-        "--update",
-        &bed.job_file(&format!("{small}\noversized = \"skeleton\"")),
-    ])
-    .unwrap();
-    bed.act("restart");
-    bed.await_state("streaming");
-    let last = bed.records("t", 3).remove(2);
+    cluster.await_error("PEER1508");
+    assert!(cluster.read_topic("{}.{}.t").iter().all(|record| record.key["id"] == 1));
+    cluster
+        .try_cli(&[
+            "submit",
+            "--update",
+            &cluster.kafka_job_file(&format!("{small}\noversized = \"skeleton\"")),
+        ])
+        .unwrap();
+    cluster.act("restart");
+    cluster.await_state("streaming");
+    let last = cluster.records("t", 3).remove(2);
     assert_eq!(last.value["after"], json!({ "id": 3, "v": null }));
     assert_eq!(last.headers, [("__peer.omitted".to_owned(), r#"["v"]"#.to_owned())]);
 }
@@ -130,16 +136,16 @@ fn kf09_an_oversized_row_stops_its_whole_transaction_until_the_job_says_what_to_
 #[test]
 fn kf11_canal_and_maxwell_records_arrive() {
     let last_of = |sink, count| {
-        let mut bed = KafkaBed::new("formats");
-        bed.job.start = "now";
-        bed.stream(sink);
-        bed.on_source(&[
+        let mut cluster = TestCluster::builder("formats").kafka(Broker::shared()).build();
+        cluster.job.start = "now";
+        cluster.start_kafka_job(sink);
+        cluster.on_source(&[
             "BEGIN",
             "INSERT INTO {}.t VALUES (1, 'a')",
             "UPDATE {}.t SET v = 'b'",
             "COMMIT",
         ]);
-        bed.records("t", count).pop().unwrap().value
+        cluster.records("t", count).pop().unwrap().value
     };
     let canal = last_of("format = \"canal-json\"\ncompression = \"zstd\"", 2);
     assert_eq!(

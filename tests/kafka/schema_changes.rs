@@ -1,49 +1,50 @@
 //! Each row is written with the definition that its table had then, although no server interprets the statements.
 
-use crate::kafka::bed::{KafkaBed, story};
 use crate::support::broker::Broker;
+use crate::support::cluster::TestCluster;
+use crate::support::kafka::story;
 use crate::support::servers::servers;
 
 #[test]
 fn kf13_rows_have_the_definition_of_their_time() {
     for server in [servers().source, servers().target] {
-        let bed = KafkaBed::between("ddl", server, Broker::shared());
-        assert_eq!(bed.source_text("SELECT @@binlog_row_metadata"), "MINIMAL");
-        bed.stream("debezium.truncates = true");
-        the_rows_of_a_dropped_table_are_published(&bed);
+        let cluster = TestCluster::builder("ddl").source(server).kafka(Broker::shared()).build();
+        assert_eq!(cluster.source_text("SELECT @@binlog_row_metadata"), "MINIMAL");
+        cluster.start_kafka_job("debezium.truncates = true");
+        the_rows_of_a_dropped_table_are_published(&cluster);
         if server == servers().source {
-            usual_migrations_need_no_metadata(&bed);
-            an_unknown_definition_waits_for_an_operator(&bed);
+            usual_migrations_need_no_metadata(&cluster);
+            an_unknown_definition_waits_for_an_operator(&cluster);
         }
     }
 }
 
-fn the_rows_of_a_dropped_table_are_published(bed: &KafkaBed) {
+fn the_rows_of_a_dropped_table_are_published(cluster: &TestCluster) {
     let create = "CREATE TABLE {}.kept (y YEAR, u TINYINT UNSIGNED, s SMALLINT, d DECIMAL(5,2), f FLOAT, b BIT(9), t TIME(3), p POINT, j JSON, \
         ve VECTOR(3), c CHAR(100), l VARCHAR(9) CHARSET latin1, bi BINARY(3), tx TEXT CHARSET gbk, bl BLOB, e ENUM('a','ä''x') CHARSET latin1, \
         st SET('r','ü'), ts TIMESTAMP(2) NULL, PRIMARY KEY (s, u))";
     let insert = "INSERT INTO {}.kept VALUES (2024, 200, -5, 1.25, 0.5, 257, '-01:02:03.4', POINT(1, 2), '[1]', TO_VECTOR('[1,2,3]'), '😀', 'é€', \
         'a', '中', 'b', 2, 3, '2024-02-29 01:02:03.45')";
-    let has_vectors = !bed.runtime.block_on(bed.source.is_before_9());
+    let has_vectors = !cluster.runtime.block_on(cluster.source.is_before_9());
     let [create, insert] = [create, insert].map(|sql| {
         if has_vectors {
             sql.to_owned()
         } else {
-            bed.runtime.block_on(bed.source.in_its_words(sql))
+            cluster.runtime.block_on(cluster.source.in_its_words(sql))
         }
     });
-    bed.behind_its_back(&[
+    cluster.run_while_paused(&[
         &create.replace("kept", "gone"),
         &insert.replace("kept", "gone"),
         "DROP TABLE {}.gone",
     ]);
-    bed.on_source(&[&create, &insert]);
-    let (kept, gone) = (bed.records("kept", 1), bed.records("gone", 1));
+    cluster.on_source(&[&create, &insert]);
+    let (kept, gone) = (cluster.records("kept", 1), cluster.records("gone", 1));
     assert_eq!((&gone[0].raw_key, story(&gone)), (&kept[0].raw_key, story(&kept)));
 }
 
-fn usual_migrations_need_no_metadata(bed: &KafkaBed) {
-    bed.behind_its_back(&[
+fn usual_migrations_need_no_metadata(cluster: &TestCluster) {
+    cluster.run_while_paused(&[
         "USE {}",
         "CREATE TABLE m (id INT PRIMARY KEY)",
         "INSERT INTO m VALUES (1)",
@@ -55,10 +56,10 @@ fn usual_migrations_need_no_metadata(bed: &KafkaBed) {
         "TRUNCATE n",
         "INSERT INTO n VALUES (30, 3, 300)",
     ]);
-    assert_eq!(story(&bed.records("m", 2)), [r#"c {"id":1}"#, r#"c {"a":20,"id":2}"#]);
-    bed.behind_its_back(&["USE {}", "ALTER TABLE n DROP a, RENAME COLUMN b TO c", "DELETE FROM n"]);
+    assert_eq!(story(&cluster.records("m", 2)), [r#"c {"id":1}"#, r#"c {"a":20,"id":2}"#]);
+    cluster.run_while_paused(&["USE {}", "ALTER TABLE n DROP a, RENAME COLUMN b TO c", "DELETE FROM n"]);
     assert_eq!(
-        story(&bed.records("n", 4)),
+        story(&cluster.records("n", 4)),
         [
             "t null",
             r#"c {"a":30,"b":300,"id":3}"#,
@@ -66,45 +67,45 @@ fn usual_migrations_need_no_metadata(bed: &KafkaBed) {
             r#"tombstone {"id":3}"#
         ]
     );
-    let published = bed
-        .read("{}")
+    let published = cluster
+        .read_topic("{}")
         .into_iter()
         .filter(|record| record.value["ddl"] == "ALTER TABLE m ADD a INT FIRST");
     let columns = published.map(|record| record.value["tableChanges"][0]["table"]["columns"].as_array().unwrap().len());
     assert_eq!(Vec::from_iter(columns), [2]);
 }
 
-fn an_unknown_definition_waits_for_an_operator(bed: &KafkaBed) {
-    bed.behind_its_back(&[
+fn an_unknown_definition_waits_for_an_operator(cluster: &TestCluster) {
+    cluster.run_while_paused(&[
         "ALTER TABLE {}.t CHANGE v x ENUM('a', '中') CHARSET latin1",
         "INSERT INTO {}.t VALUES (1, 'a')",
     ]);
-    let error = bed.await_failure("PEER1510");
-    assert!(bed.read("{}.{}.t").is_empty());
+    let error = cluster.await_error("PEER1510");
+    assert!(cluster.read_topic("{}.{}.t").is_empty());
     let command = error["fix"].as_str().unwrap().split('`').nth(1).unwrap().replace("JOB", "{}");
-    bed.peer(&Vec::from_iter(command.split(' ').skip(1))).unwrap();
-    bed.act("restart");
-    bed.await_state("streaming");
-    assert_eq!(story(&bed.records("t", 2)), ["t null", r#"r {"id":1,"x":"a"}"#]);
+    cluster.try_cli(&Vec::from_iter(command.split(' ').skip(1))).unwrap();
+    cluster.act("restart");
+    cluster.await_state("streaming");
+    assert_eq!(story(&cluster.records("t", 2)), ["t null", r#"r {"id":1,"x":"a"}"#]);
 }
 
 #[test]
 fn a_table_that_takes_the_place_of_another_is_copied_and_none_of_its_changes_is_left_out() {
-    let bed = KafkaBed::new("swap");
-    bed.stream("debezium.tombstones = false");
-    bed.behind_its_back(&[
+    let cluster = TestCluster::builder("swap").kafka(Broker::shared()).build();
+    cluster.start_kafka_job("debezium.tombstones = false");
+    cluster.run_while_paused(&[
         "USE {}",
         "CREATE TABLE _t_new (id INT PRIMARY KEY)",
         "INSERT INTO _t_new VALUES (1), (2)",
         "RENAME TABLE t TO _t_old, _t_new TO t",
         "DELETE FROM t WHERE id = 1",
     ]);
-    assert_eq!(story(&bed.records("t", 2)), [r#"d {"id":1}"#, r#"r {"id":2}"#]);
-    bed.on_source(&[
+    assert_eq!(story(&cluster.records("t", 2)), [r#"d {"id":1}"#, r#"r {"id":2}"#]);
+    cluster.on_source(&[
         "USE {}",
         "CREATE TABLE u LIKE t",
         "INSERT INTO u VALUES (7)",
         "RENAME TABLE t TO old, u TO t",
     ]);
-    assert_eq!(story(&bed.records("t", 3))[2], r#"r {"id":7}"#);
+    assert_eq!(story(&cluster.records("t", 3))[2], r#"r {"id":7}"#);
 }

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::support::accounts;
-use crate::support::job_bed::JobBed;
-use crate::support::peers::{TestCluster, TestPeer};
+use crate::support::cluster::TestCluster;
+use crate::support::peers::{PeerGroup, TestPeer};
 use crate::support::receivers::TestReceiver;
 use crate::support::wait::until;
 
@@ -93,27 +93,26 @@ fn timed(web: &TestReceiver, title: &str, cause: impl FnOnce()) {
 
 #[test]
 fn a_cluster_has_one_incident_and_goes_on_when_the_delivering_peer_is_killed() {
-    let (folder, mut bed) = (ConfigFolder::new(), JobBed::new("alerts", &["t"]));
+    let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::builder("alerts").tables(&["t"]).build());
     let web = TestReceiver::https(folder.tls(), Vec::new());
     let config = folder.webhook(&web, "ca = 'ca.pem'");
     for name in ["a", "b"] {
-        bed.cluster.add(name, "dc1", &["--config", &config]);
+        cluster.peers.add(name, "dc1", &["--config", &config]);
     }
-    bed.cluster.await_members(2);
-    bed.on_source(&["INSERT INTO {}.t VALUES (987654321, 'private')"]);
-    bed.submit();
-    bed.await_state("streaming");
-    ask(bed.cluster.peer("a"), "alerts set * peer_gone=0");
-    bed.on_target(&["DELETE FROM {}.t"]);
+    cluster.peers.await_members(2);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (987654321, 'private')"]);
+    cluster.start_job();
+    ask(cluster.peers.peer("a"), "alerts set * peer_gone=0");
+    cluster.on_target(&["DELETE FROM {}.t"]);
     timed(&web, "FIRING: alerts conflict", || {
-        bed.on_source(&["UPDATE {}.t SET v = 'private too'"])
+        cluster.on_source(&["UPDATE {}.t SET v = 'private too'"])
     });
-    await_log(bed.cluster.peer("a"), "alert delivered");
-    let incidents = ["a", "b"].map(|name| ask(bed.cluster.peer(name), "alerts")["incidents"].take());
+    await_log(cluster.peers.peer("a"), "alert delivered");
+    let incidents = ["a", "b"].map(|name| ask(cluster.peers.peer(name), "alerts")["incidents"].take());
     assert_eq!(incidents[0], incidents[1]);
 
-    timed(&web, "FIRING: peer:a peer_gone", || bed.cluster.peer_mut("a").kill());
-    timed(&web, "RESOLVED: alerts conflict", || drop(bed.act("stop")));
+    timed(&web, "FIRING: peer:a peer_gone", || cluster.peers.peer_mut("a").kill());
+    timed(&web, "RESOLVED: alerts conflict", || drop(cluster.act("stop")));
     let all = web.messages("");
     assert_eq!(all.len(), 3, "each is sent once: {all:#?}");
     assert_eq!(body(&all[0])["since"], body(&all[2])["since"]);
@@ -125,11 +124,11 @@ fn a_cluster_has_one_incident_and_goes_on_when_the_delivering_peer_is_killed() {
 
 #[test]
 fn the_documented_receivers_get_their_messages_despite_refusals() {
-    let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::new("receivers"));
+    let (folder, mut peers) = (ConfigFolder::new(), PeerGroup::new("receivers"));
     let web = TestReceiver::https(folder.tls(), vec![(503, SECRET), (200, r#"{"errcode":45009}"#)]);
     let (mail, output) = (TestReceiver::smtp(folder.tls()), folder.write("output", ""));
     let config = folder.examples(&web, &mail, &output);
-    let peer = cluster.add_knowing("a", "dc1", &[("PEER_CONFIG", &config), ("PEER_SECRET_DB", SECRET)]);
+    let peer = peers.add_knowing("a", "dc1", &[("PEER_CONFIG", &config), ("PEER_SECRET_DB", SECRET)]);
     ask(peer, "alerts test");
 
     let says_test = |text: &Value| text.as_str().unwrap().contains("This is a test");
@@ -161,7 +160,7 @@ fn the_documented_receivers_get_their_messages_despite_refusals() {
 
 #[test]
 fn a_webhook_goes_through_the_proxy_unless_its_host_is_exempt() {
-    let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::new("proxy"));
+    let (folder, mut peers) = (ConfigFolder::new(), PeerGroup::new("proxy"));
     let [remote, local] = [(); 2].map(|()| TestReceiver::https(folder.tls(), Vec::new()));
     let proxy = TestReceiver::proxy(remote.address.clone());
     // Only the proxy can reach hooks.invalid. 0.0.0.0 leads to this machine, but is not a loopback address.
@@ -179,7 +178,7 @@ fn a_webhook_goes_through_the_proxy_unless_its_host_is_exempt() {
         ("HTTP_PROXY", "http://127.0.0.1:1"),
         ("NO_PROXY", "example.com,0.0.0.0"),
     ];
-    let peer = cluster.add_knowing("a", "dc1", &variables);
+    let peer = peers.add_knowing("a", "dc1", &variables);
     ask(peer, "alerts test");
 
     remote.await_message("POST /proxied ");
@@ -193,27 +192,27 @@ fn a_webhook_goes_through_the_proxy_unless_its_host_is_exempt() {
 
 #[test]
 fn a_test_fails_until_some_peer_has_a_receiver() {
-    let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::new("no-receiver"));
-    let refused = cluster.add("a", "dc1", &[]).cli(&["alerts", "test"]);
+    let (folder, mut peers) = (ConfigFolder::new(), PeerGroup::new("no-receiver"));
+    let refused = peers.add("a", "dc1", &[]).cli(&["alerts", "test"]);
     assert_eq!(refused.status.code(), Some(1));
     assert!(String::from_utf8_lossy(&refused.stderr).contains("PEER1069"));
-    assert_eq!(ask(cluster.peer("a"), "alerts")["incidents"], json!([]));
+    assert_eq!(ask(peers.peer("a"), "alerts")["incidents"], json!([]));
 
     let config = folder.write("cluster.toml", "[receiver.ops]\ncommand = ['true']");
-    cluster.add("b", "dc1", &["--config", &config]);
-    cluster.await_members(2);
-    ask(cluster.peer("a"), "alerts test");
+    peers.add("b", "dc1", &["--config", &config]);
+    peers.await_members(2);
+    ask(peers.peer("a"), "alerts test");
 }
 
 #[test]
 fn another_peer_delivers_what_the_first_one_cannot() {
-    let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::new("stand-in"));
+    let (folder, mut peers) = (ConfigFolder::new(), PeerGroup::new("fallback"));
     let web = TestReceiver::https(folder.tls(), Vec::new());
     let without_ca = folder.webhook(&web, "[access]\ncertificate = 'ca.pem'\nkey = 'key.pem'");
-    let first = cluster.add("a", "dc1", &["--config", &without_ca]);
+    let first = peers.add("a", "dc1", &["--config", &without_ca]);
     ask(first, "alerts set peer:a expiry=999999d");
     await_log(first, "UnknownIssuer");
-    let second = cluster.add("b", "dc1", &["--config", &folder.webhook(&web, "ca = 'ca.pem'")]);
+    let second = peers.add("b", "dc1", &["--config", &folder.webhook(&web, "ca = 'ca.pem'")]);
     web.await_message("FIRING: peer:a has a certificate that expires");
     assert_eq!(
         ask(second, "alerts")["receivers"][0],
@@ -223,13 +222,14 @@ fn another_peer_delivers_what_the_first_one_cannot() {
 
 #[test]
 fn a_token_sees_and_mutes_only_its_jobs() {
-    let (folder, mut bed) = (ConfigFolder::new(), JobBed::new("muted", &["t"]));
+    let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::builder("muted").tables(&["t"]).build());
     let web = TestReceiver::https(folder.tls(), Vec::new());
-    bed.cluster
+    cluster
+        .peers
         .add("a", "dc1", &["--config", &folder.webhook(&web, "ca = 'ca.pem'")]);
-    bed.job.sink_site = Some("nowhere");
-    bed.submit_unchecked();
-    let peer = bed.cluster.any();
+    cluster.job.sink_site = Some("nowhere");
+    cluster.submit_unchecked();
+    let peer = cluster.peers.any();
     let [own, other] = ["muted", "other"].map(|job| peer.cli(&["token", "add", job, "--role", "operator", "--jobs", job]).stdout);
     let with = |token: &[u8], line: &str| {
         let mut command = peer.command(&Vec::from_iter(line.split(' ')));
@@ -266,41 +266,40 @@ fn a_token_sees_and_mutes_only_its_jobs() {
 
 #[test]
 fn each_peer_sends_a_test_and_a_terminated_one_is_missed_until_it_is_forgotten() {
-    let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::new("missed"));
+    let (folder, mut peers) = (ConfigFolder::new(), PeerGroup::new("missed"));
     let web = TestReceiver::https(folder.tls(), Vec::new());
     let config = folder.webhook(&web, "ca = 'ca.pem'");
     for name in ["a", "b"] {
-        cluster.add(name, "dc1", &["--config", &config]);
+        peers.add(name, "dc1", &["--config", &config]);
     }
-    cluster.await_members(2);
+    peers.await_members(2);
     for line in ["alerts mute * 1h", "alerts test"] {
-        ask(cluster.peer("a"), line);
+        ask(peers.peer("a"), line);
     }
     web.await_message("Sent by a.");
     web.await_message("Sent by b.");
     for line in ["alerts mute * 0", "alerts set * peer_gone=0", "node leave b"] {
-        ask(cluster.peer("a"), line);
+        ask(peers.peer("a"), line);
     }
-    cluster.peer_mut("b").await_end();
-    cluster.add("c", "dc1", &[]);
+    peers.peer_mut("b").await_end();
+    peers.add("c", "dc1", &[]);
     until("a knows c", Duration::from_secs(20), || {
-        ask(cluster.peer("a"), "members")["members"].get(2).cloned()
+        ask(peers.peer("a"), "members")["members"].get(2).cloned()
     });
-    cluster.peer_mut("c").terminate();
+    peers.peer_mut("c").terminate();
     web.await_message("FIRING: peer:c peer_gone");
-    ask(cluster.peer("a"), "node forget c");
+    ask(peers.peer("a"), "node forget c");
     web.await_message("RESOLVED: peer:c peer_gone");
     assert!(web.messages("peer:b").is_empty());
 }
 
 #[test]
 fn a_difference_that_an_operator_finds_is_an_incident_until_it_is_repaired() {
-    let mut bed = JobBed::new("verdict", &["t"]);
-    bed.cluster.add("a", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed.on_target(&["INSERT INTO {}.t VALUES (1, 'extra')"]);
-    let peer = bed.cluster.any();
+    let mut cluster = TestCluster::builder("verdict").tables(&["t"]).build();
+    cluster.peers.add("a", "dc1", &[]);
+    cluster.start_job();
+    cluster.on_target(&["INSERT INTO {}.t VALUES (1, 'extra')"]);
+    let peer = cluster.peers.any();
     peer.cli(&["verify", "verdict"]);
     await_log(peer, "verdict has rows that differ");
     until("the overview counts the job", Duration::from_secs(10), || {
@@ -312,18 +311,18 @@ fn a_difference_that_an_operator_finds_is_an_incident_until_it_is_repaired() {
 
 #[test]
 fn an_account_learns_when_the_certificate_expires_and_with_a_grant_when_its_password_does() {
-    let bed = JobBed::new("expiry", &[]);
+    let cluster = TestCluster::builder("expiry").build();
     let user = format!("expiry_{}", std::process::id());
     let password = accounts::PASSWORD.replace('\'', "''");
     let days_left = || {
-        let end_ms = bed
+        let end_ms = cluster
             .runtime
-            .block_on(login_end_ms(&accounts::endpoint(bed.source, &user)))
+            .block_on(login_end_ms(&accounts::endpoint(cluster.source, &user)))
             .unwrap()
             .unwrap();
         (Duration::from_millis(end_ms) - std::time::UNIX_EPOCH.elapsed().unwrap()).as_secs() / 86_400
     };
-    let unlogged = |sql: String| bed.on_source(&["SET sql_log_bin = 0", &sql]);
+    let unlogged = |sql: String| cluster.on_source(&["SET sql_log_bin = 0", &sql]);
     unlogged(format!(
         "CREATE USER {user} IDENTIFIED BY '{password}' PASSWORD EXPIRE INTERVAL 3 DAY"
     ));

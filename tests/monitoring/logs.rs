@@ -11,13 +11,13 @@ use peer::mysql::error::{Error, MismatchedRow};
 use serde_json::Value;
 
 use crate::support::accounts::PASSWORD;
-use crate::support::job_bed::JobBed;
+use crate::support::cluster::TestCluster;
 use crate::support::wait::until;
 
 const VALUE: &str = "7654321";
 
-fn assert_viewer_sees_no_value(bed: &JobBed, token: &str) {
-    let job = bed.job.name.as_str();
+fn assert_viewer_sees_no_value(cluster: &TestCluster, token: &str) {
+    let job = cluster.job.name.as_str();
     for words in [
         &["status", job][..],
         &["history", job],
@@ -26,8 +26,8 @@ fn assert_viewer_sees_no_value(bed: &JobBed, token: &str) {
         &["alerts"],
         &["cluster", "audit"],
     ] {
-        let output = bed
-            .cluster
+        let output = cluster
+            .peers
             .any()
             .command(words)
             .arg("--json")
@@ -42,30 +42,30 @@ fn assert_viewer_sees_no_value(bed: &JobBed, token: &str) {
 
 /// Runs a job at the level `trace` into a conflict and then into a statement that MySQL refuses, and returns the log.
 fn log_of_failures(format: &str) -> String {
-    let mut bed = JobBed::new(&format!("log{format}"), &["t"]);
-    bed.on_source(&["ALTER TABLE {}.t MODIFY v VARCHAR(20)"]);
-    bed.cluster.add("one", "dc1", &["--log", format]);
-    let peer = bed.cluster.any();
+    let mut cluster = TestCluster::builder(&format!("log{format}")).tables(&["t"]).build();
+    cluster.on_source(&["ALTER TABLE {}.t MODIFY v VARCHAR(20)"]);
+    cluster.peers.add("one", "dc1", &["--log", format]);
+    let peer = cluster.peers.any();
     assert_eq!(peer.json(&["node", "log", "trace"]).unwrap()["filter"], "trace");
-    bed.submit();
-    bed.await_state("streaming");
+    cluster.start_job();
     let insert = format!("INSERT INTO {{}}.t VALUES ({VALUE}, '{VALUE}')");
-    bed.on_target(&[&insert]);
-    bed.on_source(&[&insert, "ALTER TABLE {}.t ADD UNIQUE (v)"]);
-    assert!(bed.await_state("paused").to_string().contains(VALUE));
+    cluster.on_target(&[&insert]);
+    cluster.on_source(&[&insert, "ALTER TABLE {}.t ADD UNIQUE (v)"]);
+    assert!(cluster.await_state("paused").to_string().contains(VALUE));
     assert!(peer.log().contains("DEBUG"));
     let token = String::from_utf8(peer.cli(&["token", "add", "looks", "--role", "viewer"]).stdout).unwrap();
-    assert_viewer_sees_no_value(&bed, token.trim());
+    assert_viewer_sees_no_value(&cluster, token.trim());
 
     peer.json(&["node", "log", "error"]).unwrap();
-    bed.on_target(&["UPDATE {}.t SET id = 1"]);
-    bed.act("restart");
+    cluster.on_target(&["UPDATE {}.t SET id = 1"]);
+    cluster.act("restart");
     assert!(
-        bed.await_state("failed")
+        cluster
+            .await_state("failed")
             .to_string()
             .contains(&format!("Duplicate entry '{VALUE}'"))
     );
-    assert_viewer_sees_no_value(&bed, token.trim());
+    assert_viewer_sees_no_value(&cluster, token.trim());
     let log = until("both failures are logged", Duration::from_secs(20), || {
         Some(peer.log()).filter(|log| log.matches("sink task failed").count() == 2)
     });

@@ -12,7 +12,7 @@ use regex::Regex;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::peers::{TestPeer, peer_command};
 use support::programs::{Daemon, program};
 use support::wait::until;
@@ -35,24 +35,23 @@ fn scrape(peer: &TestPeer) -> BTreeMap<String, f64> {
 
 #[test]
 fn every_stage_of_a_small_job_has_moved_its_series() {
-    let bed = JobBed::new("metrics", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two'), (3, 'three')"]);
-    let mut bed = bed;
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed.on_source(&[
+    let cluster = TestCluster::builder("metrics").tables(&["t"]).build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two'), (3, 'three')"]);
+    let mut cluster = cluster;
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.start_job();
+    cluster.on_source(&[
         "INSERT INTO {}.t VALUES (4, 'four'), (5, 'five')",
         "DELETE FROM {}.t WHERE id = 1",
     ]);
-    bed.await_equal(Duration::from_secs(20));
-    bed.await_status("caught up", |status| status["caught_up"] == true);
+    cluster.await_equal(Duration::from_secs(20));
+    cluster.await_status("caught up", |status| status["caught_up"] == true);
 
     let (source, sink) = (
-        format!("task=\"{}/source\"", bed.job.name),
-        format!("task=\"{}/sink\"", bed.job.name),
+        format!("task=\"{}/source\"", cluster.job.name),
+        format!("task=\"{}/sink\"", cluster.job.name),
     );
-    let job = format!("replication=\"{}\"", bed.job.name);
+    let job = format!("replication=\"{}\"", cluster.job.name);
     let streaming = format!("{job},state=\"streaming\"");
     let version = format!("version=\"{}\"", env!("CARGO_PKG_VERSION"));
     let least = [
@@ -80,7 +79,7 @@ fn every_stage_of_a_small_job_has_moved_its_series() {
         ("peer_table_jobs_count", "state=\"streaming\"", 1.0),
         ("peer_health_jobs_count", "health=\"ok\"", 1.0),
     ];
-    let peer = bed.cluster.any();
+    let peer = cluster.peers.any();
     for (name, label, at_least) in least {
         // The sink's are published five times a second.
         until(
@@ -107,7 +106,7 @@ fn every_stage_of_a_small_job_has_moved_its_series() {
         "labels are jobs, tasks, states, reasons, health and the version only: {labels:?}"
     );
 
-    bed.act("pause");
+    cluster.act("pause");
     until("the lag of a job that stands still rises", Duration::from_secs(20), || {
         (scrape(peer)[&format!("peer_applier_lag_seconds{{{sink}}}")] > 2.0).then_some(())
     });
@@ -157,25 +156,27 @@ impl Prometheus {
 
 #[test]
 fn prometheus_scrapes_with_the_documented_configurations_and_its_alert_names_the_job() {
-    let mut bed = JobBed::new("scraped", &["t"]);
-    bed.cluster.add("default", "dc1", &[]);
-    bed.cluster.add("remote", "dc1", &["--http", "0.0.0.0:0"]);
-    let token = bed
-        .cluster
+    let mut cluster = TestCluster::builder("scraped").tables(&["t"]).build();
+    cluster.peers.add("default", "dc1", &[]);
+    cluster.peers.add("remote", "dc1", &["--http", "0.0.0.0:0"]);
+    let token = cluster
+        .peers
         .any()
         .cli(&["token", "add", "prometheus", "--role", "viewer"])
         .stdout;
     let mut export = peer_command();
-    export.args(["keygen", "--certificates", "--out"]).arg(bed.cluster.key_file());
+    export
+        .args(["keygen", "--certificates", "--out"])
+        .arg(cluster.peers.key_file());
     let ca = export.output().unwrap().stdout;
     let blocks = include_str!("../../docs/monitoring/README.md").split("```yaml\n").skip(1);
     let blocks = Vec::from_iter(blocks.map(|rest| rest.split("```").next().unwrap()));
-    assert_eq!(blocks.len(), bed.cluster.peers.len());
-    let pairs = blocks.iter().zip(&bed.cluster.peers);
+    assert_eq!(blocks.len(), cluster.peers.members.len());
+    let pairs = blocks.iter().zip(&cluster.peers.members);
     let servers = Vec::from_iter(pairs.map(|(block, peer)| Prometheus::start(block, peer, &token, &ca)));
 
-    bed.job.sink_site = Some("nowhere");
-    bed.submit_unchecked();
+    cluster.job.sink_site = Some("nowhere");
+    cluster.submit_unchecked();
     for server in &servers {
         let alert = until("Prometheus has an alert for the job", Duration::from_secs(20), || {
             let alerts = server.get("alerts")?;
@@ -189,7 +190,7 @@ fn prometheus_scrapes_with_the_documented_configurations_and_its_alert_names_the
         );
     }
 
-    let peer = bed.cluster.any();
+    let peer = cluster.peers.any();
     let limited = peer
         .cli(&["token", "add", "other", "--role", "viewer", "--jobs", "other"])
         .stdout;

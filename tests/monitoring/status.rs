@@ -8,8 +8,8 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
-use support::job_bed::JobBed;
-use support::peers::{TestCluster, TestPeer};
+use support::cluster::TestCluster;
+use support::peers::{PeerGroup, TestPeer};
 use support::servers::{self, servers};
 use support::wait::until;
 
@@ -26,43 +26,45 @@ fn waits_for(session: u32) -> impl Fn(&Value) -> bool {
 
 #[test]
 fn a_table_lock_is_reported_by_a_server_without_performance_schema() {
-    let mut bed = JobBed::new("tablelock", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    let mut holder: Conn = bed.runtime.block_on(servers().target.conn());
-    bed.runtime
-        .block_on(holder.query_drop(bed.filled("LOCK TABLES {}.t READ")))
+    let mut cluster = TestCluster::builder("tablelock").tables(&["t"]).one_peer().start();
+    let mut holder: Conn = cluster.runtime.block_on(servers().target.conn());
+    cluster
+        .runtime
+        .block_on(holder.query_drop(cluster.filled("LOCK TABLES {}.t READ")))
         .unwrap();
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    await_status(bed.cluster.any(), &bed.job.name, "the headline speaks of a lock", |status| {
-        status["headline"]
-            .as_str()
-            .is_some_and(|headline| headline.contains("for a lock"))
-    });
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    await_status(
+        cluster.peers.any(),
+        &cluster.job.name,
+        "the headline speaks of a lock",
+        |status| {
+            status["headline"]
+                .as_str()
+                .is_some_and(|headline| headline.contains("for a lock"))
+        },
+    );
 }
 
 #[test]
 fn a_session_that_keeps_the_target_waiting_is_named() {
     // The shared servers keep no account of locks.
     let target = servers::start("locks", &["--performance-schema=ON"]);
-    let mut bed = JobBed::new("locks", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit_other("locks-other", (servers().source, target), "\"snapshot\"", "", &[]);
-    let peer = bed.cluster.any();
-    bed.await_other("locks-other", "streaming");
-    let holder: Conn = bed.runtime.block_on(target.conn());
+    let mut cluster = TestCluster::builder("locks").tables(&["t"]).one_peer().build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    cluster.submit_other("locks-other", (servers().source, target), "\"snapshot\"", "", &[]);
+    let peer = cluster.peers.any();
+    cluster.await_other("locks-other", "streaming");
+    let holder: Conn = cluster.runtime.block_on(target.conn());
     let session = holder.id();
     let mut holder = Some(holder);
     let mut run = |sql: &str| {
         let mut conn = holder.take().expect("it is given back");
-        bed.runtime.block_on(conn.query_drop(bed.filled(sql))).expect(sql);
+        cluster.runtime.block_on(conn.query_drop(cluster.filled(sql))).expect(sql);
         holder = Some(conn);
     };
 
     run("BEGIN; SELECT * FROM {}.t WHERE id = 1 FOR UPDATE");
-    bed.on_source(&["UPDATE {}.t SET v = 'two'"]);
+    cluster.on_source(&["UPDATE {}.t SET v = 'two'"]);
     let status = await_status(peer, "locks-other", "the holder of the row is named", waits_for(session));
     let headline = status["headline"].as_str().expect("a sentence");
     assert!(
@@ -75,10 +77,10 @@ fn a_session_that_keeps_the_target_waiting_is_named() {
     });
 
     run("BEGIN; SELECT * FROM {}.t");
-    bed.on_source(&["ALTER TABLE {}.t ADD COLUMN w INT"]);
+    cluster.on_source(&["ALTER TABLE {}.t ADD COLUMN w INT"]);
     let status = await_status(peer, "locks-other", "the reader of the table is named", waits_for(session));
     let work = status["sink"]["now"]["what"].as_str().expect("the schema change");
-    assert_eq!(work, bed.filled("ALTER TABLE {}.t"));
+    assert_eq!(work, cluster.filled("ALTER TABLE {}.t"));
     run("COMMIT");
     await_status(peer, "locks-other", "the table is changed", |status| {
         status["caught_up"] == true
@@ -86,10 +88,10 @@ fn a_session_that_keeps_the_target_waiting_is_named() {
 }
 
 /// The lag of the job's sink in the metrics; `None` if it is unknown.
-fn lag_metric(bed: &JobBed) -> Option<f64> {
-    let url = format!("http://{}/metrics", bed.cluster.any().run_field("http"));
+fn lag_metric(cluster: &TestCluster) -> Option<f64> {
+    let url = format!("http://{}/metrics", cluster.peers.any().run_field("http"));
     let text = ureq::get(&url).call().ok()?.body_mut().read_to_string().ok()?;
-    let name = format!("peer_applier_lag_seconds{{task=\"{}/sink\"}} ", bed.job.name);
+    let name = format!("peer_applier_lag_seconds{{task=\"{}/sink\"}} ", cluster.job.name);
     let value = text
         .lines()
         .find_map(|line| line.strip_prefix(name.as_str()))?
@@ -100,75 +102,79 @@ fn lag_metric(bed: &JobBed) -> Option<f64> {
 
 #[test]
 fn a_job_that_stands_keeps_its_position_and_falls_behind() {
-    let bed = JobBed::streaming("stands", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    bed.await_equal(LIMIT);
-    bed.await_status("caught up", |status| status["caught_up"] == true);
-    bed.act("pause");
-    let first = bed.await_status("it stands, and its position is known", |status| {
+    let cluster = TestCluster::streaming("stands", &["t"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    cluster.await_equal(LIMIT);
+    cluster.await_status("caught up", |status| status["caught_up"] == true);
+    cluster.act("pause");
+    let first = cluster.await_status("it stands, and its position is known", |status| {
         status["state"] == "paused" && status["position"]["applied"].is_string() && status["lag_ms"].is_u64()
     });
     let lag = |status: &Value| status["lag_ms"].as_u64().unwrap_or(0);
-    bed.await_status("the lag grows", |status| lag(status) > lag(&first) + 1000);
-    let jobs = bed.cluster.any().json(&["jobs"]).unwrap();
+    cluster.await_status("the lag grows", |status| lag(status) > lag(&first) + 1000);
+    let jobs = cluster.ask(&["jobs"]);
     let line = jobs["jobs"]
         .as_array()
         .unwrap()
         .iter()
-        .find(|line| line["name"] == bed.job.name.as_str());
+        .find(|line| line["name"] == cluster.job.name.as_str());
     let line = line.expect("the job");
     assert!(
         line["lag_ms"].as_u64() > Some(1000) && line["rows_per_s"].is_null(),
         "{line:#}"
     );
-    until("the metric has it too", LIMIT, || lag_metric(&bed).filter(|lag| *lag > 1.0));
+    until("the metric has it too", LIMIT, || {
+        lag_metric(&cluster).filter(|lag| *lag > 1.0)
+    });
 
-    bed.act("resume");
-    let status = bed.await_status("caught up again", |status| {
+    cluster.act("resume");
+    let status = cluster.await_status("caught up again", |status| {
         status["state"] == "streaming" && status["caught_up"] == true
     });
     assert_eq!(
         status["totals"]["owner_changes"], 0,
         "a start on the same peer is no move: {status:#}"
     );
-    assert_eq!(status["headline"], format!("{} is streaming and up to date.", bed.job.name));
+    assert_eq!(
+        status["headline"],
+        format!("{} is streaming and up to date.", cluster.job.name)
+    );
 }
 
 #[test]
 fn a_purged_job_leaves_no_errors_to_the_next_one_of_its_name() {
-    let mut bed = JobBed::new("anew", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    let file = bed.file();
+    let mut cluster = TestCluster::builder("anew").tables(&["t"]).one_peer().build();
+    let file = cluster.file();
     let text = std::fs::read_to_string(&file).unwrap();
     // Nobody listens on port 1.
     let wrong = text.replace(&format!("port = {}\n", servers().target.port), "port = 1\n");
     std::fs::write(&file, wrong).unwrap();
-    let peer = bed.cluster.any();
+    let peer = cluster.peers.any();
     peer.json(&["submit", &file, "--no-check"]).unwrap();
-    let failing = bed.await_status("its target is not reached", |status| {
+    let failing = cluster.await_status("its target is not reached", |status| {
         status["errors"][0]["code"] == "PEER1301"
     });
     let headline = failing["headline"].as_str().unwrap();
     assert!(headline.contains("cannot reach the target"), "{headline}");
-    peer.json(&["purge", &bed.job.name, "--yes"]).unwrap();
-    bed.submit();
-    bed.await_status("the next one is well", |status| status["caught_up"] == true);
-    let history = bed.act("history");
+    peer.json(&["purge", &cluster.job.name, "--yes"]).unwrap();
+    cluster.submit();
+    cluster.await_status("the next one is well", |status| status["caught_up"] == true);
+    let history = cluster.act("history");
     assert!(history["errors"].is_null(), "{history:#}");
 }
 
 #[test]
 fn a_dead_peer_is_forgotten_by_all_and_is_back_when_it_lives() {
-    let mut cluster = TestCluster::new("forget");
+    let mut peers = PeerGroup::new("forget");
     for name in ["one", "two", "three"] {
-        cluster.add(name, "dc1", &[]);
+        peers.add(name, "dc1", &[]);
     }
-    cluster.await_members(3);
-    let refused = cluster.peer("one").json(&["node", "forget", "three"]).unwrap_err();
+    peers.await_members(3);
+    let refused = peers.peer("one").json(&["node", "forget", "three"]).unwrap_err();
     assert!(refused.contains("PEER1713"), "{refused}");
-    let misspelt = cluster.peer("one").json(&["node", "forget", "thre"]).unwrap_err();
+    let misspelt = peers.peer("one").json(&["node", "forget", "thre"]).unwrap_err();
     assert!(misspelt.contains("did you mean `three`"), "{misspelt}");
-    cluster.peer_mut("three").kill();
+    peers.peer_mut("three").kill();
     let knows = |peer: &TestPeer, state: Option<&str>| {
         let seen = peer.json(&["members"]).ok()?;
         let found = seen["members"]
@@ -179,13 +185,13 @@ fn a_dead_peer_is_forgotten_by_all_and_is_back_when_it_lives() {
         (found.as_ref().and_then(|member| member["state"].as_str()) == state).then_some(())
     };
     for name in ["one", "two"] {
-        until("its death is known", LIMIT, || knows(cluster.peer(name), Some("dead")));
+        until("its death is known", LIMIT, || knows(peers.peer(name), Some("dead")));
     }
-    cluster.peer("one").json(&["node", "forget", "three"]).unwrap();
+    peers.peer("one").json(&["node", "forget", "three"]).unwrap();
     for name in ["one", "two"] {
-        until("it is off the list", LIMIT, || knows(cluster.peer(name), None));
+        until("it is off the list", LIMIT, || knows(peers.peer(name), None));
     }
-    let seed = cluster.peer("one").run_field("peer");
-    cluster.peer_mut("three").restart(Some(&seed));
-    cluster.await_members(3);
+    let seed = peers.peer("one").run_field("peer");
+    peers.peer_mut("three").restart(Some(&seed));
+    peers.await_members(3);
 }

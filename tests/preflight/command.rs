@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::job_bed::JobBed;
-use crate::support::peers::{TestCluster, TestPeer};
+use crate::support::cluster::TestCluster;
+use crate::support::peers::{PeerGroup, TestPeer};
 use crate::support::servers::servers;
 use crate::support::wait::until;
 use crate::support::{accounts, guard};
@@ -20,8 +20,8 @@ fn of_id<'a>(view: &'a Value, id: &str) -> Vec<&'a Value> {
         .collect()
 }
 
-fn check(bed: &JobBed) -> (i32, Value) {
-    let output = bed.cluster.any().cli(&["check", &bed.file(), "--json"]);
+fn check(cluster: &TestCluster) -> (i32, Value) {
+    let output = cluster.peers.any().cli(&["check", &cluster.file(), "--json"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let view = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}{}", String::from_utf8_lossy(&output.stderr)));
     (output.status.code().unwrap(), view)
@@ -29,16 +29,15 @@ fn check(bed: &JobBed) -> (i32, Value) {
 
 #[test]
 fn each_side_is_inspected_through_a_peer_and_a_lone_peer_is_a_risk() {
-    let mut bed = JobBed::new("looked", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    let (code, view) = check(&bed);
+    let mut cluster = TestCluster::builder("looked").tables(&["t"]).one_peer().build();
+    let (code, view) = check(&cluster);
     assert_eq!((code, &view["ok"]), (0, &true.into()), "{view:#}");
     for id in ["PEER1853", "PEER1854"] {
         assert_eq!(of_id(&view, id)[0]["severity"], "warn", "{id}: {view:#}");
     }
-    bed.cluster.add("two", "dc2", &[]);
-    bed.cluster.await_members(2);
-    let (_, view) = check(&bed);
+    cluster.peers.add("two", "dc2", &[]);
+    cluster.peers.await_members(2);
+    let (_, view) = check(&cluster);
     for id in ["PEER1851", "PEER1852", "PEER1853", "PEER1854", "PEER1855"] {
         assert_eq!(of_id(&view, id)[0]["severity"], "ok", "{id}: {view:#}");
     }
@@ -47,7 +46,7 @@ fn each_side_is_inspected_through_a_peer_and_a_lone_peer_is_a_risk() {
         assert_eq!(found["side"], side);
         assert!(["one", "two"].contains(&found["peer"].as_str().unwrap()), "{found}");
     }
-    let text = bed.cluster.any().cli(&["check", &bed.file()]);
+    let text = cluster.peers.any().cli(&["check", &cluster.file()]);
     let text = String::from_utf8_lossy(&text.stdout).into_owned();
     println!("{text}");
     assert!(text.contains("0 FAIL"), "{text}");
@@ -56,22 +55,21 @@ fn each_side_is_inspected_through_a_peer_and_a_lone_peer_is_a_risk() {
 
 #[test]
 fn a_submit_refuses_what_fails_on_a_database_with_every_fault_and_takes_nothing() {
-    let mut bed = JobBed::new("refuses", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.on_target(&[
+    let mut cluster = TestCluster::builder("refuses").tables(&["t"]).one_peer().build();
+    cluster.on_target(&[
         "CREATE DATABASE {}",
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)",
         "INSERT INTO {}.t VALUES (1, 'x')",
     ]);
-    bed.on_source(&[
+    cluster.on_source(&[
         "ALTER TABLE {}.t ENGINE = InnoDB",
         "CREATE TABLE {}.u (id INT) ENGINE = BLACKHOLE",
     ]);
-    let file = bed.file();
+    let file = cluster.file();
     let text = std::fs::read_to_string(&file).unwrap();
-    let schema = &bed.schema.base;
+    let schema = &cluster.schema.base;
     std::fs::write(&file, format!("{text}[[tables]]\nschema = \"{schema}\"\ntable = \"u\"\n")).unwrap();
-    let peer = bed.cluster.any();
+    let peer = cluster.peers.any();
     let output = peer.cli(&["submit", &file]);
     let talk = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{talk}");
@@ -93,22 +91,22 @@ fn a_submit_refuses_what_fails_on_a_database_with_every_fault_and_takes_nothing(
     assert_eq!((code, &view["ok"]), (Some(1), &false.into()), "{view:#}");
     let taken = peer.json(&["submit", &file, "--no-check"]).unwrap();
     assert_eq!(taken["result"], "accepted", "who says so gets it: {taken:#}");
-    bed.await_state("failed");
+    cluster.await_state("failed");
 }
 
 #[test]
 fn a_submit_that_only_lacks_a_peer_is_taken_with_a_warning_and_its_own_job_is_no_fault_of_it() {
-    let mut bed = JobBed::new("lacks", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    bed.job.sink_site = Some("beijing");
-    bed.cluster.add("paris-1", "paris", &[]);
-    let (code, view) = check(&bed);
+    let mut cluster = TestCluster::builder("lacks").tables(&["t"]).build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    cluster.job.sink_site = Some("beijing");
+    cluster.peers.add("paris-1", "paris", &[]);
+    let (code, view) = check(&cluster);
     assert_eq!(
         (code, &of_id(&view, "PEER1854")[0]["severity"]),
         (1, &"fail".into()),
         "{view:#}"
     );
-    let taken = bed.submit();
+    let taken = cluster.submit();
     assert_eq!(taken["result"], "accepted");
     let warned: Vec<&str> = taken["warnings"]
         .as_array()
@@ -117,21 +115,21 @@ fn a_submit_that_only_lacks_a_peer_is_taken_with_a_warning_and_its_own_job_is_no
         .map(|one| one["id"].as_str().unwrap())
         .collect();
     assert!(warned.contains(&"PEER1854"), "{taken:#}");
-    bed.cluster.add("bj-1", "beijing", &[]);
-    bed.await_state("streaming");
-    let (code, view) = check(&bed);
+    cluster.peers.add("bj-1", "beijing", &[]);
+    cluster.await_state("streaming");
+    let (code, view) = check(&cluster);
     assert_eq!(code, 0, "the rows on the target are its own: {view:#}");
     let reader = of_id(&view, "PEER1832")[0];
     assert_eq!(
         reader["found"], "the job's own binlog reader is connected as a replica",
         "{reader}"
     );
-    assert_eq!(bed.submit()["result"], "unchanged");
+    assert_eq!(cluster.submit()["result"], "unchanged");
 }
 
 /// What a refused command says; fails when it was not refused.
-fn refused(bed: &JobBed, args: &[&str]) -> String {
-    let output = bed.cluster.any().cli(args);
+fn refused(cluster: &TestCluster, args: &[&str]) -> String {
+    let output = cluster.peers.any().cli(args);
     let talk = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(
         output.status.code(),
@@ -144,10 +142,10 @@ fn refused(bed: &JobBed, args: &[&str]) -> String {
 
 #[test]
 fn an_update_of_an_account_or_password_is_checked_and_one_of_the_rate_is_not() {
-    let mut bed = JobBed::streaming("updated", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    bed.await_equal(std::time::Duration::from_secs(60));
-    let file = bed.file();
+    let mut cluster = TestCluster::streaming("updated", &["t"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    cluster.await_equal(std::time::Duration::from_secs(60));
+    let file = cluster.file();
     let text = std::fs::read_to_string(&file).unwrap();
     let sink = text.find("[sink]").unwrap();
     let with_sink = |from: &str, to: &str| {
@@ -156,56 +154,55 @@ fn an_update_of_an_account_or_password_is_checked_and_one_of_the_rate_is_not() {
         std::fs::write(&file, format!("{}{changed}", &text[..sink])).unwrap();
     };
     let user = format!("upd_{}", std::process::id());
-    bed.on_target(&[&format!("CREATE USER {user} IDENTIFIED BY 'another'")]);
+    cluster.on_target(&[&format!("CREATE USER {user} IDENTIFIED BY 'another'")]);
     with_sink(
         &accounts::login(servers().target, accounts::TARGET),
         &format!("user = \"{user}\"\npassword = \"\"\n"),
     );
-    let talk = refused(&bed, &["submit", &file, "--update"]);
+    let talk = refused(&cluster, &["submit", &file, "--update"]);
     assert!(talk.contains("PEER1351") && talk.contains(&user), "{talk}");
 
-    bed.on_target(&[
+    cluster.on_target(&[
         &format!("ALTER USER {user} IDENTIFIED BY ''"),
         &format!("GRANT SELECT ON *.* TO {user}"),
     ]);
-    let talk = refused(&bed, &["submit", &file, "--update"]);
+    let talk = refused(&cluster, &["submit", &file, "--update"]);
     assert!(
         talk.contains("PEER1366") && talk.contains("INSERT") && talk.contains("GRANT"),
         "{talk}"
     );
-    assert_eq!(bed.status()["version"], 1, "nothing was stored");
-    bed.on_target(&[&format!("DROP USER {user}")]);
+    assert_eq!(cluster.status()["version"], 1, "nothing was stored");
+    cluster.on_target(&[&format!("DROP USER {user}")]);
 
     // The rows on the target are the job's own, and a target that is read only is no matter of a rate.
     std::fs::write(&file, &text).unwrap();
-    bed.job.extra = "[link]\nrate = \"3 MB/s\"\n".into();
-    let file = bed.file();
-    let taken = second_version(&bed, &file);
+    cluster.job.extra = "[link]\nrate = \"3 MB/s\"\n".into();
+    let file = cluster.file();
+    let taken = second_version(&cluster, &file);
     assert!(
         taken["warnings"].as_array().is_none_or(Vec::is_empty),
         "not looked at: {taken:#}"
     );
-    bed.await_state("streaming");
+    cluster.await_state("streaming");
 }
 
 #[test]
 fn an_update_of_the_tables_of_a_job_that_never_ran_is_checked_like_a_new_one() {
-    let mut bed = JobBed::new("retabled", &["t"]);
-    bed.job.sink_site = Some("nowhere");
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("retabled").tables(&["t"]).one_peer().build();
+    cluster.job.sink_site = Some("nowhere");
+    cluster.submit();
+    cluster.on_source(&[
         "CREATE TABLE {}.u (id INT) ENGINE = BLACKHOLE",
         "CREATE TABLE {}.w (id INT PRIMARY KEY)",
     ]);
-    bed.on_target(&[
+    cluster.on_target(&[
         "CREATE DATABASE {}",
         "CREATE TABLE {}.w (id INT PRIMARY KEY)",
         "INSERT INTO {}.w VALUES (1)",
     ]);
-    let file = bed.file();
+    let file = cluster.file();
     let text = std::fs::read_to_string(&file).unwrap();
-    let schema = &bed.schema.base;
+    let schema = &cluster.schema.base;
     let with = |tables: &[&str]| {
         let more: String = tables
             .iter()
@@ -214,31 +211,30 @@ fn an_update_of_the_tables_of_a_job_that_never_ran_is_checked_like_a_new_one() {
         std::fs::write(&file, format!("{text}{more}")).unwrap();
     };
     with(&["u", "w"]);
-    let talk = refused(&bed, &["submit", &file, "--update"]);
+    let talk = refused(&cluster, &["submit", &file, "--update"]);
     for word in ["PEER1362", "BLACKHOLE", "PEER1824", "existing rows"] {
         assert!(talk.contains(word), "it does not say {word}: {talk}");
     }
-    assert_eq!(bed.status()["version"], 1, "nothing was stored");
-    bed.on_target(&["TRUNCATE TABLE {}.w"]);
+    assert_eq!(cluster.status()["version"], 1, "nothing was stored");
+    cluster.on_target(&["TRUNCATE TABLE {}.w"]);
     with(&["w"]);
-    let taken = second_version(&bed, &file);
+    let taken = second_version(&cluster, &file);
     assert!(
         !taken["warnings"].as_array().unwrap().is_empty(),
         "nobody may run its sink: {taken:#}"
     );
     with(&["u"]);
-    let taken = bed.cluster.any().json(&["submit", &file, "--update", "--no-check"]).unwrap();
+    let taken = cluster.ask(&["submit", &file, "--update", "--no-check"]);
     assert_eq!(taken["version"], 3, "who says so gets it: {taken:#}");
 }
 
 #[test]
 fn a_side_that_cannot_be_inspected_is_reported_and_the_other_one_is_inspected() {
-    let mut bed = JobBed::new("unseen", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
+    let mut cluster = TestCluster::builder("unseen").tables(&["t"]).one_peer().build();
+    cluster.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
     // Whoever reads the table waits: the look takes longer than a check may.
-    let locked = bed.lock_on_target("t");
-    let (code, view) = check(&bed);
+    let locked = cluster.lock_on_target("t");
+    let (code, view) = check(&cluster);
     let unseen = of_id(&view, "PEER1856");
     assert_eq!((code, unseen.len()), (1, 1), "{view:#}");
     println!("PEER1856  FAIL  a side that cannot be looked at  {}", unseen[0]);
@@ -253,15 +249,14 @@ fn a_side_that_cannot_be_inspected_is_reported_and_the_other_one_is_inspected() 
     assert!(!unseen[0]["fix"].as_str().unwrap().is_empty(), "{view:#}");
     assert!(!of_id(&view, "PEER1353").is_empty(), "the source is looked at: {view:#}");
     drop(locked);
-    let (code, view) = check(&bed);
+    let (code, view) = check(&cluster);
     assert_eq!((code, of_id(&view, "PEER1856").len()), (0, 0), "{view:#}");
 }
 
 #[test]
 fn a_database_that_nobody_reaches_fails_the_check_and_is_waited_for_by_a_job() {
-    let mut bed = JobBed::new("unreached", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    let file = bed.file();
+    let mut cluster = TestCluster::builder("unreached").tables(&["t"]).one_peer().build();
+    let file = cluster.file();
     let text = std::fs::read_to_string(&file).unwrap();
     let sink = text.find("[sink]").unwrap();
     let closed = text[sink..].replacen(
@@ -270,7 +265,7 @@ fn a_database_that_nobody_reaches_fails_the_check_and_is_waited_for_by_a_job() {
         1,
     );
     std::fs::write(&file, format!("{}{closed}", &text[..sink])).unwrap();
-    let output = bed.cluster.any().cli(&["check", &file, "--json"]);
+    let output = cluster.peers.any().cli(&["check", &file, "--json"]);
     let view: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(output.status.code(), Some(1));
     let reach = of_id(&view, "PEER1852")[0];
@@ -280,12 +275,12 @@ fn a_database_that_nobody_reaches_fails_the_check_and_is_waited_for_by_a_job() {
         !of_id(&view, "PEER1353").is_empty(),
         "the other side is looked at all the same: {view:#}"
     );
-    assert_eq!(bed.cluster.any().json(&["submit", &file]).unwrap()["result"], "accepted");
+    assert_eq!(cluster.ask(&["submit", &file])["result"], "accepted");
 }
 
 /// Updates a job for the first time; what the submit answered.
-fn second_version(bed: &JobBed, file: &str) -> Value {
-    let taken = bed.cluster.any().json(&["submit", file, "--update"]).unwrap();
+fn second_version(cluster: &TestCluster, file: &str) -> Value {
+    let taken = cluster.ask(&["submit", file, "--update"]);
     assert_eq!(
         (&taken["result"], &taken["version"]),
         (&"updated".into(), &2.into()),
@@ -294,16 +289,16 @@ fn second_version(bed: &JobBed, file: &str) -> Value {
     taken
 }
 
-/// The bed's job the other way round, under another name.
-fn reverse_job(bed: &JobBed, name: &str) -> String {
+/// The cluster's job the other way round, under another name.
+fn reverse_job(cluster: &TestCluster, name: &str) -> String {
     let (source, target) = (servers().source, servers().target);
-    let text = bed.job.text(&bed.schema, &["t"]);
+    let text = cluster.job.text(&cluster.schema, &["t"]);
     let (head, sink) = text.split_once("[sink]").expect("a sink");
     let head = accounts::at_server(head, source, target);
     let sink = accounts::at_server(sink, target, source);
-    let name_line = format!("name = \"{}\"", bed.job.name);
+    let name_line = format!("name = \"{}\"", cluster.job.name);
     let text = format!("{head}[sink]{sink}").replace(&name_line, &format!("name = \"{name}\""));
-    let path = guard::folder().join(format!("{}-{name}.toml", bed.schema.base));
+    let path = guard::folder().join(format!("{}-{name}.toml", cluster.schema.base));
     std::fs::write(&path, text.replace("start = \"snapshot\"", "start = \"now\"")).unwrap();
     path.display().to_string()
 }
@@ -318,26 +313,26 @@ fn failure_of(peer: &TestPeer, job: &str) -> String {
 
 #[test]
 fn two_jobs_that_would_send_each_others_rows_round_are_refused_wherever_the_second_one_comes_from() {
-    let bed = JobBed::streaming("round", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    let back = reverse_job(&bed, "back");
+    let cluster = TestCluster::streaming("round", &["t"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    let back = reverse_job(&cluster, "back");
     let both = |text: &str| {
         text.contains("PEER2062") && text.contains("job back replicates") && text.contains("job round replicates it back")
     };
 
-    let checked = bed.cluster.any().cli(&["check", &back, "--json"]);
+    let checked = cluster.peers.any().cli(&["check", &back, "--json"]);
     let text = String::from_utf8_lossy(&checked.stdout).into_owned();
     assert!(checked.status.code() == Some(1) && both(&text), "{text}");
-    let talk = refused(&bed, &["submit", &back]);
+    let talk = refused(&cluster, &["submit", &back]);
     assert!(both(&talk), "{talk}");
-    bed.cluster.any().json(&["submit", &back, "--no-check"]).unwrap();
-    let text = failure_of(bed.cluster.any(), "back");
+    cluster.ask(&["submit", &back, "--no-check"]);
+    let text = failure_of(cluster.peers.any(), "back");
     assert!(both(&text), "{text}");
 
     // Another cluster knows the first job from what it keeps on its target alone.
-    let mut other = TestCluster::new("round_other");
+    let mut other = PeerGroup::new("round_other");
     other.add("other", "dc1", &[]);
-    let foreign = reverse_job(&bed, "foreign");
+    let foreign = reverse_job(&cluster, "foreign");
     let talk = other.any().json(&["submit", &foreign]).expect_err("is refused");
     assert!(
         talk.contains("PEER2062") && talk.contains("job round replicates it back"),
@@ -348,33 +343,32 @@ fn two_jobs_that_would_send_each_others_rows_round_are_refused_wherever_the_seco
     assert!(text.contains("job round replicates it back"), "{text}");
 
     // Once the direction has changed, nothing is in the way.
-    bed.act("stop");
+    cluster.act("stop");
     other.any().json(&["restart", "foreign"]).unwrap();
     until("the other direction streams", Duration::from_secs(60), || {
         let status = other.any().status("foreign").ok()?;
         (status["state"] == "streaming").then_some(())
     });
-    assert_eq!(bed.target_number("SELECT COUNT(*) FROM {}.t"), 1);
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 1);
 }
 
 #[test]
 fn of_two_jobs_in_opposite_directions_that_are_submitted_at_once_one_runs() {
-    let mut bed = JobBed::new("race", &["t"]);
-    bed.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.cluster.add("two", "dc1", &[]);
-    bed.cluster.await_members(2);
-    let (there, back) = (bed.file(), reverse_job(&bed, "back"));
+    let mut cluster = TestCluster::builder("race").tables(&["t"]).one_peer().build();
+    cluster.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
+    cluster.peers.add("two", "dc1", &[]);
+    cluster.peers.await_members(2);
+    let (there, back) = (cluster.file(), reverse_job(&cluster, "back"));
     std::thread::scope(|scope| {
         for (peer, file) in [("one", &there), ("two", &back)] {
-            let peer = bed.cluster.peer(peer);
+            let peer = cluster.peers.peer(peer);
             scope.spawn(move || peer.json(&["submit", file, "--no-check"]).unwrap());
         }
     });
     // By name, `back` goes first.
     let state = |job: &str| {
         until("the job runs or is refused", Duration::from_secs(60), || {
-            let state = bed.cluster.any().status(job).ok()?["state"].as_str()?.to_owned();
+            let state = cluster.peers.any().status(job).ok()?["state"].as_str()?.to_owned();
             ["streaming", "failed"].contains(&state.as_str()).then_some(state)
         })
     };

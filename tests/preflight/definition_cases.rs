@@ -4,22 +4,22 @@
 use peer::core::job::spec::{JobSpec, Secret};
 use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
 
-use super::fixture::{Bed, On, Seed, seed};
+use super::fixture::{CheckFixture, On, Seed, seed};
 use crate::support::servers::servers;
 
 /// For a source of version 8.0 and a target from 9.6 on, as the tests have them unless told otherwise.
-pub fn seeds(bed: &Bed) -> Vec<Seed> {
+pub fn seeds(fixture: &CheckFixture) -> Vec<Seed> {
     if std::env::var("PEER_TEST_SERVERS").is_ok_and(|servers| servers != "8.0 9.7") {
         return Vec::new();
     }
-    let mut seeds = generated(bed);
+    let mut seeds = generated(fixture);
     seeds.extend(by_hand());
     seeds.extend(parents_and_names());
-    seeds.extend(others(bed));
+    seeds.extend(others(fixture));
     seeds
 }
 
-/// A table `c` on the source, instead of the bed's.
+/// A table `c` on the source, instead of the fixture's.
 fn table(name: &'static str, id: &'static str, columns: &str) -> Seed {
     seed(name, id)
         .does(
@@ -33,11 +33,11 @@ fn table(name: &'static str, id: &'static str, columns: &str) -> Seed {
 
 /// The same job with other columns on the target.
 fn rule(
-    bed: &Bed,
+    fixture: &CheckFixture,
     columns: &'static [&'static str],
     plain: &'static [&'static str],
 ) -> impl Fn(&mut JobSpec) + Send + Sync + 'static {
-    let schema = bed.schema.base.clone();
+    let schema = fixture.schema.base.clone();
     let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     move |spec| {
         spec.tables.clear();
@@ -57,7 +57,7 @@ fn rule(
     }
 }
 
-fn generated(bed: &Bed) -> Vec<Seed> {
+fn generated(fixture: &CheckFixture) -> Vec<Seed> {
     const MD5: &str = "e VARCHAR(50), h CHAR(32) AS (MD5(e)) VIRTUAL, KEY (h)";
     const SHA1: &str = "e VARCHAR(50), h CHAR(40) AS (SHA1(e)) STORED NOT NULL";
     const TEXT: &str = "t VARCHAR(9), n INT AS (t) VIRTUAL";
@@ -66,22 +66,22 @@ fn generated(bed: &Bed) -> Vec<Seed> {
     vec![
         table("a column of MD5()", "PEER2041", MD5).fails("disallowed function: `md5`"),
         table("a column of MD5(), as a plain one", "PEER2041", MD5)
-            .spec(rule(bed, &[], &["h"]))
+            .spec(rule(fixture, &[], &["h"]))
             .finds("tested by creating"),
         table("a column of SHA1()", "PEER2041", SHA1).fails("disallowed function: `sha"),
         table("a column of SHA1(), as a plain one", "PEER2041", SHA1)
-            .spec(rule(bed, &[], &["h"]))
+            .spec(rule(fixture, &[], &["h"]))
             .finds("tested by creating"),
         table("a number made of a text that is none", "PEER2047", TEXT)
             .does(On::Source, &[ROW])
             .warns("computing the column raises a warning"),
         table("the same, as a plain one", "PEER2041", TEXT)
             .does(On::Source, &[ROW])
-            .spec(rule(bed, &[], &["n"]))
+            .spec(rule(fixture, &[], &["n"]))
             .finds("tested by creating"),
         table("a plain column, and images without it", "PEER2048", TEXT)
             .sets(On::Source, "binlog_row_image", "'MINIMAL'", "'FULL'")
-            .spec(rule(bed, &[], &["n"]))
+            .spec(rule(fixture, &[], &["n"]))
             .fails("binlog_row_image = MINIMAL")
             .fixed(On::Source),
         table("a date made of a TIMESTAMP", "PEER2046", ZONED).warns("`d` of {s}.c"),
@@ -160,8 +160,8 @@ fn parents_and_names() -> Vec<Seed> {
     ]
 }
 
-fn others(bed: &Bed) -> Vec<Seed> {
-    let user = bed.user.clone();
+fn others(fixture: &CheckFixture) -> Vec<Seed> {
+    let user = fixture.user.clone();
     let as_user = move |spec: &mut JobSpec| {
         spec.tables[0].table = "c".into();
         spec.sink.endpoint_mut().user = user.clone();
@@ -184,7 +184,7 @@ fn others(bed: &Bed) -> Vec<Seed> {
             )
             .undone(On::Target, &["DROP DATABASE IF EXISTS {s}"])
     };
-    let to_older = rule(bed, &["id"], &[]);
+    let to_older = rule(fixture, &["id"], &[]);
     vec![
         table("a table in a tablespace", "PEER2041", "v INT")
             .does(

@@ -8,8 +8,8 @@ use peer::core::job::spec::JobSpec;
 use peer::mysql::preflight::check_source;
 use peer::mysql::sink::preflight::check_target;
 
-use super::fixture::{Bed, now_us};
-use crate::support::job_bed::JobBed;
+use super::fixture::{CheckFixture, now_us};
+use crate::support::cluster::TestCluster;
 use crate::support::servers::{servers, use_pair};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -32,9 +32,9 @@ fn of_id<'a>(findings: &'a [Finding], id: &str) -> Vec<&'a Finding> {
 }
 
 /// A job of so many tables, each with a foreign key to the one before, and a check.
-async fn family(word: &str, tables: usize) -> Bed {
-    let mut bed = Bed::new(word).await;
-    let schema = &bed.schema.base;
+async fn family(word: &str, tables: usize) -> CheckFixture {
+    let mut fixture = CheckFixture::new(word).await;
+    let schema = &fixture.schema.base;
     let mut statements = vec![format!("CREATE TABLE {schema}.t0 (id INT PRIMARY KEY)")];
     statements.extend((1..tables).map(|at| {
         format!(
@@ -44,31 +44,31 @@ async fn family(word: &str, tables: usize) -> Bed {
     }));
     let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
     servers().source.run(&statements).await;
-    let one = bed.spec.tables[0].clone();
-    bed.spec.tables = (0..tables)
+    let one = fixture.spec.tables[0].clone();
+    fixture.spec.tables = (0..tables)
         .map(|at| {
             let mut table = one.clone();
             table.table = format!("t{at}");
             table
         })
         .collect();
-    bed
+    fixture
 }
 
-/// Schemas and tables of tries, of this bed.
-async fn left_behind(bed: &Bed) -> u64 {
+/// Schemas and tables of tries, of this fixture.
+async fn left_behind(fixture: &CheckFixture) -> u64 {
     let sql = format!(
         "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema IN ('{0}_shadow', '{1}')",
-        bed.schema.meta, bed.schema.base
+        fixture.schema.meta, fixture.schema.base
     );
     servers().target.number(&sql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn checks_beside_each_other_try_the_same_tables_and_leave_nothing() {
-    let bed = family("beside", 12).await;
-    let source = facts(&bed.spec).await;
-    let inspections = (0..4).map(|_| inspect(&bed.spec, source.clone()));
+    let fixture = family("beside", 12).await;
+    let source = facts(&fixture.spec).await;
+    let inspections = (0..4).map(|_| inspect(&fixture.spec, source.clone()));
     for report in futures_util::future::join_all(inspections).await {
         let tried = of_id(&report.findings, "PEER2041");
         assert!(tried.len() == 1 && tried[0].severity == Severity::Ok, "{tried:#?}");
@@ -77,28 +77,28 @@ async fn checks_beside_each_other_try_the_same_tables_and_leave_nothing() {
             assert!(left.found.ends_with("too many for one check"), "{left:#?}");
         }
     }
-    assert_eq!(left_behind(&bed).await, 0);
+    assert_eq!(left_behind(&fixture).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_peer_that_died_has_left_is_dropped_by_the_next_check() {
-    let bed = family("died", 60).await;
-    let source = facts(&bed.spec).await;
+    let fixture = family("died", 60).await;
+    let source = facts(&fixture.spec).await;
     let dying = tokio::spawn({
-        let (spec, source) = (bed.spec.clone(), source.clone());
+        let (spec, source) = (fixture.spec.clone(), source.clone());
         async move { inspect(&spec, source).await }
     });
     let start = Instant::now();
-    while left_behind(&bed).await < 10 {
+    while left_behind(&fixture).await < 10 {
         assert!(start.elapsed() < LIMIT && !dying.is_finished(), "it made no tables");
     }
     dying.abort();
     assert!(dying.await.unwrap_err().is_cancelled());
     // The server ends the session when it looks at the connection again.
     loop {
-        let report = inspect(&bed.spec, source.clone()).await;
+        let report = inspect(&fixture.spec, source.clone()).await;
         assert_eq!(of_id(&report.findings, "PEER2041")[0].severity, Severity::Ok, "{report:#?}");
-        let left = left_behind(&bed).await;
+        let left = left_behind(&fixture).await;
         if left == 0 {
             break;
         }
@@ -110,26 +110,24 @@ async fn what_a_peer_that_died_has_left_is_dropped_by_the_next_check() {
 fn a_job_that_passed_its_check_makes_and_fills_the_tables_that_were_tried() {
     // MySQL 8.0 allows MD5() in a generated column, and 9.7 does not.
     use_pair("8.0", "9.7");
-    let mut bed = JobBed::new("passed", &[]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("passed").one_peer().build();
+    cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, e VARCHAR(50), h CHAR(32) AS (MD5(e)) VIRTUAL, n INT AS (e) VIRTUAL, at TIMESTAMP NULL, \
          d DATE AS (DATE(at)) STORED, KEY (h), CONSTRAINT late CHECK (at >= '2020-01-01 00:00:00'))",
         // Midnight in the source's zone is the day before in UTC.
         "SET sql_mode = '', time_zone = '+08:00'; INSERT INTO {}.t (id, e, at) VALUES (1, 'abc', '2020-01-01 00:30:00')",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
     let rule = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\n";
-    bed.job.extra = bed.filled(rule);
-    let refused = bed.cluster.any().cli(&["submit", &bed.file()]);
+    cluster.job.extra = cluster.filled(rule);
+    let refused = cluster.peers.any().cli(&["submit", &cluster.file()]);
     let talk = String::from_utf8_lossy(&refused.stderr).into_owned();
     println!("{talk}");
     for word in ["PEER2041", "disallowed function: `md5`", "plain_columns = [\"h\"]"] {
         assert!(talk.contains(word), "it does not say {word}: {talk}");
     }
-    bed.job.extra = bed.filled(&format!("{rule}to = {{ plain_columns = [\"h\", \"n\", \"d\"] }}\n"));
-    bed.submit();
-    bed.await_state("streaming");
-    bed.on_source(&[
+    cluster.job.extra = cluster.filled(&format!("{rule}to = {{ plain_columns = [\"h\", \"n\", \"d\"] }}\n"));
+    cluster.start_job();
+    cluster.on_source(&[
         "SET sql_mode = '', time_zone = '+08:00'; INSERT INTO {}.t (id, e, at) VALUES (2, 'def', '2020-01-01 07:59:59'), (3, '7', NULL)",
         "SET sql_mode = ''; UPDATE {}.t SET e = 'ghi' WHERE id = 1",
         "ALTER TABLE {}.t ADD COLUMN more INT DEFAULT 5 AFTER e",
@@ -137,15 +135,15 @@ fn a_job_that_passed_its_check_makes_and_fills_the_tables_that_were_tried() {
         "DELETE FROM {}.t WHERE id = 3",
     ]);
     let rows = "SELECT GROUP_CONCAT(CONCAT_WS(' ', id, e, more, h, n, UNIX_TIMESTAMP(at), d) ORDER BY id) FROM {}.t";
-    let expected = bed.text(&bed.source, rows);
+    let expected = cluster.text(&cluster.source, rows);
     assert!(expected.contains("2020-01-01"), "{expected}");
     let start = Instant::now();
     loop {
-        let is_altered = bed.target_number(
+        let is_altered = cluster.target_number(
             "SELECT COUNT(*) FROM information_schema.columns WHERE table_schema = '{}' AND table_name = 't' AND column_name = 'more'",
         );
         let found = match is_altered {
-            1 => bed.text(&servers().target, rows),
+            1 => cluster.text(&servers().target, rows),
             _ => "not altered".to_owned(),
         };
         if found == expected {
@@ -154,7 +152,7 @@ fn a_job_that_passed_its_check_makes_and_fills_the_tables_that_were_tried() {
         assert!(
             start.elapsed() < LIMIT,
             "source: {expected}\ntarget: {found}\n{:#}",
-            bed.status()
+            cluster.status()
         );
         std::thread::sleep(Duration::from_millis(200));
     }
@@ -162,23 +160,23 @@ fn a_job_that_passed_its_check_makes_and_fills_the_tables_that_were_tried() {
 
 #[test]
 fn a_row_that_the_target_refuses_names_its_table_and_what_lets_it_in() {
-    let bed = JobBed::streaming("refusing", &["t"]);
-    bed.on_target(&["ALTER TABLE {}.t ADD CONSTRAINT few CHECK (id < 100)"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (100, 'x')"]);
-    let failed = bed.await_state("failed");
+    let cluster = TestCluster::streaming("refusing", &["t"]);
+    cluster.on_target(&["ALTER TABLE {}.t ADD CONSTRAINT few CHECK (id < 100)"]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (100, 'x')"]);
+    let failed = cluster.await_state("failed");
     let text = failed["errors"][0].to_string();
     println!("{text}");
-    let fix = bed.filled("ALTER TABLE `{}`.`t` ALTER CHECK `few` NOT ENFORCED");
-    for word in [bed.filled("table {}.t"), fix.clone()] {
+    let fix = cluster.filled("ALTER TABLE `{}`.`t` ALTER CHECK `few` NOT ENFORCED");
+    for word in [cluster.filled("table {}.t"), fix.clone()] {
         assert!(text.contains(&word), "it does not say {word}: {text}");
     }
     assert!(!text.contains("manual"), "{text}");
-    bed.on_target(&[&fix]);
+    cluster.on_target(&[&fix]);
     let job = failed["name"].as_str().unwrap();
-    bed.cluster.any().json(&["restart", job]).unwrap();
+    cluster.ask(&["restart", job]);
     let start = Instant::now();
-    while bed.target_number("SELECT COUNT(*) FROM {}.t") == 0 {
-        assert!(start.elapsed() < LIMIT, "{:#}", bed.status());
+    while cluster.target_number("SELECT COUNT(*) FROM {}.t") == 0 {
+        assert!(start.elapsed() < LIMIT, "{:#}", cluster.status());
         std::thread::sleep(Duration::from_millis(200));
     }
 }

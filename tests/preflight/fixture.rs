@@ -23,7 +23,7 @@ pub fn statements(fix: &str) -> Vec<&str> {
     all.filter(|statement| !statement.is_empty()).collect()
 }
 
-/// Under which the bed's job would read the binlog.
+/// Under which the fixture's job would read the binlog.
 pub const REPLICA_NUMBER: u32 = 3_000_000_001;
 pub const REPLICA_UUID: &str = "0f0f0f0f-0000-8000-a000-0f0f0f0f0f0f";
 
@@ -120,14 +120,14 @@ impl Seed {
     }
 }
 
-pub struct Bed {
+pub struct CheckFixture {
     pub schema: TestSchema,
     pub spec: JobSpec,
     /// An account that nobody else has, on both servers.
     pub user: String,
 }
 
-impl Bed {
+impl CheckFixture {
     /// A job of one table, `a (id INT PRIMARY KEY)`.
     pub async fn new(word: &str) -> Self {
         let schema = TestSchema::new(word).await;

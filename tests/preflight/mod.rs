@@ -14,7 +14,7 @@ mod source_cases;
 mod target_cases;
 mod unsupported_servers;
 
-use fixture::{Bed, Seed, seed};
+use fixture::{CheckFixture, Seed, seed};
 use peer::core::check::cluster;
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::check::report::{CheckQuestion, ClockReading, Part};
@@ -22,16 +22,16 @@ use peer::mysql::preflight::check_source;
 use support::servers;
 
 /// What test servers have on purpose: no passwords, no durability, hosts in two time zones.
-const EXPECTED_OF_THE_BED: [&str; 3] = ["PEER1802", "PEER1814", "PEER1827"];
+const EXPECTED_WARNINGS: [&str; 3] = ["PEER1802", "PEER1814", "PEER1827"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_that_will_do_have_more_than_25_checks_and_none_that_is_bad() {
-    let bed = Bed::new("fine").await;
-    let findings = bed.check(&Seed::default()).await;
+    let fixture = CheckFixture::new("fine").await;
+    let findings = fixture.check(&Seed::default()).await;
     let is_target_older = servers::servers().target.is_before_9().await && !servers::servers().source.is_before_9().await;
     let bad: Vec<&Finding> = findings
         .iter()
-        .filter(|finding| finding.severity > Severity::Ok && !EXPECTED_OF_THE_BED.iter().any(|id| finding.id == *id))
+        .filter(|finding| finding.severity > Severity::Ok && !EXPECTED_WARNINGS.iter().any(|id| finding.id == *id))
         .filter(|finding| !(is_target_older && finding.id == "PEER1819"))
         .collect();
     assert!(bad.is_empty(), "{bad:#?}");
@@ -43,14 +43,14 @@ async fn servers_that_will_do_have_more_than_25_checks_and_none_that_is_bad() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_seeded_misconfiguration_is_found_and_its_statement_fixes_it() {
-    let bed = Bed::new("seeds").await;
-    let mut seeds = source_cases::seeds(&bed);
-    seeds.extend(target_cases::seeds(&bed));
-    seeds.extend(definition_cases::seeds(&bed));
+    let fixture = CheckFixture::new("seeds").await;
+    let mut seeds = source_cases::seeds(&fixture);
+    seeds.extend(target_cases::seeds(&fixture));
+    seeds.extend(definition_cases::seeds(&fixture));
     let mut faults = Vec::new();
     println!("{:<9} {:<5} {:<46} found", "id", "", "seeded");
     for one in &seeds {
-        match bed.verdict(one).await {
+        match fixture.verdict(one).await {
             Ok(finding) => println!(
                 "{:<9} {:<5} {:<46} {}: {}{}",
                 one.id,
@@ -90,8 +90,8 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
     ];
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let odd = servers::start("odd", &flags);
-    let bed = Bed::new("odd").await;
-    let schema = &bed.schema.base;
+    let fixture = CheckFixture::new("odd").await;
+    let schema = &fixture.schema.base;
     odd.run(&[
         &format!("CREATE DATABASE {schema}"),
         &format!(
@@ -100,7 +100,7 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
         ),
     ])
     .await;
-    let mut spec = bed.spec.clone();
+    let mut spec = fixture.spec.clone();
     spec.source.endpoint.port = odd.port;
     // A relay log needs GTIDs.
     spec.source.relay_bytes = Some(1 << 30);
@@ -140,7 +140,7 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
     };
     assert!(!bad("PEER1354"), "{findings:#?}");
     let as_target = seed("a target without a binlog", "PEER1816").spec(move |spec| spec.sink.endpoint_mut().port = odd.port);
-    let finding = bed.verdict(&as_target.warns("OFF")).await.unwrap();
+    let finding = fixture.verdict(&as_target.warns("OFF")).await.unwrap();
     println!(
         "{:<9} {:<5} {:<46} {}: {}",
         finding.id,
@@ -153,9 +153,9 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_is_off_is_told_with_who_is_ahead_of_whom() {
-    let bed = Bed::new("clock").await;
+    let fixture = CheckFixture::new("clock").await;
     let five_s_late = || fixture::now_us() - 5_000_000;
-    let report = check_source(&CheckQuestion::of(Part::Source, &bed.spec), &five_s_late)
+    let report = check_source(&CheckQuestion::of(Part::Source, &fixture.spec), &five_s_late)
         .await
         .unwrap();
     let readings = [

@@ -8,7 +8,7 @@ use peer::core::job::spec::Secret;
 use peer::core::stream::gtid_set::GtidSet;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 
-use super::fixture::{Bed, On, REPLICA_NUMBER, REPLICA_UUID, Seed, statements};
+use super::fixture::{CheckFixture, On, REPLICA_NUMBER, REPLICA_UUID, Seed, statements};
 use crate::support::servers::servers;
 
 fn of_id<'a>(findings: &'a [Finding], id: &str) -> &'a Finding {
@@ -25,8 +25,8 @@ fn tell(name: &str, finding: &Finding) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_of_the_binlog_that_has_the_jobs_uuid_or_number_is_told() {
-    // Every bed has the same numbers.
-    let bed = Bed::new("replicas").await;
+    // Every fixture has the same numbers.
+    let fixture = CheckFixture::new("replicas").await;
     let other_uuid = "0f0f0f0f-0000-8000-a000-000000000001";
     for (name, uuid, severity, says) in [
         ("a replica with the job's UUID", REPLICA_UUID, Severity::Fail, REPLICA_UUID),
@@ -38,10 +38,10 @@ async fn a_reader_of_the_binlog_that_has_the_jobs_uuid_or_number_is_told() {
             from: GtidSet::default(),
             heartbeat: Duration::from_secs(1),
         };
-        let reader = BinlogReader::open(&bed.spec.source.endpoint, options, Scope::new(Vec::new()))
+        let reader = BinlogReader::open(&fixture.spec.source.endpoint, options, Scope::new(Vec::new()))
             .await
             .unwrap();
-        let findings = bed.check(&Seed::default()).await;
+        let findings = fixture.check(&Seed::default()).await;
         reader.close().await;
         let found = of_id(&findings, "PEER1832");
         tell(name, found);
@@ -49,23 +49,26 @@ async fn a_reader_of_the_binlog_that_has_the_jobs_uuid_or_number_is_told() {
         assert!(found.found.contains(says) && !found.fix.is_empty(), "{found:?}");
         // The server forgets a replica when it next writes to it.
         for _ in 0..600 {
-            let findings = bed.check(&Seed::default()).await;
+            let findings = fixture.check(&Seed::default()).await;
             if of_id(&findings, "PEER1832").severity == Severity::Ok {
                 break;
             }
-            bed.run(On::Source, &["FLUSH BINARY LOGS".to_owned()]).await.unwrap();
+            fixture.run(On::Source, &["FLUSH BINARY LOGS".to_owned()]).await.unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        assert_eq!(of_id(&bed.check(&Seed::default()).await, "PEER1832").severity, Severity::Ok);
+        assert_eq!(
+            of_id(&fixture.check(&Seed::default()).await, "PEER1832").severity,
+            Severity::Ok
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
-    let bed = Bed::new("sessions").await;
+    let fixture = CheckFixture::new("sessions").await;
     let run = async |statements: &[&str]| {
         let statements: Vec<String> = statements.iter().map(|one| (*one).to_owned()).collect();
-        bed.run(On::Target, &statements).await.unwrap();
+        fixture.run(On::Target, &statements).await.unwrap();
     };
     run(&[
         "CREATE USER {u} IDENTIFIED BY 'right'",
@@ -83,8 +86,8 @@ async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
             .pass(Some("right"));
         mysql_async::Conn::new(opts)
     };
-    let mut old = as_user(&format!("{}_old", bed.user)).await.unwrap();
-    let lock = format!("{}.lock", bed.user);
+    let mut old = as_user(&format!("{}_old", fixture.user)).await.unwrap();
+    let lock = format!("{}.lock", fixture.user);
     let taken: Option<u8> = old.query_first(format!("SELECT GET_LOCK('{lock}', 0)")).await.unwrap();
     assert_eq!(taken, Some(1));
     run(&[&format!(
@@ -92,7 +95,7 @@ async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
         old.id()
     )])
     .await;
-    let user = bed.user.clone();
+    let user = fixture.user.clone();
     let certificate = servers().target.certificate();
     let seed = super::fixture::seed("a session of another account", "PEER1831").spec(move |spec| {
         spec.sink.endpoint_mut().user = user.clone();
@@ -101,16 +104,16 @@ async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
         spec.sink.endpoint_mut().password = Secret::Text("right".into());
         spec.sink.endpoint_mut().tls_certificate = Some(servers().target.certificate());
     });
-    let findings = bed.check(&seed).await;
+    let findings = fixture.check(&seed).await;
     let found = of_id(&findings, "PEER1831");
     tell(seed.name, found);
-    let mut new = as_user(&bed.user).await.unwrap();
+    let mut new = as_user(&fixture.user).await.unwrap();
     let refused = new.query_drop(format!("KILL CONNECTION {}", old.id())).await.is_err();
     run(&statements(&found.fix)).await;
     new.disconnect().await.unwrap();
-    let after = bed.check(&seed).await;
+    let after = fixture.check(&seed).await;
     let after = of_id(&after, "PEER1831").clone();
-    let mut new = as_user(&bed.user).await.unwrap();
+    let mut new = as_user(&fixture.user).await.unwrap();
     let killed = new.query_drop(format!("KILL CONNECTION {}", old.id())).await;
     new.disconnect().await.unwrap();
     drop(old);
@@ -124,20 +127,21 @@ async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_history_list_is_read_from_the_server_and_grows_behind_an_open_view() {
-    let bed = Bed::new("history").await;
+    let fixture = CheckFixture::new("history").await;
     let length = async || {
-        let findings = bed.check(&Seed::default()).await;
+        let findings = fixture.check(&Seed::default()).await;
         let found = of_id(&findings, "PEER1833").found.clone();
         let (number, _) = found.split_once(' ').unwrap();
         number.parse::<u64>().unwrap_or_else(|_| panic!("{found}"))
     };
     let mut view = servers().source.conn().await;
     view.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.unwrap();
-    bed.run(On::Source, &["INSERT INTO {s}.a VALUES (0)".to_owned()])
+    fixture
+        .run(On::Source, &["INSERT INTO {s}.a VALUES (0)".to_owned()])
         .await
         .unwrap();
     let updates: Vec<String> = (0..200).map(|n| format!("UPDATE {{s}}.a SET id = {} ", n + 1)).collect();
-    bed.run(On::Source, &updates).await.unwrap();
+    fixture.run(On::Source, &updates).await.unwrap();
     let grown = length().await;
     view.disconnect().await.unwrap();
     assert!(grown >= 200, "{grown} after 200 transactions behind a view");

@@ -6,23 +6,23 @@ use peer::core::stream::gtid_set::GtidSet;
 use peer::core::stream::position::BinlogPosition;
 use peer::core::table::schema::TableName;
 
-use super::fixture::{Bed, On, Seed, seed};
+use super::fixture::{CheckFixture, On, Seed, seed};
 use crate::support::servers::servers;
 
 const GRANTED: [&str; 2] = ["CREATE USER {u} IDENTIFIED BY 'right'", "GRANT SELECT ON {s}.* TO {u}"];
 const GONE: [&str; 1] = ["DROP USER IF EXISTS {u}"];
 
 /// Takes another table of the job's schema instead of `a`.
-fn table(bed: &Bed, name: &'static str) -> impl Fn(&mut JobSpec) + Send + Sync + 'static {
-    let schema = bed.schema.base.clone();
+fn table(fixture: &CheckFixture, name: &'static str) -> impl Fn(&mut JobSpec) + Send + Sync + 'static {
+    let schema = fixture.schema.base.clone();
     move |spec| {
         spec.tables = vec![TableName::new(&schema, name)];
     }
 }
 
 /// Takes every table of the job's schema instead of `a`.
-fn whole_schema(bed: &Bed) -> impl Fn(&mut JobSpec) + Send + Sync + 'static {
-    let schema = bed.schema.base.clone();
+fn whole_schema(fixture: &CheckFixture) -> impl Fn(&mut JobSpec) + Send + Sync + 'static {
+    let schema = fixture.schema.base.clone();
     move |spec| {
         spec.tables.clear();
         spec.selection.rules = vec![TableRule {
@@ -38,16 +38,16 @@ fn whole_schema(bed: &Bed) -> impl Fn(&mut JobSpec) + Send + Sync + 'static {
     }
 }
 
-/// The bed's own account, which replicates and reads one table.
+/// The fixture's own account, which replicates and reads one table.
 const ONE_TABLE: [&str; 3] = [
     "CREATE USER {u} IDENTIFIED BY 'right'",
     "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {u}",
     "GRANT SELECT ON {s}.a TO {u}",
 ];
 
-/// Logs in to the source as the bed's own account.
-fn as_user(bed: &Bed, password: &'static str) -> impl Fn(&mut JobSpec) + Send + Sync + 'static {
-    let (user, certificate) = (bed.user.clone(), servers().source.certificate());
+/// Logs in to the source as the fixture's own account.
+fn as_user(fixture: &CheckFixture, password: &'static str) -> impl Fn(&mut JobSpec) + Send + Sync + 'static {
+    let (user, certificate) = (fixture.user.clone(), servers().source.certificate());
     move |spec| {
         spec.source.endpoint.user = user.clone();
         spec.source.endpoint.tls = TlsMode::Required;
@@ -56,31 +56,31 @@ fn as_user(bed: &Bed, password: &'static str) -> impl Fn(&mut JobSpec) + Send + 
     }
 }
 
-pub fn seeds(bed: &Bed) -> Vec<Seed> {
-    let mut seeds = access(bed);
+pub fn seeds(fixture: &CheckFixture) -> Vec<Seed> {
+    let mut seeds = access(fixture);
     seeds.extend(settings());
     seeds.extend(starts());
-    seeds.extend(tables(bed));
+    seeds.extend(tables(fixture));
     seeds
 }
 
-fn access(bed: &Bed) -> Vec<Seed> {
+fn access(fixture: &CheckFixture) -> Vec<Seed> {
     vec![
         seed("a wrong password", "PEER1351")
             .does(On::Source, &GRANTED)
             .undone(On::Source, &GONE)
-            .spec(as_user(bed, "wrong"))
+            .spec(as_user(fixture, "wrong"))
             .fails("{u}"),
         seed("an account that may not replicate", "PEER1360")
             .does(On::Source, &GRANTED)
             .undone(On::Source, &GONE)
-            .spec(as_user(bed, "right"))
+            .spec(as_user(fixture, "right"))
             .fails("no REPLICATION SLAVE, REPLICATION CLIENT")
             .fixed(On::Source),
         seed("an account that may not ask for the position", "PEER1361")
             .does(On::Source, &GRANTED)
             .undone(On::Source, &GONE)
-            .spec(as_user(bed, "right"))
+            .spec(as_user(fixture, "right"))
             .fails("1227")
             .fixed(On::Source),
         seed("a table that the account may not read", "PEER1362")
@@ -92,7 +92,7 @@ fn access(bed: &Bed) -> Vec<Seed> {
                 ],
             )
             .undone(On::Source, &GONE)
-            .spec(as_user(bed, "right"))
+            .spec(as_user(fixture, "right"))
             .fails("does not exist on the source or is not visible"),
         seed("a role that is granted and not active", "PEER1360")
             .does(On::Source, &GRANTED)
@@ -106,7 +106,7 @@ fn access(bed: &Bed) -> Vec<Seed> {
             )
             .undone(On::Source, &GONE)
             .undone(On::Source, &["DROP ROLE IF EXISTS {u}_role"])
-            .spec(as_user(bed, "right"))
+            .spec(as_user(fixture, "right"))
             .fails("no REPLICATION SLAVE"),
         seed("a table without a key that is too large", "PEER1834")
             .does(
@@ -118,7 +118,7 @@ fn access(bed: &Bed) -> Vec<Seed> {
                 ],
             )
             .undone(On::Source, &["DROP TABLE {s}.large"])
-            .spec(table(bed, "large"))
+            .spec(table(fixture, "large"))
             .warns("{s}.large (about")
             .fixed(On::Source),
         seed("an account that may not lock", "PEER1829")
@@ -127,7 +127,7 @@ fn access(bed: &Bed) -> Vec<Seed> {
             .undone(On::Source, &GONE)
             .undone(On::Source, &["DROP TABLE {s}.k"])
             .spec({
-                let (user, keyless) = (as_user(bed, "right"), table(bed, "k"));
+                let (user, keyless) = (as_user(fixture, "right"), table(fixture, "k"));
                 move |spec| {
                     user(spec);
                     keyless(spec);
@@ -145,7 +145,7 @@ fn access(bed: &Bed) -> Vec<Seed> {
         seed("a password in the job's text", "PEER1802")
             .does(On::Source, &GRANTED)
             .undone(On::Source, &GONE)
-            .spec(as_user(bed, "right"))
+            .spec(as_user(fixture, "right"))
             .warns("in plain text in the job"),
     ]
 }
@@ -251,31 +251,31 @@ fn starts() -> Vec<Seed> {
     ]
 }
 
-fn tables(bed: &Bed) -> Vec<Seed> {
+fn tables(fixture: &CheckFixture) -> Vec<Seed> {
     vec![
         seed("a table that is not there", "PEER1121")
-            .spec(table(bed, "nowhere"))
+            .spec(table(fixture, "nowhere"))
             .warns("no matching table"),
         seed("what was not looked at", "PEER1828")
             .does(On::Source, &["CREATE TABLE {s}.hole (id INT PRIMARY KEY) ENGINE=BLACKHOLE"])
             .undone(On::Source, &["DROP TABLE {s}.hole"])
-            .spec(table(bed, "hole"))
+            .spec(table(fixture, "hole"))
             .warns("1 of the job's tables"),
         seed("an engine without transactions", "PEER2076")
             .does(On::Source, &["CREATE TABLE {s}.old (id INT PRIMARY KEY) ENGINE=MyISAM"])
             .undone(On::Source, &["DROP TABLE {s}.old"])
-            .spec(table(bed, "old"))
+            .spec(table(fixture, "old"))
             .warns("MyISAM"),
         seed("an engine without rows", "PEER1362")
             .does(On::Source, &["CREATE TABLE {s}.hole (id INT PRIMARY KEY) ENGINE=BLACKHOLE"])
             .undone(On::Source, &["DROP TABLE {s}.hole"])
-            .spec(table(bed, "hole"))
+            .spec(table(fixture, "hole"))
             .fails("BLACKHOLE")
             .fixed(On::Source),
         seed("a table without a key", "PEER1362")
             .does(On::Source, &["CREATE TABLE {s}.k (v INT)"])
             .undone(On::Source, &["DROP TABLE {s}.k"])
-            .spec(table(bed, "k"))
+            .spec(table(fixture, "k"))
             .warns("no key")
             .fixed(On::Source),
         seed("a trigger on the source", "PEER1809")
@@ -298,12 +298,12 @@ fn tables(bed: &Bed) -> Vec<Seed> {
                 &["CREATE TABLE {s}.child (id INT PRIMARY KEY, a INT, FOREIGN KEY (a) REFERENCES {s}.a (id))"],
             )
             .undone(On::Source, &["DROP TABLE {s}.child"])
-            .spec(table(bed, "child"))
+            .spec(table(fixture, "child"))
             .warns("{s}.child refers to {s}.a"),
         seed("what an online schema change left behind", "PEER1830")
             .does(On::Source, &["CREATE TABLE {s}._a_old (id INT PRIMARY KEY)"])
             .undone(On::Source, &["DROP TABLE {s}._a_old"])
-            .spec(whole_schema(bed))
+            .spec(whole_schema(fixture))
             .warns("{s}._a_old"),
         seed("a source that is a target itself", "PEER1811")
             .does(
@@ -318,20 +318,20 @@ fn tables(bed: &Bed) -> Vec<Seed> {
         seed("jobs on the source that the account may not see", "PEER1811")
             .does(On::Source, &ONE_TABLE)
             .undone(On::Source, &GONE)
-            .spec(as_user(bed, "right"))
+            .spec(as_user(fixture, "right"))
             .fails("not visible to this account")
             .fixed(On::Source),
         seed("triggers of the source that the account may not see", "PEER1809")
             .does(On::Source, &ONE_TABLE)
             .undone(On::Source, &GONE)
-            .spec(as_user(bed, "right"))
+            .spec(as_user(fixture, "right"))
             .warns("not visible to this account")
             .fixed(On::Source),
         seed("tables of a whole schema of which the account sees one", "PEER2061")
             .does(On::Source, &ONE_TABLE)
             .undone(On::Source, &GONE)
             .spec({
-                let (user, whole) = (as_user(bed, "right"), whole_schema(bed));
+                let (user, whole) = (as_user(fixture, "right"), whole_schema(fixture));
                 move |spec| {
                     user(spec);
                     whole(spec);

@@ -3,21 +3,21 @@
 use peer::core::job::spec::{JobSpec, Secret, TlsMode};
 use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
 
-use super::fixture::{Bed, On, Seed, seed};
+use super::fixture::{CheckFixture, On, Seed, seed};
 use crate::support::servers::servers;
 
 const MADE: [&str; 2] = ["CREATE DATABASE {s}", "CREATE TABLE {s}.a (id INT PRIMARY KEY)"];
 const GONE: [&str; 1] = ["DROP DATABASE IF EXISTS {s}"];
 
-pub fn seeds(bed: &Bed) -> Vec<Seed> {
-    let mut seeds = server(bed);
+pub fn seeds(fixture: &CheckFixture) -> Vec<Seed> {
+    let mut seeds = server(fixture);
     seeds.extend(pair());
-    seeds.extend(tables(bed));
+    seeds.extend(tables(fixture));
     seeds
 }
 
-fn server(bed: &Bed) -> Vec<Seed> {
-    let (user, certificate) = (bed.user.clone(), servers().target.certificate());
+fn server(fixture: &CheckFixture) -> Vec<Seed> {
+    let (user, certificate) = (fixture.user.clone(), servers().target.certificate());
     let as_user = move |spec: &mut JobSpec| {
         spec.sink.endpoint_mut().user = user.clone();
         spec.sink.endpoint_mut().tls = TlsMode::Required;
@@ -173,7 +173,7 @@ fn pair() -> Vec<Seed> {
     ]
 }
 
-fn tables(bed: &Bed) -> Vec<Seed> {
+fn tables(fixture: &CheckFixture) -> Vec<Seed> {
     vec![
         seed("rows where the copy shall go", "PEER1824")
             .does(On::Target, &MADE)
@@ -211,10 +211,10 @@ fn tables(bed: &Bed) -> Vec<Seed> {
         other("another job in the same table", "{m}", "{}").fails("job other writes to {s}.a from {s}.a"),
         other("another job, of a schema of its own", "{m}_b", "{}").warns("different meta schema, wrote to {s}.a"),
         other("another job whose keys may clash", "{m}", BELOW_TEN)
-            .spec(filtered(bed, "id <= 9"))
+            .spec(filtered(fixture, "id <= 9"))
             .fails("job other writes to {s}.a"),
         other("another job whose keys cannot clash", "{m}", BELOW_TEN)
-            .spec(filtered(bed, "id >= 10"))
+            .spec(filtered(fixture, "id >= 10"))
             .finds("keys cannot collide"),
     ]
 }
@@ -240,8 +240,8 @@ fn other(name: &'static str, meta: &str, definition: &str) -> Seed {
 }
 
 /// A job of `a` with a filter.
-fn filtered(bed: &Bed, filter: &'static str) -> impl Fn(&mut JobSpec) + Send + Sync + 'static {
-    let schema = bed.schema.base.clone();
+fn filtered(fixture: &CheckFixture, filter: &'static str) -> impl Fn(&mut JobSpec) + Send + Sync + 'static {
+    let schema = fixture.schema.base.clone();
     move |spec| {
         spec.tables.clear();
         spec.selection.rules = vec![TableRule {

@@ -1,4 +1,4 @@
-//! Servers that are not supported: a stand-in that says what MariaDB 10.4 and MySQL 5.6 say, and nothing more.
+//! Servers that are not supported: a fake server that says what MariaDB 10.4 and MySQL 5.6 say, and nothing more.
 
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::check::report::{CheckQuestion, Part};
@@ -7,7 +7,7 @@ use peer::mysql::sink::preflight::check_target;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::fixture::{Bed, now_us};
+use super::fixture::{CheckFixture, now_us};
 
 /// A text with its length in front, as the protocol has it; short ones only.
 fn counted(text: &str) -> Vec<u8> {
@@ -95,7 +95,7 @@ async fn serve(mut stream: TcpStream, version: &'static str, has_uuid: bool) {
     }
 }
 
-async fn stand_in(version: &'static str, has_uuid: bool) -> u16 {
+async fn fake_server(version: &'static str, has_uuid: bool) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
@@ -108,10 +108,10 @@ async fn stand_in(version: &'static str, has_uuid: bool) -> u16 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_not_supported_is_told_by_its_version_and_nothing_else() {
-    let bed = Bed::new("unsupported").await;
+    let fixture = CheckFixture::new("unsupported").await;
     for (version, has_uuid) in [("10.4.34-MariaDB", false), ("5.6.51-log", true)] {
-        let port = stand_in(version, has_uuid).await;
-        let mut spec = bed.spec.clone();
+        let port = fake_server(version, has_uuid).await;
+        let mut spec = fixture.spec.clone();
         (spec.source.endpoint.port, spec.sink.endpoint_mut().port) = (port, port);
         let source = check_source(&CheckQuestion::of(Part::Source, &spec), &now_us).await.unwrap();
         let (sink, question) = (spec.sink.as_mysql().unwrap(), CheckQuestion::of(Part::Target, &spec));

@@ -24,11 +24,11 @@ use peer::mysql::source::chunks::chunk_reader::{ChunkReader, KeyRange, ReadOutco
 
 use support::compare::assert_equal;
 use support::servers::servers;
-use support::target::{Bed, copy_plan, database, delete, fold, fold_some, insert, mismatch, row, update};
+use support::target::{TargetFixture, copy_plan, database, delete, fold, fold_some, insert, mismatch, row, update};
 
 /// Tables on the source, copied to the target.
 struct Mirror {
-    bed: Bed,
+    fixture: TargetFixture,
     names: Vec<&'static str>,
     tables: Vec<TableSchema>,
     target: Target,
@@ -38,14 +38,14 @@ struct Mirror {
 impl Mirror {
     /// Makes `tables` with `setup` on the source and copies them; `S` in statements is the schema.
     async fn new(word: &str, tables: &[&'static str], setup: &[&str]) -> Self {
-        let bed = Bed::new(word).await;
-        run_on_source(&bed, setup).await;
+        let fixture = TargetFixture::new(word).await;
+        run_on_source(&fixture, setup).await;
         let mut session = Session::connect(&database(servers().source)).await.expect("a session");
-        let name = |table: &&str| TableName::new(&bed.schema.base, *table);
+        let name = |table: &&str| TableName::new(&fixture.schema.base, *table);
         let names: Vec<TableName> = tables.iter().map(name).collect();
         let schemas = inspect::tables(&mut session, &names).await.expect("tables");
         let executed = executed(&mut session).await;
-        let mut target = bed.acquire("a").await;
+        let mut target = fixture.acquire("a").await;
         let ids: Vec<SchemaId> = (0..).take(schemas.len()).map(SchemaId).collect();
         let plans: Vec<CopyPlan> = ids.iter().copied().map(copy_plan).collect();
         target
@@ -71,7 +71,7 @@ impl Mirror {
             target.apply_chunk(&chunk).await.expect("applied");
         }
         Self {
-            bed,
+            fixture,
             names: tables.to_vec(),
             tables: schemas,
             target,
@@ -81,13 +81,13 @@ impl Mirror {
 
     /// Runs statements on the source and returns their transactions.
     async fn changes(&mut self, statements: &[&str]) -> Vec<TxnPart> {
-        run_on_source(&self.bed, statements).await;
+        run_on_source(&self.fixture, statements).await;
         let mut session = Session::connect(&session_spec()).await.expect("a session");
         let end = executed(&mut session).await;
-        let cluster = ClusterId(self.bed.schema.base.clone());
+        let cluster = ClusterId(self.fixture.schema.base.clone());
         let options = ReaderOptions {
-            server_id: server_id(&cluster, &self.bed.job, 0),
-            replica_uuid: replica_uuid(&cluster, &self.bed.job, 0),
+            server_id: server_id(&cluster, &self.fixture.job, 0),
+            replica_uuid: replica_uuid(&cluster, &self.fixture.job, 0),
             from: self.executed.clone(),
             heartbeat: Duration::from_secs(1),
         };
@@ -177,7 +177,7 @@ impl Mirror {
     }
 
     async fn compare(&self) {
-        assert_equal(&servers().source, &servers().target, &self.bed.schema.base, &self.names).await;
+        assert_equal(&servers().source, &servers().target, &self.fixture.schema.base, &self.names).await;
     }
 }
 
@@ -191,13 +191,13 @@ fn session_spec() -> peer::core::job::spec::DatabaseSpec {
     database(servers().source)
 }
 
-async fn run_on_source(bed: &Bed, statements: &[&str]) {
+async fn run_on_source(fixture: &TargetFixture, statements: &[&str]) {
     let mut conn = servers().source.conn().await;
     conn.query_drop("SET SESSION sql_mode = 'ALLOW_INVALID_DATES', time_zone = '+00:00'")
         .await
         .expect("settings");
     for statement in statements {
-        let sql = statement.replace("S.", &format!("{}.", bed.schema.base));
+        let sql = statement.replace("S.", &format!("{}.", fixture.schema.base));
         let sql = servers().source.in_its_words(&sql).await;
         conn.query_drop(&sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
@@ -404,40 +404,40 @@ async fn a_group_of_thousands_of_rows_goes_in_several_packets() {
 
 #[tokio::test]
 async fn a_large_transaction_is_there_whole_or_not_at_all() {
-    let bed = Bed::new("large").await;
-    let mut target = bed.started("a").await;
+    let fixture = TargetFixture::new("large").await;
+    let mut target = fixture.started("a").await;
     target.large().begin().await.expect("begun");
     target
         .large()
-        .submit(bed.group(11, vec![insert(1, 1)]).into())
+        .submit(fixture.group(11, vec![insert(1, 1)]).into())
         .await
         .expect("a part");
-    assert!(bed.rows().await.is_empty());
+    assert!(fixture.rows().await.is_empty());
     target.large().abort().await.expect("aborted");
-    assert!(bed.rows().await.is_empty());
+    assert!(fixture.rows().await.is_empty());
     target.large().begin().await.expect("begun");
     target
         .large()
-        .submit(bed.group(11, vec![insert(1, 1), insert(2, 1)]).into())
+        .submit(fixture.group(11, vec![insert(1, 1), insert(2, 1)]).into())
         .await
         .expect("a part");
     target.ping().await.expect("alive");
     let seq = target
         .large()
-        .commit(bed.group(11, vec![update(1, 1, 5)]).into())
+        .commit(fixture.group(11, vec![update(1, 1, 5)]).into())
         .await
         .expect("committed");
-    assert_eq!((seq, bed.rows().await), (Seq(2), [(1, 5), (2, 1)].into()));
+    assert_eq!((seq, fixture.rows().await), (Seq(2), [(1, 5), (2, 1)].into()));
     target.large().begin().await.expect("begun");
     target
         .large()
-        .submit(bed.group(12, vec![delete(9, 9)]).into())
+        .submit(fixture.group(12, vec![delete(9, 9)]).into())
         .await
         .expect("on its way");
     let error = target.large().complete().await.expect_err("refused");
     assert!(mismatch(&error).0.starts_with("delete"));
     target
-        .apply_group(&bed.group(12, vec![delete(2, 1)]))
+        .apply_group(&fixture.group(12, vec![delete(2, 1)]))
         .await
         .expect("the session is free again");
 }
@@ -565,7 +565,7 @@ async fn a_row_that_a_minimal_image_misses_is_a_conflict_and_nothing_of_its_tran
     let mut mirror = Mirror::new("misses", &["t"], &["CREATE TABLE S.t (id INT PRIMARY KEY, v INT, w INT)"]).await;
     let insert = format!("INSERT INTO S.t {NUMBERS} SELECT n, 0, 0 FROM n");
     mirror.follow_cut(&[&insert]).await;
-    let gone = format!("DELETE FROM {}.t WHERE id = 33", mirror.bed.schema.base);
+    let gone = format!("DELETE FROM {}.t WHERE id = 33", mirror.fixture.schema.base);
     servers().target.run(&[&gone]).await;
     let before = mirror.executed.clone();
     let group = mirror.cut(&["UPDATE S.t SET v = 1"]).await;
@@ -578,7 +578,7 @@ async fn a_row_that_a_minimal_image_misses_is_a_conflict_and_nothing_of_its_tran
     let group = mirror.cut(&[]).await;
     let error = mirror.target.apply_group(&group).await.expect_err("a row is missing");
     assert_eq!(mismatch(&error).1, "(33)");
-    let changed = format!("SELECT COUNT(*) FROM {}.t WHERE v = 1", mirror.bed.schema.base);
+    let changed = format!("SELECT COUNT(*) FROM {}.t WHERE v = 1", mirror.fixture.schema.base);
     assert_eq!(servers().target.number(&changed).await, 0);
 }
 
@@ -588,14 +588,14 @@ async fn row_events_that_the_target_refuses_while_their_rows_fit_go_as_sql() {
     let insert = format!("INSERT INTO S.t {NUMBERS} SELECT n, 0 FROM n");
     mirror.follow_cut(&[&insert]).await;
     let parts = mirror.changes(&["UPDATE S.t SET v = id"]).await;
-    let other = format!("ALTER TABLE {}.t MODIFY v VARCHAR(20)", mirror.bed.schema.base);
+    let other = format!("ALTER TABLE {}.t MODIFY v VARCHAR(20)", mirror.fixture.schema.base);
     servers().target.run(&[&other]).await;
     mirror
         .target
         .apply_group(&fold(&mirror.tables, parts))
         .await
         .expect("applied");
-    let sum = format!("SELECT SUM(v) FROM {}.t", mirror.bed.schema.base);
+    let sum = format!("SELECT SUM(v) FROM {}.t", mirror.fixture.schema.base);
     assert_eq!(servers().target.number(&sum).await, 820);
     assert_eq!(
         mirror.target.tables().minimal_change(),
@@ -624,7 +624,7 @@ async fn row_events_of_a_large_transaction_have_a_time_and_leave_the_session_its
     assert!(times.iter().all(|time| *time + 60 >= begun), "{times:?} begun {begun}");
     let sql = format!(
         "SELECT FLOOR(UNIX_TIMESTAMP(MIN(updated_at))) FROM {}.progress WHERE job <> ''",
-        mirror.bed.schema.meta
+        mirror.fixture.schema.meta
     );
     assert!(servers().target.number(&sql).await + 60 >= begun, "progress is of now");
 }
@@ -668,21 +668,21 @@ fn event_times(mut events: &[u8]) -> Vec<u64> {
 async fn a_large_transaction_finds_its_columns_by_name_where_the_target_has_them_in_another_order() {
     let table = "CREATE TABLE S.o (id INT PRIMARY KEY, a INT, b INT)";
     let mut mirror = Mirror::new("other", &["o"], &[table]).await;
-    let swapped = format!("ALTER TABLE {}.o MODIFY b INT AFTER id", mirror.bed.schema.base);
+    let swapped = format!("ALTER TABLE {}.o MODIFY b INT AFTER id", mirror.fixture.schema.base);
     servers().target.run(&[&swapped]).await;
     mirror
         .apply_large(["INSERT INTO S.o VALUES (1, 2, 3)", "INSERT INTO S.o VALUES (2, 3, 4)"])
         .await;
     let mut session = Session::connect(&database(servers().target)).await.expect("a session");
-    let sql = format!("SELECT id, a, b FROM {}.o ORDER BY id", mirror.bed.schema.base);
+    let sql = format!("SELECT id, a, b FROM {}.o ORDER BY id", mirror.fixture.schema.base);
     let found: Vec<(i32, i32, i32)> = session.rows(sql).await.expect("rows");
     assert_eq!(found, [(1, 2, 3), (2, 3, 4)]);
 }
 
 #[tokio::test]
 async fn an_account_without_the_privilege_for_row_events_applies_a_large_transaction_all_the_same() {
-    let mut bed = Bed::new("plain").await;
-    let account = format!("'{}'@'%'", bed.schema.base);
+    let mut fixture = TargetFixture::new("plain").await;
+    let account = format!("'{}'@'%'", fixture.schema.base);
     servers()
         .target
         .run(&[
@@ -691,33 +691,33 @@ async fn an_account_without_the_privilege_for_row_events_applies_a_large_transac
             &format!("REVOKE SUPER, BINLOG_ADMIN, REPLICATION_APPLIER ON *.* FROM {account}"),
         ])
         .await;
-    bed.sink.endpoint = peer::core::job::spec::DatabaseSpec {
-        user: bed.schema.base.clone(),
+    fixture.sink.endpoint = peer::core::job::spec::DatabaseSpec {
+        user: fixture.schema.base.clone(),
         ..database(servers().target)
     };
-    let mut target = bed.started("a").await;
+    let mut target = fixture.started("a").await;
     for number in [11, 12] {
         let id = i32::try_from(number).expect("small");
         target.large().begin().await.expect("begun");
         target
             .large()
-            .submit(bed.group(number, vec![insert(id, 1)]).into())
+            .submit(fixture.group(number, vec![insert(id, 1)]).into())
             .await
             .expect("a part");
         target
             .large()
-            .commit(bed.group(number, vec![update(id, 1, 2)]).into())
+            .commit(fixture.group(number, vec![update(id, 1, 2)]).into())
             .await
             .expect("committed");
     }
-    assert_eq!(bed.rows().await, [(11, 2), (12, 2)].into());
+    assert_eq!(fixture.rows().await, [(11, 2), (12, 2)].into());
     servers().target.run(&[&format!("DROP USER {account}")]).await;
 }
 
 #[tokio::test]
 async fn a_copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
-    let bed = Bed::new("copy").await;
-    let mut target = bed.copying("a").await;
+    let fixture = TargetFixture::new("copy").await;
+    let mut target = fixture.copying("a").await;
     let high = peer::core::row::change::Key(vec![2i32.to_le_bytes().to_vec()]);
     let chunk = Chunk {
         table: SchemaId(0),
@@ -730,7 +730,7 @@ async fn a_copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
     let error = target.apply_chunk(&chunk).await.expect_err("these rows are there already");
     assert!(mismatch(&error).0.starts_with("insert"));
     target.close().await;
-    let mut target = bed.acquire("b").await;
+    let mut target = fixture.acquire("b").await;
     let copy = &target.progress().copy[0];
     assert_eq!((copy.cursor.as_ref(), copy.rows, copy.is_done), (Some(&high), 2, false));
     let last = Chunk {
@@ -743,24 +743,24 @@ async fn a_copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
     target.apply_chunk(&last).await.expect("applied");
     assert!(target.progress().copy[0].is_done);
     target.table_manager().reset(SchemaId(0)).await.expect("emptied");
-    assert!(bed.rows().await.is_empty());
+    assert!(fixture.rows().await.is_empty());
     target.close().await;
-    let copy = bed.acquire("c").await.progress().copy[0].clone();
+    let copy = fixture.acquire("c").await.progress().copy[0].clone();
     assert_eq!((copy.cursor, copy.rows, copy.is_done), (None, 0, false));
 }
 
 #[tokio::test]
 async fn a_target_table_with_rows_or_other_columns_is_refused_before_the_first_row() {
-    let bed = Bed::new("exists").await;
-    let table = format!("{}.t", bed.schema.base);
+    let fixture = TargetFixture::new("exists").await;
+    let table = format!("{}.t", fixture.schema.base);
     let server = servers().target;
     server
         .run(&[
-            &format!("CREATE DATABASE {}", bed.schema.base),
+            &format!("CREATE DATABASE {}", fixture.schema.base),
             &format!("CREATE TABLE {table} (id INT PRIMARY KEY, v SMALLINT)"),
         ])
         .await;
-    let mut target = bed.acquire("a").await;
+    let mut target = fixture.acquire("a").await;
     let mut refusals = Vec::new();
     for fix in [
         "DROP TABLE T",
@@ -769,7 +769,7 @@ async fn a_target_table_with_rows_or_other_columns_is_refused_before_the_first_r
     ] {
         if let Err(error) = target
             .start(
-                first_progress(GtidSet::default().into(), "u", vec![bed.table()]),
+                first_progress(GtidSet::default().into(), "u", vec![fixture.table()]),
                 &[copy_plan(SchemaId(0))],
             )
             .await
@@ -796,7 +796,7 @@ async fn a_target_table_with_rows_or_other_columns_is_refused_before_the_first_r
     server.run(&[&format!("DELETE FROM {table}")]).await;
     target
         .start(
-            first_progress(GtidSet::default().into(), "u", vec![bed.table()]),
+            first_progress(GtidSet::default().into(), "u", vec![fixture.table()]),
             &[copy_plan(SchemaId(0))],
         )
         .await
@@ -805,12 +805,15 @@ async fn a_target_table_with_rows_or_other_columns_is_refused_before_the_first_r
 
 #[tokio::test]
 async fn a_group_waits_for_a_lock_of_somebody_else_and_is_tried_again() {
-    let bed = Bed::new("locks").await;
-    let mut target = bed.started("a").await;
-    target.apply_group(&bed.group(11, vec![insert(1, 1)])).await.expect("applied");
+    let fixture = TargetFixture::new("locks").await;
+    let mut target = fixture.started("a").await;
+    target
+        .apply_group(&fixture.group(11, vec![insert(1, 1)]))
+        .await
+        .expect("applied");
     let mut other = servers().target.conn().await;
     other
-        .query_drop(format!("BEGIN; UPDATE {}.t SET v = v WHERE id = 1", bed.schema.base))
+        .query_drop(format!("BEGIN; UPDATE {}.t SET v = v WHERE id = 1", fixture.schema.base))
         .await
         .expect("locked");
     let held = tokio::spawn(async move {
@@ -819,9 +822,9 @@ async fn a_group_waits_for_a_lock_of_somebody_else_and_is_tried_again() {
         other.query_drop("ROLLBACK").await.expect("unlocked");
     });
     target
-        .apply_group(&bed.group(12, vec![update(1, 1, 2)]))
+        .apply_group(&fixture.group(12, vec![update(1, 1, 2)]))
         .await
         .expect("applied in the end");
     held.await.expect("no panic");
-    assert_eq!(bed.rows().await, [(1, 2)].into());
+    assert_eq!(fixture.rows().await, [(1, 2)].into());
 }

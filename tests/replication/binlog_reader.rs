@@ -19,9 +19,9 @@ use peer::mysql::error::Error;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
+use support::fake_server::WordRelay;
 use support::schema::TestSchema;
 use support::servers::servers;
-use support::stand_in::WordRelay;
 use tokio::time::timeout;
 
 /// Longest wait for anything that must come.

@@ -6,18 +6,21 @@ use crate::support;
 use std::time::{Duration, Instant};
 
 use support::accounts;
+use support::cluster::TestCluster;
 use support::compare::difference;
-use support::job_bed::JobBed;
 use support::servers::{self, Server, servers};
 
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// `p` (2,000 rows) and its children `a` and `z` (20,000 rows each, before and behind it by name) in a job; beside it `tree`, which refers to
 /// itself.
-fn bed(word: &str) -> JobBed {
-    let bed = JobBed::with_source_flags(word, &["a", "p", "z"], &["--innodb_native_foreign_keys=ON"]);
+fn set_up(word: &str) -> TestCluster {
+    let cluster = TestCluster::builder(word)
+        .tables(&["a", "p", "z"])
+        .private_source(&["--innodb_native_foreign_keys=ON"])
+        .build();
     let numbers = "JSON_TABLE(CONCAT('[0', REPEAT(',0', 19999), ']'), '$[*]' COLUMNS (n FOR ORDINALITY)) j";
-    bed.on_source(&[
+    cluster.on_source(&[
         "DROP TABLE {}.a, {}.z",
         "CREATE TABLE {}.a (id INT PRIMARY KEY, p INT, v VARCHAR(200), FOREIGN KEY (p) REFERENCES {}.p (id) ON DELETE CASCADE ON UPDATE CASCADE)",
         "CREATE TABLE {}.z (id INT PRIMARY KEY, p INT, v VARCHAR(200), FOREIGN KEY (p) REFERENCES {}.p (id) ON DELETE SET NULL ON UPDATE CASCADE)",
@@ -27,59 +30,59 @@ fn bed(word: &str) -> JobBed {
         &format!("INSERT INTO {{}}.z SELECT n, n % 2000 + 1, REPEAT('z', 200) FROM {numbers}"),
         "INSERT INTO {}.tree VALUES (1, NULL), (2, 1), (3, 2), (4, 1)",
     ]);
-    bed
+    cluster
 }
 
 #[test]
 fn rows_that_the_engine_cascades_to_during_the_copy_do_not_come_back() {
-    let mut bed = bed("cascopy");
-    bed.job.extra = "[link]\nrate = \"2 MB/s\"\n".into();
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_status("rows are on the target", |status| status["copy"]["rows"].as_u64() > Some(0));
+    let mut cluster = set_up("cascopy");
+    cluster.job.extra = "[link]\nrate = \"2 MB/s\"\n".into();
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.submit();
+    cluster.await_status("rows are on the target", |status| status["copy"]["rows"].as_u64() > Some(0));
     let mut during_the_copy = 0;
     for id in 1..=150 {
-        bed.on_source(&[
+        cluster.on_source(&[
             &format!("DELETE FROM {{}}.p WHERE id = {}", id * 3),
             &format!("UPDATE {{}}.p SET id = {} WHERE id = {}", 5000 + id, id * 3 + 1),
             &format!("INSERT INTO {{}}.a VALUES ({}, {}, 'new')", 100_000 + id, 5000 + id),
         ]);
-        during_the_copy += usize::from(id % 10 == 0 && bed.status()["state"] == "copying");
+        during_the_copy += usize::from(id % 10 == 0 && cluster.status()["state"] == "copying");
     }
     assert!(
         during_the_copy > 0,
         "the copy was over before anything cascaded: {:#}",
-        bed.status()
+        cluster.status()
     );
-    bed.await_state("streaming");
-    bed.await_equal(LIMIT);
+    cluster.await_state("streaming");
+    cluster.await_equal(LIMIT);
 }
 
 #[test]
 fn a_child_that_is_not_carried_as_it_is_or_without_its_parent_is_refused_by_name() {
-    let mut bed = bed("casrefuse");
-    bed.cluster.add("one", "dc1", &[]);
-    let alone = bed.cluster.any().json(&["submit", &bed.file_of(&["a"])]).unwrap_err();
+    let mut cluster = set_up("casrefuse");
+    cluster.peers.add("one", "dc1", &[]);
+    let alone = cluster.peers.any().json(&["submit", &cluster.file_of(&["a"])]).unwrap_err();
     assert!(
         alone.contains("a_ibfk_1") && alone.contains("p is not in the job") && alone.contains("PEER1362"),
         "{alone}"
     );
-    bed.job.extra = "[filter]\nskip = [\"dml.delete\"]\n".into();
-    let skipping = bed.cluster.any().json(&["submit", &bed.file()]).unwrap_err();
+    cluster.job.extra = "[filter]\nskip = [\"dml.delete\"]\n".into();
+    let skipping = cluster.peers.any().json(&["submit", &cluster.file()]).unwrap_err();
     assert!(
         skipping.contains("the job does not replicate") && skipping.contains(".p unchanged"),
         "{skipping}"
     );
-    bed.job.extra = String::new();
-    bed.job.name = "keyless".into();
-    bed.job.start = "now";
-    bed.on_target(&[
+    cluster.job.extra = String::new();
+    cluster.job.name = "keyless".into();
+    cluster.job.start = "now";
+    cluster.on_target(&[
         "CREATE DATABASE {}",
         "CREATE TABLE {}.p (id INT PRIMARY KEY, v TEXT)",
         "CREATE TABLE {}.a (id INT PRIMARY KEY, p INT, v VARCHAR(200))",
     ]);
-    bed.submit_tables(&["a", "p"]);
-    let failed = bed.await_state("failed");
+    cluster.submit_tables(&["a", "p"]);
+    let failed = cluster.await_state("failed");
     assert!(
         failed
             .to_string()
@@ -90,8 +93,12 @@ fn a_child_that_is_not_carried_as_it_is_or_without_its_parent_is_refused_by_name
 
 #[test]
 fn two_steps_and_a_table_that_empties_its_own_references_arrive_on_a_server_that_cascades_above_its_engine() {
-    let mut bed = JobBed::with_source_flags("twosteps", &["p", "c", "g", "tree"], &["--innodb_native_foreign_keys=ON"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("twosteps")
+        .tables(&["p", "c", "g", "tree"])
+        .private_source(&["--innodb_native_foreign_keys=ON"])
+        .one_peer()
+        .build();
+    cluster.on_source(&[
         "ALTER TABLE {}.c ADD up INT, ADD FOREIGN KEY (up) REFERENCES {}.p (id) ON DELETE CASCADE ON UPDATE CASCADE",
         "ALTER TABLE {}.g ADD up INT, ADD FOREIGN KEY (up) REFERENCES {}.c (id) ON DELETE CASCADE",
         "ALTER TABLE {}.tree ADD up INT, ADD FOREIGN KEY (up) REFERENCES {}.tree (id) ON DELETE SET NULL",
@@ -100,34 +107,36 @@ fn two_steps_and_a_table_that_empties_its_own_references_arrive_on_a_server_that
         "INSERT INTO {}.g VALUES (1, 'x', 1), (2, 'x', 2), (3, 'x', 2), (4, 'x', 3), (5, 'x', 4)",
         "INSERT INTO {}.tree VALUES (1, 'x', NULL), (2, 'x', 1), (3, 'x', 1), (4, 'x', 2)",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed.on_source(&[
+    cluster.start_job();
+    cluster.on_source(&[
         "DELETE FROM {}.p WHERE id = 1",
         "UPDATE {}.p SET id = 20 WHERE id = 2",
         "DELETE FROM {}.tree WHERE id = 1",
     ]);
-    bed.await_equal(LIMIT);
-    assert_eq!(bed.target_number("SELECT COUNT(*) FROM {}.g"), 2);
+    cluster.await_equal(LIMIT);
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.g"), 2);
 }
 
 /// Submits a job over these tables to a target of the test's own.
-fn submit_to(bed: &JobBed, target: &Server, tables: &[&str]) {
-    let path = bed.file_of(tables);
+fn submit_to(cluster: &TestCluster, target: &Server, tables: &[&str]) {
+    let path = cluster.file_of(tables);
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, accounts::at_server(&text, servers().target, *target)).unwrap();
-    bed.cluster
+    cluster
+        .peers
         .any()
         .json(&["submit", &path])
         .unwrap_or_else(|talk| panic!("{talk}"));
 }
 
-fn await_same(bed: &JobBed, target: &Server, tables: &[&str]) {
+fn await_same(cluster: &TestCluster, target: &Server, tables: &[&str]) {
     let start = Instant::now();
     for table in tables {
-        while let Some(found) = bed.runtime.block_on(difference(&bed.source, target, &bed.schema.base, table)) {
-            assert!(start.elapsed() < LIMIT, "after {LIMIT:?}: {found}\n{:#}", bed.status());
+        while let Some(found) = cluster
+            .runtime
+            .block_on(difference(&cluster.source, target, &cluster.schema.base, table))
+        {
+            assert!(start.elapsed() < LIMIT, "after {LIMIT:?}: {found}\n{:#}", cluster.status());
             std::thread::sleep(Duration::from_millis(200));
         }
     }
@@ -136,9 +145,9 @@ fn await_same(bed: &JobBed, target: &Server, tables: &[&str]) {
 #[test]
 fn between_two_engines_that_cascade_chains_and_trees_arrive_and_a_tree_that_moves_while_it_is_copied_is_complete() {
     const NATIVE: &[&str] = &["--innodb_native_foreign_keys=ON"];
-    let mut bed = JobBed::with_source_flags("nativesource", &[], NATIVE);
+    let mut cluster = TestCluster::builder("nativesource").private_source(NATIVE).build();
     let target = servers::start("nativesink", NATIVE);
-    bed.on_source(&[
+    cluster.on_source(&[
         "CREATE TABLE {}.a (id INT PRIMARY KEY)",
         "CREATE TABLE {}.b (id INT PRIMARY KEY, a INT, FOREIGN KEY (a) REFERENCES {}.a (id) ON DELETE CASCADE ON UPDATE CASCADE)",
         "CREATE TABLE {}.c (id INT PRIMARY KEY, b INT, FOREIGN KEY (b) REFERENCES {}.b (id) ON DELETE CASCADE ON UPDATE CASCADE)",
@@ -151,41 +160,41 @@ fn between_two_engines_that_cascade_chains_and_trees_arrive_and_a_tree_that_move
         "INSERT INTO {}.tree VALUES (1, NULL), (2, 1), (3, 2), (4, 1), (5, NULL), (6, 5), (7, 6)",
     ]);
     let tables = ["a", "b", "c", "d", "tree"];
-    bed.cluster.add("one", "dc1", &[]);
-    submit_to(&bed, &target, &tables);
-    bed.await_state("streaming");
-    await_same(&bed, &target, &tables);
-    bed.on_source(&[
+    cluster.peers.add("one", "dc1", &[]);
+    submit_to(&cluster, &target, &tables);
+    cluster.await_state("streaming");
+    await_same(&cluster, &target, &tables);
+    cluster.on_source(&[
         "DELETE FROM {}.a WHERE id = 1",
         "UPDATE {}.a SET id = 20 WHERE id = 2",
         "UPDATE {}.b SET id = 40 WHERE id = 4",
         "DELETE FROM {}.tree WHERE id = 2",
         "INSERT INTO {}.tree VALUES (8, 4), (9, 8)",
     ]);
-    await_same(&bed, &target, &tables);
-    bed.cluster.kill_all();
-    bed.on_source(&[
+    await_same(&cluster, &target, &tables);
+    cluster.peers.kill_all();
+    cluster.on_source(&[
         "DELETE FROM {}.a WHERE id = 20",
         "DELETE FROM {}.b WHERE id = 40",
         "DELETE FROM {}.tree WHERE id = 5",
         "DELETE FROM {}.tree WHERE id = 1",
     ]);
-    bed.cluster.restart_all();
-    await_same(&bed, &target, &tables);
+    cluster.peers.restart_all();
+    await_same(&cluster, &target, &tables);
 
     // More than is in flight at most, and slow: rows are on the target while others are not read yet.
-    bed.on_source(&[
+    cluster.on_source(&[
         "CREATE TABLE {}.wood (id INT PRIMARY KEY, up INT, v VARBINARY(800), FOREIGN KEY (up) REFERENCES {}.wood (id) ON DELETE CASCADE)",
         "SET SESSION foreign_key_checks = 0",
         "INSERT INTO {}.wood SELECT n, IF(n > 1, n DIV 2, NULL), RANDOM_BYTES(800) \
          FROM JSON_TABLE(CONCAT('[0', REPEAT(',0', 149999), ']'), '$[*]' COLUMNS (n FOR ORDINALITY)) j",
     ]);
-    bed.job.name = "wood".into();
-    bed.job.extra = "[link]\nrate = \"4 MB/s\"\n".into();
-    submit_to(&bed, &target, &["wood"]);
-    bed.await_status("rows are on the target", |status| status["copy"]["rows"].as_u64() > Some(0));
+    cluster.job.name = "wood".into();
+    cluster.job.extra = "[link]\nrate = \"4 MB/s\"\n".into();
+    submit_to(&cluster, &target, &["wood"]);
+    cluster.await_status("rows are on the target", |status| status["copy"]["rows"].as_u64() > Some(0));
     // A leaf that is not copied yet, and a branch that is.
-    bed.on_source(&["DELETE FROM {}.wood WHERE id = 149000", "DELETE FROM {}.wood WHERE id = 5"]);
-    bed.await_state("streaming");
-    await_same(&bed, &target, &["wood"]);
+    cluster.on_source(&["DELETE FROM {}.wood WHERE id = 149000", "DELETE FROM {}.wood WHERE id = 5"]);
+    cluster.await_state("streaming");
+    await_same(&cluster, &target, &["wood"]);
 }

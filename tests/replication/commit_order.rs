@@ -12,52 +12,57 @@ use peer::flow::sink::Sink;
 use peer::mysql::sink::target::Target;
 use peer::mysql::sink::writer::commit_queue::Work;
 
-use support::target::{Bed, complete, delete, dirty, fold, gtids, insert, mismatch, part, submit, until_dirty, update};
+use support::target::{TargetFixture, complete, delete, dirty, fold, gtids, insert, mismatch, part, submit, until_dirty, update};
 
-fn group(bed: &Bed, number: u64, changes: Vec<Change>) -> Work {
-    Work::Group(fold(&[bed.table()], vec![part(number, changes)]))
+fn group(fixture: &TargetFixture, number: u64, changes: Vec<Change>) -> Work {
+    Work::Group(fold(&[fixture.table()], vec![part(number, changes)]))
 }
 
 /// Another client that holds the row of this id.
-async fn holder(bed: &Bed, id: i32) -> Conn {
-    bed.open_transaction(&format!("SELECT * FROM S.t WHERE id = {id} FOR UPDATE"))
+async fn holder(fixture: &TargetFixture, id: i32) -> Conn {
+    fixture
+        .open_transaction(&format!("SELECT * FROM S.t WHERE id = {id} FOR UPDATE"))
         .await
 }
 
 /// A target with the rows 1 and 2 and two groups in flight that update one each. The first waits for the client that is returned too, the
 /// second has been executed.
-async fn second_ran_first(bed: &Bed) -> (Target, Conn) {
-    let mut target = bed.started("a").await;
+async fn second_ran_first(fixture: &TargetFixture) -> (Target, Conn) {
+    let mut target = fixture.started("a").await;
     target
-        .apply_group(&bed.group(11, vec![insert(1, 0), insert(2, 0)]))
+        .apply_group(&fixture.group(11, vec![insert(1, 0), insert(2, 0)]))
         .await
         .unwrap();
-    let blocked = holder(bed, 1).await;
-    submit(&mut target, group(bed, 12, vec![update(1, 0, 1)])).await;
-    submit(&mut target, group(bed, 13, vec![update(2, 0, 1)])).await;
-    until_dirty(bed, 2, 1).await;
+    let blocked = holder(fixture, 1).await;
+    submit(&mut target, group(fixture, 12, vec![update(1, 0, 1)])).await;
+    submit(&mut target, group(fixture, 13, vec![update(2, 0, 1)])).await;
+    until_dirty(fixture, 2, 1).await;
     (target, blocked)
 }
 
 #[tokio::test]
 async fn p2_a_group_that_ran_beside_an_earlier_one_commits_behind_it() {
-    let bed = Bed::new("beside").await;
-    let (mut target, mut blocked) = second_ran_first(&bed).await;
-    assert_eq!(bed.rows().await, [(1, 0), (2, 0)].into(), "the later one has run and waits");
+    let fixture = TargetFixture::new("beside").await;
+    let (mut target, mut blocked) = second_ran_first(&fixture).await;
+    assert_eq!(
+        fixture.rows().await,
+        [(1, 0), (2, 0)].into(),
+        "the later one has run and waits"
+    );
     blocked.query_drop("ROLLBACK").await.unwrap();
     assert_eq!(complete(&mut target).await.unwrap(), [Seq(3), Seq(4)]);
-    assert_eq!(bed.rows().await, [(1, 1), (2, 1)].into());
+    assert_eq!(fixture.rows().await, [(1, 1), (2, 1)].into());
     assert_eq!(target.progress().executed, gtids("1-13"));
     target.release().await.unwrap();
-    assert_eq!(bed.acquire("b").await.progress().executed, gtids("1-13"));
+    assert_eq!(fixture.acquire("b").await.progress().executed, gtids("1-13"));
 }
 
 #[tokio::test]
 async fn groups_that_depend_on_each_other_end_as_on_the_source() {
-    let bed = Bed::new("chain").await;
-    let mut target = bed.started("a").await;
+    let fixture = TargetFixture::new("chain").await;
+    let mut target = fixture.started("a").await;
     target
-        .apply_group(&bed.group(11, vec![insert(1, 0), insert(2, 0)]))
+        .apply_group(&fixture.group(11, vec![insert(1, 0), insert(2, 0)]))
         .await
         .unwrap();
     for step in 0..60 {
@@ -71,65 +76,65 @@ async fn groups_that_depend_on_each_other_end_as_on_the_source() {
             1 => vec![update(1, step, step + 1), insert(2, step)],
             _ => vec![update(1, step, step + 1), update(2, step - 1, 0)],
         };
-        submit(&mut target, group(&bed, number, changes)).await;
+        submit(&mut target, group(&fixture, number, changes)).await;
     }
     complete(&mut target).await.unwrap();
-    assert_eq!(bed.rows().await, [(1, 60), (2, 0)].into());
+    assert_eq!(fixture.rows().await, [(1, 60), (2, 0)].into());
     assert_eq!((target.progress().seq, target.conflicts()), (Seq(62), 0));
 }
 
 #[tokio::test]
 async fn p1_a_row_that_is_missing_stops_its_group_and_all_behind_it() {
-    let bed = Bed::new("missing").await;
-    let mut target = bed.started("a").await;
-    submit(&mut target, group(&bed, 11, vec![insert(1, 1)])).await;
-    submit(&mut target, group(&bed, 12, vec![update(9, 0, 1)])).await;
-    submit(&mut target, group(&bed, 13, vec![insert(3, 3)])).await;
+    let fixture = TargetFixture::new("missing").await;
+    let mut target = fixture.started("a").await;
+    submit(&mut target, group(&fixture, 11, vec![insert(1, 1)])).await;
+    submit(&mut target, group(&fixture, 12, vec![update(9, 0, 1)])).await;
+    submit(&mut target, group(&fixture, 13, vec![insert(3, 3)])).await;
     let error = complete(&mut target).await.expect_err("refused");
     assert_eq!(mismatch(&error), ("update (missing)".to_owned(), "(9)"));
-    assert_eq!(bed.rows().await, [(1, 1)].into());
-    assert_eq!(bed.acquire("b").await.progress().executed, gtids("1-11"));
+    assert_eq!(fixture.rows().await, [(1, 1)].into());
+    assert_eq!(fixture.acquire("b").await.progress().executed, gtids("1-11"));
 }
 
 #[tokio::test]
 async fn p1_a_group_writes_its_independent_rows_early_and_the_others_after_its_predecessor() {
-    let bed = Bed::new("early").await;
-    let mut target = bed.started("a").await;
-    target.apply_group(&bed.group(11, vec![insert(1, 0)])).await.unwrap();
-    let mut blocked = holder(&bed, 1).await;
-    submit(&mut target, group(&bed, 12, vec![update(1, 0, 1), insert(5, 5)])).await;
-    submit(&mut target, group(&bed, 13, vec![update(5, 5, 6), insert(8, 8)])).await;
-    submit(&mut target, group(&bed, 14, vec![update(5, 6, 7)])).await;
-    until_dirty(&bed, 8, 8).await;
+    let fixture = TargetFixture::new("early").await;
+    let mut target = fixture.started("a").await;
+    target.apply_group(&fixture.group(11, vec![insert(1, 0)])).await.unwrap();
+    let mut blocked = holder(&fixture, 1).await;
+    submit(&mut target, group(&fixture, 12, vec![update(1, 0, 1), insert(5, 5)])).await;
+    submit(&mut target, group(&fixture, 13, vec![update(5, 5, 6), insert(8, 8)])).await;
+    submit(&mut target, group(&fixture, 14, vec![update(5, 6, 7)])).await;
+    until_dirty(&fixture, 8, 8).await;
     blocked.query_drop("ROLLBACK").await.unwrap();
     assert_eq!(complete(&mut target).await.unwrap(), [Seq(3), Seq(4), Seq(5)]);
-    assert_eq!(bed.rows().await, [(1, 1), (5, 7), (8, 8)].into());
+    assert_eq!(fixture.rows().await, [(1, 1), (5, 7), (8, 8)].into());
     assert_eq!(target.conflicts(), 0);
 }
 
 #[tokio::test]
 async fn p4_a_new_owner_ends_groups_in_flight() {
-    let bed = Bed::new("fenced").await;
-    let (mut target, mut blocked) = second_ran_first(&bed).await;
-    let newer = bed.acquire("b").await;
+    let fixture = TargetFixture::new("fenced").await;
+    let (mut target, mut blocked) = second_ran_first(&fixture).await;
+    let newer = fixture.acquire("b").await;
     complete(&mut target).await.expect_err("it is not the owner any more");
     blocked.query_drop("ROLLBACK").await.unwrap();
     assert_eq!(newer.progress().executed, gtids("1-11"));
-    assert_eq!(bed.rows().await, [(1, 0), (2, 0)].into());
-    assert_eq!(dirty(&bed, 2).await, Some(0), "nothing of it is left");
+    assert_eq!(fixture.rows().await, [(1, 0), (2, 0)].into());
+    assert_eq!(dirty(&fixture, 2).await, Some(0), "nothing of it is left");
 }
 
 #[tokio::test]
 async fn idle_connections_are_closed_and_forgotten() {
-    let bed = Bed::new("idle").await;
-    let mut target = bed.started("a").await;
-    submit(&mut target, group(&bed, 11, vec![insert(1, 1)])).await;
-    submit(&mut target, group(&bed, 12, vec![insert(2, 1)])).await;
+    let fixture = TargetFixture::new("idle").await;
+    let mut target = fixture.started("a").await;
+    submit(&mut target, group(&fixture, 11, vec![insert(1, 1)])).await;
+    submit(&mut target, group(&fixture, 12, vec![insert(2, 1)])).await;
     complete(&mut target).await.unwrap();
-    assert_eq!(bed.sessions().await, 3);
+    assert_eq!(fixture.sessions().await, 3);
     tokio::time::sleep(Duration::from_millis(5_100)).await;
     target.ping().await.unwrap();
-    assert_eq!(bed.sessions().await, 1);
-    submit(&mut target, group(&bed, 13, vec![insert(3, 1)])).await;
+    assert_eq!(fixture.sessions().await, 1);
+    submit(&mut target, group(&fixture, 13, vec![insert(3, 1)])).await;
     assert_eq!(complete(&mut target).await.unwrap(), [Seq(4)]);
 }

@@ -17,7 +17,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::Value;
 use support::compare::assert_equal;
 use support::job::JobFile;
-use support::peers::TestCluster;
+use support::peers::PeerGroup;
 use support::schema::TestSchema;
 use support::servers::{self, Dialect, servers};
 use support::wait::{has_all, until};
@@ -215,16 +215,16 @@ async fn write(mut conn: Conn, schema: String, seed: u64, stop: Arc<AtomicBool>,
     }
 }
 
-fn status(cluster: &TestCluster, job: &str) -> Value {
-    cluster.any().status(job).unwrap_or_else(|e| panic!("status {job}: {e}"))
+fn status(peers: &PeerGroup, job: &str) -> Value {
+    peers.any().status(job).unwrap_or_else(|e| panic!("status {job}: {e}"))
 }
 
 /// Waits for a state that `wanted` accepts.
-fn await_status(cluster: &TestCluster, job: &str, what: &str, limit: Duration, wanted: impl Fn(&Value) -> bool) -> Value {
+fn await_status(peers: &PeerGroup, job: &str, what: &str, limit: Duration, wanted: impl Fn(&Value) -> bool) -> Value {
     let mut last = Value::Null;
     let found = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         until(what, limit, || {
-            last = status(cluster, job);
+            last = status(peers, job);
             assert_ne!(last["state"], "failed", "the job failed: {last:#}");
             wanted(&last).then(|| last.clone())
         })
@@ -233,9 +233,9 @@ fn await_status(cluster: &TestCluster, job: &str, what: &str, limit: Duration, w
 }
 
 /// Kills the owner of a task, waits until another peer has it, then starts the killed one again.
-fn kill_owner(cluster: &mut TestCluster, job: &str, task: &str, phase: &str) {
+fn kill_owner(peers: &mut PeerGroup, job: &str, task: &str, phase: &str) {
     let owner = await_status(
-        cluster,
+        peers,
         job,
         &format!("an owner of the {task} task"),
         Duration::from_secs(30),
@@ -243,10 +243,10 @@ fn kill_owner(cluster: &mut TestCluster, job: &str, task: &str, phase: &str) {
     );
     let name = owner[task]["peer"].as_str().unwrap().to_owned();
     eprintln!("kill -9 {name} ({task}) while {} [{phase}]", owner["state"]);
-    cluster.peer_mut(&name).kill();
+    peers.peer_mut(&name).kill();
     let start = Instant::now();
     let next = await_status(
-        cluster,
+        peers,
         job,
         &format!("another peer runs the {task} task"),
         Duration::from_secs(30),
@@ -262,8 +262,8 @@ fn kill_owner(cluster: &mut TestCluster, job: &str, task: &str, phase: &str) {
         start.elapsed().as_secs_f32(),
         next["state"]
     );
-    let seed = cluster.any().run_field("peer");
-    cluster.peer_mut(&name).restart(Some(&seed));
+    let seed = peers.any().run_field("peer");
+    peers.peer_mut(&name).restart(Some(&seed));
 }
 
 /// Starts four writers. The result stops them, and returns how many transactions they ran.
@@ -294,22 +294,22 @@ fn table_names() -> Vec<&'static str> {
 }
 
 /// Submits the job, and waits until it has copied its first rows.
-fn submit(cluster: &TestCluster, schema: &TestSchema) {
+fn submit(peers: &PeerGroup, schema: &TestSchema) {
     let file = support::guard::folder().join(format!("{}.toml", schema.base));
     // A slow link makes the copy long enough to be killed in the middle.
     let mut job = JobFile::new("kills");
     job.extra = "[link]\nrate = \"400 KB/s\"\n".into();
     std::fs::write(&file, job.text(schema, &table_names())).unwrap();
-    let accepted = cluster.any().json(&["submit", &file.display().to_string()]).expect("submit");
+    let accepted = peers.any().json(&["submit", &file.display().to_string()]).expect("submit");
     assert_eq!(accepted["result"], "accepted");
     let is_copying = |s: &Value| s["state"] == "copying" && s["copy"]["rows"].as_u64() > Some(0);
-    await_status(cluster, "kills", "rows are copied", Duration::from_secs(30), is_copying);
+    await_status(peers, "kills", "rows are copied", Duration::from_secs(30), is_copying);
 }
 
-async fn assert_ends_equal(cluster: &TestCluster, schema: &TestSchema) {
+async fn assert_ends_equal(peers: &PeerGroup, schema: &TestSchema) {
     let executed = servers().source.executed().await;
     tokio::task::block_in_place(|| {
-        await_status(cluster, "kills", "the target has everything", Duration::from_secs(60), |s| {
+        await_status(peers, "kills", "the target has everything", Duration::from_secs(60), |s| {
             has_all(s, &executed)
         });
     });
@@ -319,19 +319,19 @@ async fn assert_ends_equal(cluster: &TestCluster, schema: &TestSchema) {
 async fn one_run(run: u64) {
     let schema = TestSchema::new("kills").await;
     fill(&schema).await;
-    let mut cluster = TestCluster::two_by_two("kills");
+    let mut peers = PeerGroup::in_two_sites("kills", 2, 2);
 
     let stop_writers = start_writers(&schema, run).await;
     let started = Instant::now();
     tokio::task::block_in_place(|| {
-        submit(&cluster, &schema);
-        kill_owner(&mut cluster, "kills", "sink", "copy");
-        kill_owner(&mut cluster, "kills", "source", "copy");
-        await_status(&cluster, "kills", "the copy is done", Duration::from_secs(90), |s| {
+        submit(&peers, &schema);
+        kill_owner(&mut peers, "kills", "sink", "copy");
+        kill_owner(&mut peers, "kills", "source", "copy");
+        await_status(&peers, "kills", "the copy is done", Duration::from_secs(90), |s| {
             s["state"] == "streaming"
         });
-        kill_owner(&mut cluster, "kills", "sink", "stream");
-        kill_owner(&mut cluster, "kills", "source", "stream");
+        kill_owner(&mut peers, "kills", "sink", "stream");
+        kill_owner(&mut peers, "kills", "source", "stream");
     });
     let seconds = std::env::var("PEER_TEST_WRITE_SECONDS")
         .ok()
@@ -339,7 +339,7 @@ async fn one_run(run: u64) {
         .unwrap_or(60);
     tokio::time::sleep(Duration::from_secs(seconds).saturating_sub(started.elapsed())).await;
     let written = stop_writers().await;
-    assert_ends_equal(&cluster, &schema).await;
+    assert_ends_equal(&peers, &schema).await;
     eprintln!(
         "run {run}: {written} transactions, ten tables equal after {:.0} s",
         started.elapsed().as_secs_f32()
@@ -353,22 +353,16 @@ async fn kills_between(source: &str, target: &str) {
     let kills: u64 = std::env::var("PEER_TEST_KILLS").map_or(2, |text| text.parse().expect("a number"));
     let schema = TestSchema::new("kills").await;
     fill(&schema).await;
-    let mut cluster = TestCluster::two_by_two("kills");
+    let mut peers = PeerGroup::in_two_sites("kills", 2, 2);
     let mut stop_writers = start_writers(&schema, 0).await;
-    tokio::task::block_in_place(|| submit(&cluster, &schema));
+    tokio::task::block_in_place(|| submit(&peers, &schema));
     for kill in 0..kills {
         tokio::task::block_in_place(|| {
-            let before = status(&cluster, "kills")["position"]["applied"].clone();
+            let before = status(&peers, "kills")["position"]["applied"].clone();
             let has_moved = |s: &Value| s["position"]["applied"] != before && (kill < kills / 2 || s["state"] == "streaming");
-            await_status(
-                &cluster,
-                "kills",
-                "the job makes progress",
-                Duration::from_secs(90),
-                has_moved,
-            );
+            await_status(&peers, "kills", "the job makes progress", Duration::from_secs(90), has_moved);
             kill_owner(
-                &mut cluster,
+                &mut peers,
                 "kills",
                 ["sink", "source"][kill as usize % 2],
                 &format!("kill {}", kill + 1),
@@ -385,8 +379,8 @@ async fn kills_between(source: &str, target: &str) {
         }
     }
     stop_writers().await;
-    assert_ends_equal(&cluster, &schema).await;
-    tokio::task::block_in_place(|| cluster.any().json(&["verify", "kills"]).expect("`peer verify` agrees"));
+    assert_ends_equal(&peers, &schema).await;
+    tokio::task::block_in_place(|| peers.any().json(&["verify", "kills"]).expect("`peer verify` agrees"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,38 +5,37 @@ use std::time::Duration;
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 
+use crate::support::cluster::TestCluster;
 use crate::support::compare::schema_difference;
-use crate::support::job_bed::JobBed;
-use crate::support::peers::TestCluster;
+use crate::support::peers::PeerGroup;
 use crate::support::servers::{self, Dialect, servers};
 use crate::support::wait::{has_all, until};
 use crate::support::{accounts, guard};
 
 /// One peer between two private servers, and a source with the table `t (id INT PRIMARY KEY, v TEXT)`.
-fn between(source: &str, target: &str) -> JobBed {
+fn between(source: &str, target: &str) -> TestCluster {
     between_with(source, &[], target)
 }
 
-fn between_with(source: &str, flags: &[&str], target: &str) -> JobBed {
+fn between_with(source: &str, flags: &[&str], target: &str) -> TestCluster {
     servers::use_pair_with((source, flags), target);
-    let mut bed = JobBed::new("flavors", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed
+    let mut cluster = TestCluster::builder("flavors").tables(&["t"]).one_peer().build();
+    cluster
 }
 
 /// Writes the file of a job that takes the whole schema.
-fn schema_file(bed: &JobBed, edits: &[(&str, &str)]) -> String {
-    bed.edited_file(&[&[("table = \"t\"\n", "")], edits].concat())
+fn schema_file(cluster: &TestCluster, edits: &[(&str, &str)]) -> String {
+    cluster.edited_file(&[&[("table = \"t\"\n", "")], edits].concat())
 }
 
-fn stream(bed: &JobBed) {
-    bed.ask(&["submit", &schema_file(bed, &[])]);
-    await_applied(bed);
+fn stream(cluster: &TestCluster) {
+    cluster.ask(&["submit", &schema_file(cluster, &[])]);
+    await_applied(cluster);
 }
 
-fn await_applied(bed: &JobBed) -> Value {
-    let executed = bed.runtime.block_on(bed.source.executed());
-    bed.await_status("the job has applied everything", |status| {
+fn await_applied(cluster: &TestCluster) -> Value {
+    let executed = cluster.runtime.block_on(cluster.source.executed());
+    cluster.await_status("the job has applied everything", |status| {
         assert!(status["failure"].is_null(), "{status:#}");
         status["state"] == "streaming" && has_all(status, &executed)
     })
@@ -44,11 +43,11 @@ fn await_applied(bed: &JobBed) -> Value {
 
 /// Both the tests' own comparison and `peer verify` must find no difference.
 #[track_caller]
-fn assert_equal(bed: &JobBed) {
-    await_applied(bed);
-    let difference = schema_difference(&bed.source, &servers().target, &bed.schema.base);
-    assert_eq!(bed.runtime.block_on(difference), None);
-    bed.act("verify");
+fn assert_equal(cluster: &TestCluster) {
+    await_applied(cluster);
+    let difference = schema_difference(&cluster.source, &servers().target, &cluster.schema.base);
+    assert_eq!(cluster.runtime.block_on(difference), None);
+    cluster.act("verify");
 }
 
 #[track_caller]
@@ -58,8 +57,8 @@ fn assert_mentions(text: &str, parts: &[&str]) {
     }
 }
 
-fn target_text(bed: &JobBed, sql: &str) -> String {
-    bed.text(&servers().target, sql)
+fn target_text(cluster: &TestCluster, sql: &str) -> String {
+    cluster.text(&servers().target, sql)
 }
 
 const MARIADB_TABLE: &str = "CREATE TABLE {}.orders (id UUID PRIMARY KEY DEFAULT uuid(), client INET6, host INET4 DEFAULT '10.0.0.1', \
@@ -76,8 +75,8 @@ fn insert_orders(rows: u32) -> String {
 /// docs/guides/tutorials.md, "From MariaDB to MySQL".
 #[test]
 fn from_mariadb_to_mysql() {
-    let bed = between_with("mariadb-11", &["--log-bin-compress", "--log-bin-compress-min-len=10"], "8.4");
-    bed.on_source(&[
+    let cluster = between_with("mariadb-11", &["--log-bin-compress", "--log-bin-compress-min-len=10"], "8.4");
+    cluster.on_source(&[
         MARIADB_TABLE,
         &insert_orders(300),
         "CREATE TABLE {}.items (id UUID PRIMARY KEY, FOREIGN KEY (id) REFERENCES {}.orders (id) ON DELETE CASCADE)",
@@ -86,18 +85,18 @@ fn from_mariadb_to_mysql() {
         "CREATE TABLE {}.packed (id INT PRIMARY KEY, v TEXT COMPRESSED)",
         "CREATE TABLE {}.thai (id INT PRIMARY KEY, v CHAR(9) CHARSET utf8mb4 COLLATE utf8mb4_thai_520_w2)",
     ]);
-    let file = schema_file(&bed, &[("start = ", "snapshot = { chunk_rows = 40 }\nstart = ")]);
+    let file = schema_file(&cluster, &[("start = ", "snapshot = { chunk_rows = 40 }\nstart = ")]);
     for (table, reason) in [
         ("packed", "COMPRESSED"),
         ("prices", "system-versioned"),
         ("thai", "utf8mb4_thai_520_w2"),
     ] {
-        assert_mentions(&bed.refusal(&["check", &file]), &[table, reason]);
-        bed.on_source(&[&format!("DROP TABLE {{}}.{table}")]);
+        assert_mentions(&cluster.refusal(&["check", &file]), &[table, reason]);
+        cluster.on_source(&[&format!("DROP TABLE {{}}.{table}")]);
     }
-    bed.ask(&["submit", &file]);
-    assert_equal(&bed);
-    bed.on_source(&[
+    cluster.ask(&["submit", &file]);
+    assert_equal(&cluster);
+    cluster.on_source(&[
         &insert_orders(20),
         "UPDATE {}.orders SET details = JSON_SET(details, '$.paid', TRUE), host = '10.9.0.0' WHERE total < 50",
         "DELETE FROM {}.orders WHERE total > 280",
@@ -108,37 +107,43 @@ fn from_mariadb_to_mysql() {
         "INSERT INTO {}.t SELECT total, '[1]', 1, id FROM {}.orders WHERE total BETWEEN 100 AND 110",
         "DELETE FROM {}.orders WHERE total = 105",
     ]);
-    assert_equal(&bed);
+    assert_equal(&cluster);
     let (key, of_one) = ("FROM {}.orders WHERE total = 100", "CONCAT_WS(' ', id, client, host)");
     assert_eq!(
         target_text(
-            &bed,
+            &cluster,
             &format!("SELECT CONCAT_WS(' ', BIN_TO_UUID(id), INET6_NTOA(client), INET6_NTOA(host)) {key}")
         ),
-        bed.text(&bed.source, &format!("SELECT {of_one} {key}"))
+        cluster.text(&cluster.source, &format!("SELECT {of_one} {key}"))
     );
-    bed.on_target(&["UPDATE {}.orders SET client = INET6_ATON('::1') WHERE total = 100"]);
-    assert_mentions(&bed.refusal(&["verify", "flavors"]), &["client"]);
-    bed.on_source(&["UPDATE {}.orders SET client = '::1' WHERE total = 100"]);
-    accounts::grant_printed(&bed.ask(&["grants", "flavors", "--switch"]), [bed.source, servers().target]);
-    assert_mentions(&bed.refusal(&["switch", "flavors", "--no-failback"]), &["--wait-for-quiet"]);
-    bed.ask(&["switch", "flavors", "--no-failback", "--wait-for-quiet"]);
-    bed.on_target(&["INSERT INTO {}.orders (total) VALUES (999)"]);
+    cluster.on_target(&["UPDATE {}.orders SET client = INET6_ATON('::1') WHERE total = 100"]);
+    assert_mentions(&cluster.refusal(&["verify", "flavors"]), &["client"]);
+    cluster.on_source(&["UPDATE {}.orders SET client = '::1' WHERE total = 100"]);
+    accounts::grant_printed(
+        &cluster.ask(&["grants", "flavors", "--switch"]),
+        [cluster.source, servers().target],
+    );
+    assert_mentions(
+        &cluster.refusal(&["switch", "flavors", "--no-failback"]),
+        &["--wait-for-quiet"],
+    );
+    cluster.ask(&["switch", "flavors", "--no-failback", "--wait-for-quiet"]);
+    cluster.on_target(&["INSERT INTO {}.orders (total) VALUES (999)"]);
     let defaults = "SELECT CONCAT_WS(' ', LENGTH(id), INET6_NTOA(host), note, made IS NOT NULL) FROM {}.orders WHERE total = 999";
-    assert_eq!(target_text(&bed, defaults), "16 10.0.0.1 none 1");
+    assert_eq!(target_text(&cluster, defaults), "16 10.0.0.1 none 1");
 }
 
 #[test]
 fn mariadb_keeps_its_own_types_and_several_domains() {
-    let mut bed = between_with("mariadb-10.11", &["--binlog-alter-two-phase"], "mariadb-11");
-    bed.on_source(&[
+    let mut cluster = between_with("mariadb-10.11", &["--binlog-alter-two-phase"], "mariadb-11");
+    cluster.on_source(&[
         MARIADB_TABLE,
         &insert_orders(50),
         "CREATE TABLE {}.hashed (id INT PRIMARY KEY, v TEXT, UNIQUE (v))",
     ]);
-    stream(&bed);
+    stream(&cluster);
     for round in 1..=2 {
-        bed.on_source(&[
+        cluster.on_source(&[
             &format!("SET gtid_domain_id = {round}, server_id = {round}"),
             &insert_orders(5),
             &format!("INSERT INTO {{}}.hashed (id, v) VALUES ({round}, 'text {round}')"),
@@ -147,191 +152,193 @@ fn mariadb_keeps_its_own_types_and_several_domains() {
             &format!("SET gtid_domain_id = 0, gtid_seq_no = {round}000"),
             "DELETE FROM {}.orders LIMIT 3",
         ]);
-        bed.cluster.restart_all();
-        assert_equal(&bed);
+        cluster.peers.restart_all();
+        assert_equal(&cluster);
     }
     assert_mentions(
         &target_text(
-            &bed,
+            &cluster,
             "SELECT GROUP_CONCAT(data_type) FROM information_schema.columns WHERE table_schema = '{}'",
         ),
         &["uuid"],
     );
-    bed.on_target(&["UPDATE {}.orders SET note = 'changed' LIMIT 1"]);
-    assert_mentions(&bed.refusal(&["verify", "flavors"]), &["changed"]);
-    bed.cluster.any().cli(&["verify", "flavors", "--repair", "apply"]);
-    assert_equal(&bed);
+    cluster.on_target(&["UPDATE {}.orders SET note = 'changed' LIMIT 1"]);
+    assert_mentions(&cluster.refusal(&["verify", "flavors"]), &["changed"]);
+    cluster.peers.any().cli(&["verify", "flavors", "--repair", "apply"]);
+    assert_equal(&cluster);
 }
 
 /// The job stops between two transactions of server 1, with a later, empty one of that server in its position.
 #[test]
 fn mariadb_resumes_between_the_servers_of_a_domain_and_refuses_a_reused_gtid() {
-    let bed = between("mariadb-11", "8.4");
-    let write = |server_id: u32, sql: &str| bed.on_source(&[&format!("SET server_id = {server_id}"), sql]);
-    bed.on_source(&["CREATE DATABASE other", "CREATE TABLE other.t (id INT)"]);
-    stream(&bed);
-    bed.act("pause");
-    bed.on_target(&["INSERT INTO {}.t VALUES (2, 'conflict')"]);
+    let cluster = between("mariadb-11", "8.4");
+    let write = |server_id: u32, sql: &str| cluster.on_source(&[&format!("SET server_id = {server_id}"), sql]);
+    cluster.on_source(&["CREATE DATABASE other", "CREATE TABLE other.t (id INT)"]);
+    stream(&cluster);
+    cluster.act("pause");
+    cluster.on_target(&["INSERT INTO {}.t VALUES (2, 'conflict')"]);
     write(1, "INSERT INTO {}.t VALUES (1, 'a')");
     write(2, "INSERT INTO {}.t VALUES (2, 'a')");
     write(1, "INSERT INTO other.t VALUES (1)");
-    bed.act("resume");
-    bed.await_status("the conflict stops the job", |status| !status["failure"].is_null());
-    bed.on_target(&["DELETE FROM {}.t WHERE id = 2"]);
+    cluster.act("resume");
+    cluster.await_status("the conflict stops the job", |status| !status["failure"].is_null());
+    cluster.on_target(&["DELETE FROM {}.t WHERE id = 2"]);
     write(2, "INSERT INTO {}.t VALUES (3, 'a')");
-    bed.act("resume");
-    bed.await_rows(servers().target, "1a,2a,3a");
+    cluster.act("resume");
+    cluster.await_rows(servers().target, "1a,2a,3a");
 
-    bed.on_source(&[
+    cluster.on_source(&[
         "CREATE OR REPLACE DATABASE {}",
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v CHAR(5))",
     ]);
-    let paused = bed.await_status("the job notices that its schema was dropped", |status| {
+    let paused = cluster.await_status("the job notices that its schema was dropped", |status| {
         !status["failure"].is_null()
             || target_text(
-                &bed,
+                &cluster,
                 "SELECT MAX(data_type) FROM information_schema.columns WHERE table_schema = '{}' AND column_name = 'v'",
             ) == "char"
     });
     assert!(paused["failure"].is_null(), "{paused:#}");
 
-    bed.act("pause");
-    bed.on_source(&["SET server_id = 1, gtid_seq_no = 1", "INSERT INTO other.t VALUES (2)"]);
+    cluster.act("pause");
+    cluster.on_source(&["SET server_id = 1, gtid_seq_no = 1", "INSERT INTO other.t VALUES (2)"]);
     write(1, "INSERT INTO {}.t VALUES (4, 'a')");
-    bed.act("resume");
-    bed.await_rows(servers().target, "4a");
-    bed.act("pause");
-    bed.on_source(&["SET server_id = 1, gtid_seq_no = 2", "INSERT INTO {}.t VALUES (5, 'a')"]);
+    cluster.act("resume");
+    cluster.await_rows(servers().target, "4a");
+    cluster.act("pause");
+    cluster.on_source(&["SET server_id = 1, gtid_seq_no = 2", "INSERT INTO {}.t VALUES (5, 'a')"]);
     write(1, "INSERT INTO {}.t VALUES (6, 'a')");
-    bed.act("resume");
-    assert_mentions(&bed.await_state("failed").to_string(), &["0-1-2", "gtid_strict_mode"]);
+    cluster.act("resume");
+    assert_mentions(&cluster.await_state("failed").to_string(), &["0-1-2", "gtid_strict_mode"]);
 }
 
 /// The copy removes each changed row from the rows that it has read, by their bytes.
 #[test]
 fn a_table_without_a_key_is_copied_under_continuous_writes() {
-    let bed = between("mariadb-11", "8.4");
-    bed.on_source(&["CREATE TABLE {}.bag (n INT)", "INSERT INTO {}.bag VALUES (0)"]);
-    let (source, update) = (bed.source, bed.filled("UPDATE {}.bag SET n = n + 1; DO SLEEP(0.001)"));
-    let writing = bed.runtime.spawn(async move {
+    let cluster = between("mariadb-11", "8.4");
+    cluster.on_source(&["CREATE TABLE {}.bag (n INT)", "INSERT INTO {}.bag VALUES (0)"]);
+    let (source, update) = (cluster.source, cluster.filled("UPDATE {}.bag SET n = n + 1; DO SLEEP(0.001)"));
+    let writing = cluster.runtime.spawn(async move {
         let mut conn = source.conn().await;
         while conn.query_drop(&update).await.is_ok() {}
     });
-    bed.ask(&["submit", &schema_file(&bed, &[])]);
-    bed.await_state("streaming");
+    cluster.ask(&["submit", &schema_file(&cluster, &[])]);
+    cluster.await_state("streaming");
     writing.abort();
-    bed.await_same_schema(Duration::from_secs(60));
+    cluster.await_same_schema(Duration::from_secs(60));
 }
 
 #[test]
 fn a_start_from_before_gtids_were_enabled_skips_nothing() {
-    let bed = between("8.4-nogtid", "8.4");
-    let (file, offset) = bed.runtime.block_on(bed.source.log_end());
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')", "SET GLOBAL enforce_gtid_consistency = ON"]);
+    let cluster = between("8.4-nogtid", "8.4");
+    let (file, offset) = cluster.runtime.block_on(cluster.source.log_end());
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')", "SET GLOBAL enforce_gtid_consistency = ON"]);
     for mode in ["OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"] {
-        bed.on_source(&[&format!("SET GLOBAL gtid_mode = {mode}")]);
+        cluster.on_source(&[&format!("SET GLOBAL gtid_mode = {mode}")]);
     }
-    bed.ask(&[
+    cluster.ask(&[
         "submit",
         &schema_file(
-            &bed,
+            &cluster,
             &[("\"snapshot\"", &format!("{{ file = \"{file}\", position = {offset} }}"))],
         ),
     ]);
-    assert_mentions(&bed.await_state("failed").to_string(), &["ON_PERMISSIVE"]);
-    bed.on_source(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]);
-    bed.act("restart");
-    bed.await_rows(servers().target, "1a");
+    assert_mentions(&cluster.await_state("failed").to_string(), &["ON_PERMISSIVE"]);
+    cluster.on_source(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]);
+    cluster.act("restart");
+    cluster.await_rows(servers().target, "1a");
 }
 
 #[test]
 fn mysql_5_7_keeps_json_types_collations_and_names_that_are_reserved_later() {
-    let bed = between("5.7", "8.4");
+    let cluster = between("5.7", "8.4");
     let insert = |id: u32| {
         format!(
             "INSERT INTO {{}}.docs VALUES ({id}, JSON_OBJECT('d', 1e0, 'i', 1, 'n', 1.50, 'at', NOW(), 'b', x'00ff', 'l', JSON_ARRAY(2e0, 2)), 'ß')"
         )
     };
-    bed.on_source(&[
+    cluster.on_source(&[
         "CREATE TABLE {}.docs (id INT PRIMARY KEY, j JSON, v CHAR(5) CHARSET utf8mb4)",
         &insert(1),
     ]);
-    stream(&bed);
-    bed.on_source(&[
+    stream(&cluster);
+    cluster.on_source(&[
         &insert(2),
         "CREATE TABLE {}.later (id INT PRIMARY KEY, rank INT CHECK (rank > 5), v CHAR(5)) CHARSET utf8mb4",
         "INSERT INTO {}.later VALUES (1, 1, 'x')",
         "CREATE TABLE {}.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES {}.later (id))",
     ]);
     // The statement is logged with its error: it drops the first table, and fails at the second.
-    let drop = bed.filled("DROP TABLE {}.t, {}.later");
-    bed.runtime
-        .block_on(async { bed.source.conn().await.query_drop(drop).await.unwrap_err() });
-    bed.await_same_schema(Duration::from_secs(60));
-    assert_equal(&bed);
+    let drop = cluster.filled("DROP TABLE {}.t, {}.later");
+    cluster
+        .runtime
+        .block_on(async { cluster.source.conn().await.query_drop(drop).await.unwrap_err() });
+    cluster.await_same_schema(Duration::from_secs(60));
+    assert_equal(&cluster);
     let collations = "SELECT GROUP_CONCAT(DISTINCT collation_name) FROM information_schema.columns WHERE table_schema = '{}'";
-    assert_eq!(target_text(&bed, collations), "utf8mb4_general_ci");
+    assert_eq!(target_text(&cluster, collations), "utf8mb4_general_ci");
     let types = "SELECT GROUP_CONCAT(DISTINCT JSON_TYPE(j->'$.d'), JSON_TYPE(j->'$.n'), JSON_TYPE(j->'$.at'), JSON_TYPE(j->'$.l[0]')) FROM {}.docs";
-    assert_eq!(target_text(&bed, types), "DOUBLEDECIMALDATETIMEDOUBLE");
-    bed.on_target(&["UPDATE {}.docs SET j = JSON_SET(j, '$.d', 1.5) WHERE id = 2"]);
-    assert_mentions(&bed.refusal(&["verify", "flavors"]), &["docs"]);
+    assert_eq!(target_text(&cluster, types), "DOUBLEDECIMALDATETIMEDOUBLE");
+    cluster.on_target(&["UPDATE {}.docs SET j = JSON_SET(j, '$.d', 1.5) WHERE id = 2"]);
+    assert_mentions(&cluster.refusal(&["verify", "flavors"]), &["docs"]);
 }
 
 #[test]
 fn a_job_continues_without_a_new_copy_when_gtids_are_enabled() {
-    let mut bed = between("8.4-nogtid", "8.4");
-    stream(&bed);
+    let mut cluster = between("8.4-nogtid", "8.4");
+    stream(&cluster);
     // A new copy would remove it.
-    bed.on_target(&["INSERT INTO {}.t VALUES (0, 'target')"]);
-    bed.on_source(&["SET GLOBAL enforce_gtid_consistency = ON", "INSERT INTO {}.t VALUES (1, 'a')"]);
-    bed.act("pause");
+    cluster.on_target(&["INSERT INTO {}.t VALUES (0, 'target')"]);
+    cluster.on_source(&["SET GLOBAL enforce_gtid_consistency = ON", "INSERT INTO {}.t VALUES (1, 'a')"]);
+    cluster.act("pause");
     for (id, mode) in (2..).zip(["OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"]) {
-        bed.on_source(&[
+        cluster.on_source(&[
             &format!("SET GLOBAL gtid_mode = {mode}"),
             &format!("INSERT INTO {{}}.t VALUES ({id}, 'a')"),
         ]);
     }
     // The operator has not waited for the job, and the server no longer sends transactions without GTIDs.
-    bed.act("resume");
-    assert_mentions(&bed.await_state("failed").to_string(), &["set gtid_mode = ON_PERMISSIVE"]);
-    bed.on_source(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]);
-    bed.act("restart");
-    bed.await_rows(servers().target, "0target,1a,2a,3a,4a");
-    bed.on_source(&["SET GLOBAL gtid_mode = ON"]);
-    bed.cluster.restart_all();
-    bed.on_source(&["CREATE TABLE {}.later SELECT 1 AS id", "INSERT INTO {}.t VALUES (5, 'b')"]);
-    bed.await_rows(servers().target, "0target,1a,2a,3a,4a,5b");
-    bed.on_target(&["DELETE FROM {}.t WHERE id = 0"]);
-    bed.act("verify");
+    cluster.act("resume");
+    assert_mentions(&cluster.await_state("failed").to_string(), &["set gtid_mode = ON_PERMISSIVE"]);
+    cluster.on_source(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]);
+    cluster.act("restart");
+    cluster.await_rows(servers().target, "0target,1a,2a,3a,4a");
+    cluster.on_source(&["SET GLOBAL gtid_mode = ON"]);
+    cluster.peers.restart_all();
+    cluster.on_source(&["CREATE TABLE {}.later SELECT 1 AS id", "INSERT INTO {}.t VALUES (5, 'b')"]);
+    cluster.await_rows(servers().target, "0target,1a,2a,3a,4a,5b");
+    cluster.on_target(&["DELETE FROM {}.t WHERE id = 0"]);
+    cluster.act("verify");
 }
 
 /// The commit is in the binary log, and waits there for a replica's acknowledgement. The stream drops its row, which the copy has yet
 /// to reach, so the copy must wait until the row is visible.
 fn a_copy_waits_for_a_logged_commit(source: &str, plugin: &str) {
-    let bed = between_with(source, &["--sync-binlog=1"], source);
-    bed.on_source(&[
+    let cluster = between_with(source, &["--sync-binlog=1"], source);
+    cluster.on_source(&[
         plugin,
         "SET GLOBAL rpl_semi_sync_master_wait_point = 'AFTER_SYNC', GLOBAL rpl_semi_sync_master_timeout = 600000",
         "INSERT INTO {}.t VALUES (1, 'a')",
     ]);
-    let file = schema_file(&bed, &[]);
-    bed.ask(&["check", &file]);
-    bed.runtime.block_on(bed.source.log_queries());
-    bed.on_source(&["SET GLOBAL rpl_semi_sync_master_enabled = ON"]);
-    let (server, insert) = (bed.source, bed.filled("INSERT INTO {}.t VALUES (2, 'held')"));
-    let held = bed.runtime.spawn(async move { server.run(&[&insert]).await });
+    let file = schema_file(&cluster, &[]);
+    cluster.ask(&["check", &file]);
+    cluster.runtime.block_on(cluster.source.log_queries());
+    cluster.on_source(&["SET GLOBAL rpl_semi_sync_master_enabled = ON"]);
+    let (server, insert) = (cluster.source, cluster.filled("INSERT INTO {}.t VALUES (2, 'held')"));
+    let held = cluster.runtime.spawn(async move { server.run(&[&insert]).await });
     let waiting = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi-sync ACK%'";
     until("the commit waits", Duration::from_secs(20), || {
-        (bed.text(&server, waiting) == "1").then_some(())
+        (cluster.text(&server, waiting) == "1").then_some(())
     });
-    bed.ask(&["submit", &file]);
+    cluster.ask(&["submit", &file]);
     // The job polls one of these status variables for as long as a logged commit is invisible.
-    bed.runtime
+    cluster
+        .runtime
         .block_on(server.await_queries("^SHOW.*STATUS.*(Ongoing|snapshot)", 200));
-    assert_ne!(bed.status()["state"], "streaming");
-    bed.on_source(&["SET GLOBAL rpl_semi_sync_master_enabled = OFF"]);
-    bed.runtime.block_on(held).unwrap();
-    assert_equal(&bed);
+    assert_ne!(cluster.status()["state"], "streaming");
+    cluster.on_source(&["SET GLOBAL rpl_semi_sync_master_enabled = OFF"]);
+    cluster.runtime.block_on(held).unwrap();
+    assert_equal(&cluster);
 }
 
 #[test]
@@ -349,82 +356,82 @@ fn on_mariadb_a_copy_waits_for_a_logged_commit() {
 
 /// Prepared transactions leave holes in the position, a skip names one transaction, and a start names a time.
 fn positions_serve_every_command(source: &str) {
-    let mut bed = between(source, source);
-    bed.on_source(&[
+    let mut cluster = between(source, source);
+    cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'backup')",
         "FLUSH BINARY LOGS",
         "INSERT INTO {}.t VALUES (2, 'backup')",
     ]);
-    let now = || bed.text(&bed.source, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%dT%H:%i:%sZ')");
+    let now = || cluster.text(&cluster.source, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%dT%H:%i:%sZ')");
     let written = now();
     let time = until("the next second", Duration::from_secs(5), || {
         Some(now()).filter(|time| *time != written)
     });
-    bed.on_source(&["INSERT INTO {}.t VALUES (3, 'a')", "FLUSH BINARY LOGS"]);
-    let starting_at = |time: &str| schema_file(&bed, &[("\"snapshot\"", &format!("{{ time = \"{time}\" }}"))]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'a')", "FLUSH BINARY LOGS"]);
+    let starting_at = |time: &str| schema_file(&cluster, &[("\"snapshot\"", &format!("{{ time = \"{time}\" }}"))]);
     assert_mentions(
-        &bed.refusal(&["check", &starting_at("2001-01-01T00:00:00Z")]),
+        &cluster.refusal(&["check", &starting_at("2001-01-01T00:00:00Z")]),
         &["2001-01-01"],
     );
-    bed.ask(&["submit", &starting_at(&time)]);
-    bed.await_state("streaming");
-    bed.await_rows(servers().target, "3a");
+    cluster.ask(&["submit", &starting_at(&time)]);
+    cluster.await_state("streaming");
+    cluster.await_rows(servers().target, "3a");
 
     let prepare = |name: &str, id: u32| {
-        bed.on_source(&[&format!(
+        cluster.on_source(&[&format!(
             "XA START '{name}'; INSERT INTO {{}}.t VALUES ({id}, 'xa'); XA END '{name}'; XA PREPARE '{name}'"
         )]);
     };
     prepare("kept", 4);
     prepare("undone", 5);
-    bed.on_source(&["FLUSH BINARY LOGS", "INSERT INTO {}.t VALUES (6, 'a')"]);
-    bed.await_rows(servers().target, "3a,6a");
-    bed.cluster.restart_all();
-    bed.on_source(&["INSERT INTO {}.t VALUES (7, 'a')", "XA COMMIT 'kept'", "XA ROLLBACK 'undone'"]);
-    bed.await_rows(servers().target, "3a,4xa,6a,7a");
+    cluster.on_source(&["FLUSH BINARY LOGS", "INSERT INTO {}.t VALUES (6, 'a')"]);
+    cluster.await_rows(servers().target, "3a,6a");
+    cluster.peers.restart_all();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (7, 'a')", "XA COMMIT 'kept'", "XA ROLLBACK 'undone'"]);
+    cluster.await_rows(servers().target, "3a,4xa,6a,7a");
 
-    bed.on_source(&["UPDATE {}.t SET v = 'lost' WHERE id = 1", "INSERT INTO {}.t VALUES (8, 'a')"]);
-    let failed = bed
+    cluster.on_source(&["UPDATE {}.t SET v = 'lost' WHERE id = 1", "INSERT INTO {}.t VALUES (8, 'a')"]);
+    let failed = cluster
         .await_status("the missing row stops the job", |status| !status["failure"].is_null())
         .to_string();
     let (_, rest) = failed.split_once("peer skip flavors ").unwrap_or_else(|| panic!("{failed}"));
-    bed.ask(&[
+    cluster.ask(&[
         "skip",
         "flavors",
         rest.split(' ').next().unwrap(),
         "--reason",
         "the backup has it",
     ]);
-    bed.cluster.any().cli(&["resume", "flavors"]);
-    bed.on_source(&["FLUSH BINARY LOGS"]);
-    bed.ask(&[
+    cluster.peers.any().cli(&["resume", "flavors"]);
+    cluster.on_source(&["FLUSH BINARY LOGS"]);
+    cluster.ask(&[
         "wait",
         "flavors",
         "--gtid",
-        &bed.runtime.block_on(bed.source.executed()).to_string(),
+        &cluster.runtime.block_on(cluster.source.executed()).to_string(),
     ]);
     assert_eq!(
-        target_text(&bed, "SELECT GROUP_CONCAT(id ORDER BY id) FROM {}.t"),
+        target_text(&cluster, "SELECT GROUP_CONCAT(id ORDER BY id) FROM {}.t"),
         "3,4,6,7,8"
     );
 
     // The new history grows past the job's position.
-    bed.act("pause");
-    let is_mysql_8 = bed.runtime.block_on(bed.source.dialect()) == Dialect::MySql;
-    bed.on_source(&[if is_mysql_8 {
+    cluster.act("pause");
+    let is_mysql_8 = cluster.runtime.block_on(cluster.source.dialect()) == Dialect::MySql;
+    cluster.on_source(&[if is_mysql_8 {
         "RESET BINARY LOGS AND GTIDS"
     } else {
         "RESET MASTER"
     }]);
     for id in 100..140 {
-        bed.on_source(&[
+        cluster.on_source(&[
             &format!("INSERT INTO {{}}.t VALUES ({id}, 'other history')"),
             "FLUSH BINARY LOGS",
         ]);
     }
-    bed.act("resume");
-    bed.await_state("failed");
-    bed.await_rows(servers().target, "3a,4xa,6a,7a,8a");
+    cluster.act("resume");
+    cluster.await_state("failed");
+    cluster.await_rows(servers().target, "3a,4xa,6a,7a,8a");
 }
 
 #[test]
@@ -444,10 +451,10 @@ fn a_gtid_set_of_5_7_serves_every_command() {
 
 #[test]
 fn a_missing_feature_is_refused_by_name() {
-    let bed = between("8.4-nogtid", "mariadb-10.11");
-    let check = |edits: &[(&str, &str)]| bed.refusal(&["check", &schema_file(&bed, edits)]);
+    let cluster = between("8.4-nogtid", "mariadb-10.11");
+    let check = |edits: &[(&str, &str)]| cluster.refusal(&["check", &schema_file(&cluster, edits)]);
     assert_mentions(&check(&[("meta_schema", "loop = \"guard\"\nmeta_schema")]), &["GTID"]);
-    bed.on_source(&["CREATE TABLE {}.docs (id INT PRIMARY KEY, body JSON) CHARSET latin1"]);
+    cluster.on_source(&["CREATE TABLE {}.docs (id INT PRIMARY KEY, body JSON) CHARSET latin1"]);
     assert_mentions(&check(&[]), &["docs", "JSON", "MariaDB"]);
 }
 
@@ -456,46 +463,49 @@ fn a_missing_feature_is_refused_by_name() {
 fn a_server_like_amazon_rds() {
     let basedir = guard::folder().join("rdsdbbin/mysql");
     std::fs::create_dir_all(&basedir).unwrap();
-    let mut bed = between_with("8.0-nogtid", &[&format!("--basedir={}", basedir.display())], "8.4");
-    let file = schema_file(&bed, &[]);
+    let mut cluster = between_with("8.0-nogtid", &[&format!("--basedir={}", basedir.display())], "8.4");
+    let file = schema_file(&cluster, &[]);
     accounts::granted_for_file(&[&file]);
-    bed.on_source(&[
+    cluster.on_source(&[
         "CREATE TABLE mysql.rds_configuration SELECT 'binlog retention hours' AS name, CAST(NULL AS CHAR(9)) AS value, '' AS description",
         "CREATE TABLE mysql.rds_heartbeat2 (id INT PRIMARY KEY, value BIGINT)",
         "CREATE PROCEDURE mysql.rds_show_configuration() SELECT * FROM mysql.rds_configuration",
         "CREATE PROCEDURE mysql.rds_set_configuration(n TEXT, v INT) UPDATE mysql.rds_configuration SET value = v",
         "SET GLOBAL binlog_format = MIXED",
     ]);
-    let grants = bed.ask(&["grants", &file]);
+    let grants = cluster.ask(&["grants", &file]);
     let mut statements = grants["source"]["statements"]
         .as_array()
         .unwrap()
         .iter()
         .filter_map(|grant| grant["sql"].as_str());
-    bed.on_source(&[statements.find(|sql| sql.contains("rds_show_configuration")).unwrap()]);
-    let refusal = bed.refusal(&["check", &file]);
+    cluster.on_source(&[statements.find(|sql| sql.contains("rds_show_configuration")).unwrap()]);
+    let refusal = cluster.refusal(&["check", &file]);
     assert_mentions(&refusal, &["binlog_format to ROW in the DB parameter group of Amazon RDS"]);
     let (of_source, _) = refusal.split_once("\"side\":\"target\"").unwrap();
     assert!(!of_source.contains("SET PERSIST"), "{of_source}");
     let call = refusal
         .find("CALL mysql.rds_set_configuration")
         .unwrap_or_else(|| panic!("{refusal}"));
-    bed.on_source(&[
+    cluster.on_source(&[
         "SET GLOBAL binlog_format = ROW",
         refusal[call..].split_inclusive(')').next().unwrap(),
     ]);
 
-    bed.on_source(&[&format!("ALTER USER {} REQUIRE X509", accounts::SOURCE)]);
-    bed.refusal(&["check", &file]);
-    let (folder, port) = (bed.source.data_folder(), bed.source.port);
-    bed.cluster = TestCluster::new("certificate");
-    bed.cluster.add_knowing(
+    cluster.on_source(&[&format!("ALTER USER {} REQUIRE X509", accounts::SOURCE)]);
+    cluster.refusal(&["check", &file]);
+    let (folder, port) = (cluster.source.data_folder(), cluster.source.port);
+    cluster.peers = PeerGroup::new("certificate");
+    cluster.peers.add_knowing(
         "one",
         "dc1",
         &[
             ("PEER_SECRET_RDS", accounts::PASSWORD),
             ("PEER_SECRET_RDS_FOR", &format!("127.0.0.1:{port}")),
-            ("PEER_SECRET_RDS_CERTIFICATE", &format!("sha256:{}", bed.source.certificate())),
+            (
+                "PEER_SECRET_RDS_CERTIFICATE",
+                &format!("sha256:{}", cluster.source.certificate()),
+            ),
             (
                 "PEER_SECRET_RDS_CLIENT_CERTIFICATE",
                 &format!("{folder}/client-cert.pem,{folder}/client-key.pem"),
@@ -505,12 +515,12 @@ fn a_server_like_amazon_rds() {
     let login = format!("user = \"{}\"\npassword = {{ secret = \"rds\" }}\n", accounts::SOURCE);
     let text = accounts::with_login(&std::fs::read_to_string(&file).unwrap(), accounts::SOURCE, &login);
     std::fs::write(&file, text).unwrap();
-    bed.ask(&["submit", &file]);
-    await_applied(&bed);
-    bed.on_source(&[
+    cluster.ask(&["submit", &file]);
+    await_applied(&cluster);
+    cluster.on_source(&[
         "SET binlog_format = STATEMENT",
         "INSERT INTO mysql.rds_heartbeat2(id, value) values (1,1700000000000) ON DUPLICATE KEY UPDATE value = 1700000000000",
     ]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    assert_equal(&bed);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
+    assert_equal(&cluster);
 }

@@ -32,7 +32,7 @@ use peer::flow::sink::meter::{Committed, SinkMeter};
 use peer::flow::sink::{ApplyJob, ItemReceiver, OwnershipStore, Sink, SinkReporter, StreamEnd};
 use peer::mysql::error::Error;
 use serde_json::{Value, json};
-use support::sink_bench::{SOON, SinkBench};
+use support::sink::{SOON, SinkHarness};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
@@ -325,8 +325,8 @@ table = "orders"
 "#;
 
 /// A sink flow that writes into the folder.
-fn start(folder: &TempDir) -> SinkBench {
-    SinkBench::start::<JsonLines>(parse_job(JOB).unwrap(), |_| Files::of(folder))
+fn start(folder: &TempDir) -> SinkHarness {
+    SinkHarness::start::<JsonLines>(parse_job(JOB).unwrap(), |_| Files::of(folder))
 }
 
 fn set(last: u64) -> GtidSet {
@@ -392,35 +392,35 @@ fn beginning() -> [Item; 3] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_kind_of_sink_copies_follows_and_resumes_behind_the_same_flow() {
     let folder = tempfile::tempdir().unwrap();
-    let mut bench = start(&folder);
-    let mut source = bench.subscribed().await;
+    let mut harness = start(&folder);
+    let mut source = harness.subscribed().await;
     assert!(source.progress.is_fresh());
     source.send(&beginning()).await;
     source.send(&[part(11, true, true), part(12, true, false)]).await;
-    assert_eq!(bench.until_applied(&set(11)).await.phase, SinkPhase::Streaming);
+    assert_eq!(harness.until_applied(&set(11)).await.phase, SinkPhase::Streaming);
     // The stream breaks in the middle of transaction 12, which comes again as a whole.
     drop(source);
-    let mut source = bench.subscribed().await;
+    let mut source = harness.subscribed().await;
     assert_eq!(source.progress.executed, set(11).into());
     source.send(&[part(12, true, true)]).await;
-    bench.until_applied(&set(12)).await;
+    harness.until_applied(&set(12)).await;
     let found = Files::of(&folder).rows();
     let expected = [("copy", 1), ("copy", 2), ("insert", 11), ("insert", 12)];
     assert_eq!(found, expected.map(|(change, id)| (change.to_owned(), json!([id]))));
-    bench.end().await;
+    harness.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_kind_of_sink_ends_when_it_is_fenced_out() {
     let folder = tempfile::tempdir().unwrap();
-    let mut bench = start(&folder);
-    let mut source = bench.subscribed().await;
+    let mut harness = start(&folder);
+    let mut source = harness.subscribed().await;
     source.send(&beginning()).await;
-    bench.until_applied(&set(10)).await;
+    harness.until_applied(&set(10)).await;
     let request = AcquireRequest {
-        job: bench.args.job.clone(),
-        cluster_id: bench.args.cluster_id.clone(),
-        instance: bench.args.instance.clone(),
+        job: harness.args.job.clone(),
+        cluster_id: harness.args.cluster_id.clone(),
+        instance: harness.args.instance.clone(),
         owner: NodeId("other".into()),
         owner_name: "other".into(),
         generation: Generation(1),
@@ -431,6 +431,6 @@ async fn another_kind_of_sink_ends_when_it_is_fenced_out() {
     let ended = files.fence_out(&request).await.unwrap().expect("an owner");
     assert_eq!((ended.before.epoch, ended.epoch), (Epoch(1), Epoch(2)));
     source.send(&[part(11, true, true)]).await;
-    let error = bench.ended(SOON).await.unwrap_err();
+    let error = harness.ended(SOON).await.unwrap_err();
     assert_eq!(error.disposition(), Disposition::Superseded, "{error}");
 }

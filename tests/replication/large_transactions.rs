@@ -7,7 +7,7 @@ use crate::support;
 
 use std::time::{Duration, Instant};
 
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::servers::servers;
 use support::wait::until;
 
@@ -26,23 +26,22 @@ fn size(name: &str, otherwise: u64) -> u64 {
 }
 
 /// A peer in each site and a job from now on over table `t` of two columns.
-fn streaming(word: &str) -> JobBed {
-    let mut bed = JobBed::new(word, &["t"]);
-    bed.job.source_site = Some("one");
-    bed.job.sink_site = Some("two");
-    bed.job.start = "now";
-    bed.cluster.add("near-source", "one", &[]);
-    bed.cluster.add("near-target", "two", &[]);
-    bed.cluster.await_members(2);
-    bed.on_source(&["ALTER TABLE {}.t MODIFY v LONGTEXT"]);
-    bed.runtime.block_on(async {
-        let table = format!("CREATE TABLE {0}.t (id INT PRIMARY KEY, v LONGTEXT)", bed.schema.base);
-        let database = format!("CREATE DATABASE IF NOT EXISTS {}", bed.schema.base);
+fn streaming(word: &str) -> TestCluster {
+    let mut cluster = TestCluster::builder(word).tables(&["t"]).build();
+    cluster.job.source_site = Some("one");
+    cluster.job.sink_site = Some("two");
+    cluster.job.start = "now";
+    cluster.peers.add("near-source", "one", &[]);
+    cluster.peers.add("near-target", "two", &[]);
+    cluster.peers.await_members(2);
+    cluster.on_source(&["ALTER TABLE {}.t MODIFY v LONGTEXT"]);
+    cluster.runtime.block_on(async {
+        let table = format!("CREATE TABLE {0}.t (id INT PRIMARY KEY, v LONGTEXT)", cluster.schema.base);
+        let database = format!("CREATE DATABASE IF NOT EXISTS {}", cluster.schema.base);
         servers().target.run(&[&database, &table]).await;
     });
-    bed.submit();
-    bed.await_state("streaming");
-    bed
+    cluster.start_job();
+    cluster
 }
 
 /// Rows `first` to `last` of one statement, with `bytes` of text in each.
@@ -55,7 +54,7 @@ fn insert(first: u64, last: u64, bytes: u64) -> String {
 }
 
 /// Runs one transaction on the source.
-fn transaction(bed: &JobBed, session: &str, statements: &[String]) {
+fn transaction(cluster: &TestCluster, session: &str, statements: &[String]) {
     let begin = [
         "SET GLOBAL sync_binlog = 0, GLOBAL innodb_flush_log_at_trx_commit = 2, SESSION cte_max_recursion_depth = 4294967295",
         session,
@@ -64,22 +63,22 @@ fn transaction(bed: &JobBed, session: &str, statements: &[String]) {
     ];
     let statements = statements.iter().map(String::as_str);
     let all: Vec<&str> = begin.into_iter().chain(statements).chain(["COMMIT"]).collect();
-    bed.on_source(&all);
+    cluster.on_source(&all);
 }
 
 /// Waits for all of the source's rows on the target, which come at once, and says what the peers needed.
-fn arrived(bed: &JobBed, what: &str, units: u64) {
+fn arrived(cluster: &TestCluster, what: &str, units: u64) {
     let rows = "SELECT COUNT(*) FROM {}.t";
-    let wanted: u64 = bed
-        .source_text(&bed.filled(&rows.replace("COUNT(*)", "CAST(COUNT(*) AS CHAR)")))
+    let wanted: u64 = cluster
+        .source_text(&cluster.filled(&rows.replace("COUNT(*)", "CAST(COUNT(*) AS CHAR)")))
         .parse()
         .unwrap();
     let start = Instant::now();
     let (mut seen, mut bytes) = (0, 0);
     until(what, PATIENCE * u32::try_from(units.max(1)).unwrap(), || {
-        let found = bed.target_number(rows);
+        let found = cluster.target_number(rows);
         assert!(found == 0 || found == wanted, "{found} of {wanted} rows are visible");
-        let status = bed.status();
+        let status = cluster.status();
         if let Some(rows) = status["transaction"]["rows"].as_u64() {
             assert!(rows <= wanted, "{rows} rows of {wanted} are applied");
             seen = rows.max(seen);
@@ -88,15 +87,15 @@ fn arrived(bed: &JobBed, what: &str, units: u64) {
         (found == wanted).then_some(())
     });
     let sum = |server| {
-        bed.text(
+        cluster.text(
             server,
             "SELECT CONCAT_WS(' ', COUNT(*), SUM(id), SUM(CRC32(CONCAT(id, v)))) FROM {}.t",
         )
     };
-    assert_eq!(sum(&bed.source), sum(&servers().target), "the rows differ");
-    let peaks: Vec<(String, u64)> = bed
-        .cluster
+    assert_eq!(sum(&cluster.source), sum(&servers().target), "the rows differ");
+    let peaks: Vec<(String, u64)> = cluster
         .peers
+        .members
         .iter()
         .map(|peer| (peer.name.clone(), peer.peak_mib()))
         .collect();
@@ -104,7 +103,7 @@ fn arrived(bed: &JobBed, what: &str, units: u64) {
         seen > 0 && bytes >= seen,
         "the progress of the transaction was not shown: {seen} rows, {bytes} bytes"
     );
-    bed.await_status("nothing is being applied", |status| status["transaction"].is_null());
+    cluster.await_status("nothing is being applied", |status| status["transaction"].is_null());
     println!(
         "{what}: {wanted} rows in {:.1} s, at most {peaks:?} MiB",
         start.elapsed().as_secs_f64()
@@ -119,42 +118,35 @@ fn arrived(bed: &JobBed, what: &str, units: u64) {
 
 #[test]
 fn memory_is_bounded_whatever_the_rows_of_a_transaction() {
-    let bed = streaming("bigrows");
+    let cluster = streaming("bigrows");
     let rows = size("PEER_TEST_BIG_ROWS", 150_000);
-    transaction(&bed, "DO 0", &[insert(1, rows, 32)]);
-    arrived(&bed, "narrow rows", rows / 100_000);
+    transaction(&cluster, "DO 0", &[insert(1, rows, 32)]);
+    arrived(&cluster, "narrow rows", rows / 100_000);
 }
 
 #[test]
 fn memory_is_bounded_whatever_the_bytes_of_a_transaction() {
-    let bed = streaming("bigbytes");
+    let cluster = streaming("bigbytes");
     let mib = size("PEER_TEST_BIG_MIB", 220);
-    transaction(&bed, "DO 0", &[insert(1, mib * 16, 64 << 10)]);
-    arrived(&bed, "rows of 64 KiB", mib / 100);
+    transaction(&cluster, "DO 0", &[insert(1, mib * 16, 64 << 10)]);
+    arrived(&cluster, "rows of 64 KiB", mib / 100);
 }
 
 #[test]
 fn memory_is_bounded_whatever_a_compressed_transaction_holds_once_inflated() {
-    let bed = streaming("bigpacked");
+    let cluster = streaming("bigpacked");
     let mib = size("PEER_TEST_BIG_MIB", 220);
     let session = "SET SESSION binlog_transaction_compression = ON";
-    transaction(&bed, session, &[insert(1, mib * 16, 64 << 10)]);
-    arrived(&bed, "compressed rows of 64 KiB", mib / 100);
+    transaction(&cluster, session, &[insert(1, mib * 16, 64 << 10)]);
+    arrived(&cluster, "compressed rows of 64 KiB", mib / 100);
 }
 
 #[test]
 fn p7_memory_stays_bounded_with_a_transaction_of_300_mb_and_a_stalled_target() {
     const ROWS: u64 = 30_000;
-    let mut bed = JobBed::new("memory", &["t"]);
-    bed.job.source_site = Some("shanghai");
-    bed.job.sink_site = Some("beijing");
-    bed.cluster.add("sh-1", "shanghai", &[]);
-    bed.cluster.add("bj-1", "beijing", &[]);
-    bed.cluster.await_members(2);
-    bed.submit();
-    bed.await_state("streaming");
-    let stalled = bed.lock_on_target("t");
-    bed.on_source(&[&format!(
+    let mut cluster = TestCluster::builder("memory").tables(&["t"]).two_sites(1, 1).start();
+    let stalled = cluster.lock_on_target("t");
+    cluster.on_source(&[&format!(
         "INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {ROWS}) \
          SELECT /*+ SET_VAR(cte_max_recursion_depth = 100000) */ i, REPEAT(SHA2(i, 256), 156) FROM n"
     )]);
@@ -162,9 +154,9 @@ fn p7_memory_stays_bounded_with_a_transaction_of_300_mb_and_a_stalled_target() {
     std::thread::sleep(Duration::from_secs(3));
     drop(stalled);
     until("all rows are on the target", Duration::from_secs(60), || {
-        (bed.target_number("SELECT COUNT(*) FROM {}.t") == ROWS).then_some(())
+        (cluster.target_number("SELECT COUNT(*) FROM {}.t") == ROWS).then_some(())
     });
-    for peer in &bed.cluster.peers {
+    for peer in &cluster.peers.members {
         let peak = peer.peak_mib();
         eprintln!("{}: at most {peak} MiB", peer.name);
         assert!(
@@ -174,6 +166,6 @@ fn p7_memory_stays_bounded_with_a_transaction_of_300_mb_and_a_stalled_target() {
         );
     }
     let sum = "SELECT CAST(SUM(CRC32(v)) AS UNSIGNED) FROM {}.t";
-    let of_source = bed.runtime.block_on(bed.source.number(&bed.filled(sum)));
-    assert_eq!(bed.target_number(sum), of_source, "sum of checksums");
+    let of_source = cluster.runtime.block_on(cluster.source.number(&cluster.filled(sum)));
+    assert_eq!(cluster.target_number(sum), of_source, "sum of checksums");
 }

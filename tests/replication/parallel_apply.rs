@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::job_bed::JobBed;
+use crate::support::cluster::TestCluster;
 use crate::support::random::Random;
 
 const TABLES: [&str; 6] = [
@@ -33,18 +33,17 @@ fn statement(random: &mut Random) -> String {
 
 #[test]
 fn p2_a_backlog_of_dependent_transactions_ends_as_on_the_source() {
-    let mut bed = JobBed::new("parallel", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.job.extra = "[link]\ncompression = \"zstd\"\n[apply]\ngroup_transactions = 3\n".into();
-    bed.on_source(&TABLES);
-    bed.ask(&["submit", &bed.edited_file(&[("table = \"t\"\n", "")])]);
-    bed.await_state("streaming");
-    bed.act("stop");
-    bed.await_state("stopped");
+    let mut cluster = TestCluster::builder("parallel").tables(&["t"]).one_peer().build();
+    cluster.job.extra = "[link]\ncompression = \"zstd\"\n[apply]\ngroup_transactions = 3\n".into();
+    cluster.on_source(&TABLES);
+    cluster.ask(&["submit", &cluster.edited_file(&[("table = \"t\"\n", "")])]);
+    cluster.await_state("streaming");
+    cluster.act("stop");
+    cluster.await_state("stopped");
     let mut random = Random(33);
     let backlog: Vec<String> = (0..3000).map(|_| statement(&mut random)).collect();
-    bed.on_source(&[&backlog.join(";")]);
-    bed.act("resume");
-    bed.await_same_schema(Duration::from_secs(120));
-    assert!(bed.status()["failure"].is_null());
+    cluster.on_source(&[&backlog.join(";")]);
+    cluster.act("resume");
+    cluster.await_same_schema(Duration::from_secs(120));
+    assert!(cluster.status()["failure"].is_null());
 }

@@ -6,23 +6,24 @@ use std::time::Duration;
 
 use peer::store::relay_log::RelaySegment;
 
+use crate::support::cluster::TestCluster;
 use crate::support::servers::RestoreWritable;
-use crate::support::sites::{MANY_ROWS, Sites};
+use crate::support::sites::MANY_ROWS;
 use crate::support::wait::until;
 
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// The server keeps a file for as long as a dump reads it.
-fn purge(sites: &Sites) {
+fn purge(sites: &TestCluster) {
     until("the binlog is purged", LIMIT, || {
-        sites.write(
+        sites.on_site(
             0,
             &[
                 "FLUSH NO_WRITE_TO_BINLOG BINARY LOGS",
                 "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY",
             ],
         );
-        (sites.text(0, "SELECT GTID_SUBSET(@@gtid_executed, @@gtid_purged)") == "1").then_some(())
+        (sites.site_text(0, "SELECT GTID_SUBSET(@@gtid_executed, @@gtid_purged)") == "1").then_some(())
     });
 }
 
@@ -34,9 +35,9 @@ fn contents(folder: &Path) -> Vec<Vec<u8>> {
         .collect()
 }
 
-fn await_recorded(sites: &Sites) -> PathBuf {
-    let folder = sites.bed.cluster.any().run_file().with_file_name("relay/0-1.1");
-    let executed = sites.bed.runtime.block_on(sites.servers[0].executed());
+fn await_recorded(sites: &TestCluster) -> PathBuf {
+    let folder = sites.peers.any().run_file().with_file_name("relay/0-1.1");
+    let executed = sites.runtime.block_on(sites.servers[0].executed());
     let has_all = |index: &Vec<u8>| {
         serde_json::from_slice::<RelaySegment>(index)
             .is_ok_and(|segment| executed.subtract(&segment.from).is_subset_of(&segment.gtids))
@@ -50,13 +51,13 @@ fn await_recorded(sites: &Sites) -> PathBuf {
 #[test]
 fn p3_a_stopped_job_goes_on_from_its_encrypted_relay_log_which_stays_within_its_limit() {
     let _restore = RestoreWritable;
-    let mut sites = Sites::new("relay", None);
-    sites.start(&sites.file_with((0, "relay = \"5 MiB\""), (1, ""), ""));
-    sites.write(0, &["INSERT INTO {}.bag VALUES (0, 'applied')"]);
-    sites.await_equal(&sites.servers[1]);
+    let mut sites = TestCluster::builder("relay").site_tables().one_peer().build();
+    sites.start_job_from(&sites.site_job_file_with((0, "relay = \"5 MiB\""), (1, ""), ""));
+    sites.on_site(0, &["INSERT INTO {}.bag VALUES (0, 'applied')"]);
+    sites.await_site_equal(&sites.servers[1]);
     await_recorded(&sites);
     sites.ask(&["stop", "0-1", "--fence"]);
-    sites.write(
+    sites.on_site(
         0,
         &[
             "XA START 'r'",
@@ -65,9 +66,9 @@ fn p3_a_stopped_job_goes_on_from_its_encrypted_relay_log_which_stays_within_its_
             "XA PREPARE 'r'",
         ],
     );
-    sites.write(0, &[MANY_ROWS]);
-    sites.bed.cluster.restart_all();
-    sites.write(
+    sites.on_site(0, &[MANY_ROWS]);
+    sites.peers.restart_all();
+    sites.on_site(
         0,
         &[
             "XA COMMIT 'r'",
@@ -83,13 +84,13 @@ fn p3_a_stopped_job_goes_on_from_its_encrypted_relay_log_which_stays_within_its_
             .all(|bytes| !String::from_utf8_lossy(bytes).contains("confidential"))
     );
     purge(&sites);
-    sites.write(0, &["INSERT INTO {}.bag VALUES (0, 'live')"]);
+    sites.on_site(0, &["INSERT INTO {}.bag VALUES (0, 'live')"]);
     sites.ask(&["resume", "0-1"]);
-    sites.await_equal(&sites.servers[1]);
+    sites.await_site_equal(&sites.servers[1]);
 
     sites.ask(&["pause", "0-1"]);
-    sites.bed.await_other("0-1", "paused");
-    sites.write(0, &[MANY_ROWS, MANY_ROWS]);
+    sites.await_other("0-1", "paused");
+    sites.on_site(0, &[MANY_ROWS, MANY_ROWS]);
     until("the status warns, and says that the relay log is full", LIMIT, || {
         Some(sites.ask(&["status", "0-1"])).filter(|status| {
             status["headline"].to_string().contains("may purge binary logs")

@@ -23,8 +23,8 @@ use peer::wire::message::SourceToSink;
 use support::job::job_spec;
 use support::line::Line;
 use support::servers::servers;
-use support::sink_bench::{SOON, SinkBench, Source, batch};
-use support::target::{Bed, SOURCE_UUID, gtids, insert, mysql_sink, part, row, update};
+use support::sink::{SOON, SinkHarness, Source, batch};
+use support::target::{SOURCE_UUID, TargetFixture, gtids, insert, mysql_sink, part, row, update};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -32,47 +32,47 @@ use tokio_util::sync::CancellationToken;
 /// Enough that no group is full.
 const GROUP_BYTES: u64 = 8 << 20;
 
-/// A job that writes the bed's table, with groups of at most so many bytes.
-fn spec(bed: &Bed, group_bytes: u64) -> JobSpec {
-    let mut spec = job_spec(&bed.schema, &["t"]);
+/// A job that writes the fixture's table, with groups of at most so many bytes.
+fn spec(fixture: &TargetFixture, group_bytes: u64) -> JobSpec {
+    let mut spec = job_spec(&fixture.schema, &["t"]);
     spec.apply.group_bytes = group_bytes;
     spec
 }
 
 /// A running sink flow and the table that it writes.
-async fn start(group_bytes: u64) -> (Bed, SinkBench) {
-    let bed = Bed::new("sinkflow").await;
-    let bench = SinkBench::start::<Target>(spec(&bed, group_bytes), mysql_sink);
-    (bed, bench)
+async fn start(group_bytes: u64) -> (TargetFixture, SinkHarness) {
+    let fixture = TargetFixture::new("sinkflow").await;
+    let harness = SinkHarness::start::<Target>(spec(&fixture, group_bytes), mysql_sink);
+    (fixture, harness)
 }
 
 /// Waits until the table is copied and the sink follows the source.
-async fn streaming(bed: &Bed, bench: &mut SinkBench) -> Source {
-    let mut source = bench.subscribed().await;
-    source.send(&beginning(bed)).await;
-    bench.until("the copy", |status| status.phase == SinkPhase::Streaming).await;
+async fn streaming(fixture: &TargetFixture, harness: &mut SinkHarness) -> Source {
+    let mut source = harness.subscribed().await;
+    source.send(&beginning(fixture)).await;
+    harness.until("the copy", |status| status.phase == SinkPhase::Streaming).await;
     source
 }
 
-fn start_as(bench: &mut SinkBench, generation: u64) {
-    (bench.args.generation, bench.stop) = (Generation(generation), CancellationToken::new());
-    let sink = mysql_sink(&bench.args.spec);
-    bench.flow = tokio::spawn(sink_task::run::<Target>(bench.args.clone(), sink, bench.stop.clone()));
+fn start_as(harness: &mut SinkHarness, generation: u64) {
+    (harness.args.generation, harness.stop) = (Generation(generation), CancellationToken::new());
+    let sink = mysql_sink(&harness.args.spec);
+    harness.flow = tokio::spawn(sink_task::run::<Target>(harness.args.clone(), sink, harness.stop.clone()));
 }
 
 /// The peer's process is killed, and its next start takes the job.
-async fn die_and_start_as(bench: &mut SinkBench, generation: u64) {
-    bench.flow.abort();
-    drop((&mut bench.flow).await);
-    start_as(bench, generation);
+async fn die_and_start_as(harness: &mut SinkHarness, generation: u64) {
+    harness.flow.abort();
+    drop((&mut harness.flow).await);
+    start_as(harness, generation);
 }
 
 /// A column of the job's row in a table of the meta schema.
-async fn recorded(bed: &Bed, table: &str, column: &str) -> String {
+async fn recorded(fixture: &TargetFixture, table: &str, column: &str) -> String {
     let mut conn = servers().target.conn().await;
     let sql = format!(
         "SELECT CAST({column} AS CHAR) FROM {}.{table} WHERE job <> ''",
-        bed.schema.meta
+        fixture.schema.meta
     );
     conn.query_first(sql).await.expect("a row").expect("a row")
 }
@@ -91,11 +91,11 @@ fn txn_part(number: u64, is_first: bool, is_last: bool, changes: Vec<Change>) ->
 }
 
 /// The beginning of a job: its one table, copied whole with the rows 1 to 3.
-fn beginning(bed: &Bed) -> Vec<Item> {
+fn beginning(fixture: &TargetFixture) -> Vec<Item> {
     vec![
         Item::Table {
             id: SchemaId(0),
-            table: bed.table(),
+            table: fixture.table(),
         },
         Item::Start {
             fingerprint: Default::default(),
@@ -132,11 +132,11 @@ fn rows(ids: &[i32]) -> HashMap<i32, i32> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_cut_in_a_transaction_is_resumed_and_each_row_is_there_once() {
-    let (bed, mut bench) = start(GROUP_BYTES).await;
-    let mut source = bench.subscribed().await;
+    let (fixture, mut harness) = start(GROUP_BYTES).await;
+    let mut source = harness.subscribed().await;
     assert!(source.progress.is_fresh());
     assert_eq!((source.subscribe.epoch.0, source.subscribe.src_epoch.0), (1, 1));
-    source.send(&beginning(&bed)).await;
+    source.send(&beginning(&fixture)).await;
     source
         .send(&[
             txn(11, vec![added(4)]),
@@ -144,10 +144,10 @@ async fn a_stream_cut_in_a_transaction_is_resumed_and_each_row_is_there_once() {
             txn_part(13, true, false, vec![added(5)]),
         ])
         .await;
-    bench.until_applied(&executed(12)).await;
+    harness.until_applied(&executed(12)).await;
     drop(source);
 
-    let mut source = bench.subscribed().await;
+    let mut source = harness.subscribed().await;
     assert_eq!(source.progress.executed, executed(12), "resumes behind what is committed");
     assert!(
         source.progress.copy[0].is_done && source.progress.copy[0].rows == 3 && source.progress.copy[0].rows_estimate == Some(7),
@@ -169,28 +169,28 @@ async fn a_stream_cut_in_a_transaction_is_resumed_and_each_row_is_there_once() {
         source_now_us: 15_000,
     };
     source.stream.send(&heartbeat).await.expect("sent");
-    let status = bench.until("caught up", |status| status.caught_up).await;
+    let status = harness.until("caught up", |status| status.caught_up).await;
     assert_eq!((status.phase, status.lag_ms), (SinkPhase::Streaming, Some(0)));
     assert_eq!(status.applied, executed(14).to_string());
     let mut expected = rows(&[1, 2, 3, 4, 5, 6]);
     expected.insert(1, 100);
-    assert_eq!(bed.rows().await, expected);
-    assert_eq!(recorded(&bed, "fence", "source_epoch").await, "2");
+    assert_eq!(fixture.rows().await, expected);
+    assert_eq!(recorded(&fixture, "fence", "source_epoch").await, "2");
 
-    assert!(!recorded(&bed, "fence", "owner_id").await.is_empty());
-    bench.stop.cancel();
-    bench.ended(Duration::from_secs(5)).await.expect("a clean stop");
-    assert_eq!(recorded(&bed, "fence", "owner_id").await, "", "released");
-    let committed = recorded(&bed, "progress", "gtid_set").await;
+    assert!(!recorded(&fixture, "fence", "owner_id").await.is_empty());
+    harness.stop.cancel();
+    harness.ended(Duration::from_secs(5)).await.expect("a clean stop");
+    assert_eq!(recorded(&fixture, "fence", "owner_id").await, "", "released");
+    let committed = recorded(&fixture, "progress", "gtid_set").await;
     assert_eq!(committed, executed(14).to_string(), "a clean stop writes what was passed");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_job_is_held_when_two_peers_ended_right_after_they_took_it() {
-    let (bed, mut bench) = start(GROUP_BYTES).await;
+    let (fixture, mut harness) = start(GROUP_BYTES).await;
     for generation in 2..=3 {
-        drop(bench.subscribed().await);
-        die_and_start_as(&mut bench, generation).await;
+        drop(harness.subscribed().await);
+        die_and_start_as(&mut harness, generation).await;
     }
     let held = |status: &SinkStatus| {
         status
@@ -198,96 +198,96 @@ async fn a_job_is_held_when_two_peers_ended_right_after_they_took_it() {
             .as_ref()
             .is_some_and(|reason| reason.starts_with("start delayed "))
     };
-    let status = bench.until("held", held).await;
+    let status = harness.until("held", held).await;
     let reason = status.reason.unwrap_or_default();
     assert!(
-        reason.contains("the last 2 peers") && reason.contains(&format!("`peer restart {}`", bench.args.job.name)),
+        reason.contains("the last 2 peers") && reason.contains(&format!("`peer restart {}`", harness.args.job.name)),
         "{reason}"
     );
-    assert!(bench.sources.recv().now_or_never().is_none(), "no source is asked");
+    assert!(harness.sources.recv().now_or_never().is_none(), "no source is asked");
 
     // What `peer restart` does.
-    bench.stop.cancel();
-    bench.ended(SOON).await.expect("a clean stop");
-    start_as(&mut bench, 3);
-    streaming(&bed, &mut bench).await;
+    harness.stop.cancel();
+    harness.ended(SOON).await.expect("a clean stop");
+    start_as(&mut harness, 3);
+    streaming(&fixture, &mut harness).await;
     for generation in 4..=6 {
-        die_and_start_as(&mut bench, generation).await;
-        let mut source = bench.subscribed().await;
+        die_and_start_as(&mut harness, generation).await;
+        let mut source = harness.subscribed().await;
         source.send(&[txn(generation + 7, vec![added(generation as i32)])]).await;
-        bench.until_applied(&executed(generation + 7)).await;
+        harness.until_applied(&executed(generation + 7)).await;
     }
     assert_eq!(
-        recorded(&bed, "fence", "consecutive_crashes").await,
+        recorded(&fixture, "fence", "consecutive_crashes").await,
         "0",
         "a job that works is never held"
     );
-    bench.end().await;
+    harness.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_transaction_becomes_visible_as_one() {
-    let (bed, mut bench) = start(10_000).await;
-    let mut source = bench.subscribed().await;
-    source.send(&beginning(&bed)).await;
+    let (fixture, mut harness) = start(10_000).await;
+    let mut source = harness.subscribed().await;
+    source.send(&beginning(&fixture)).await;
     for at in 0..20 {
         let changes = (0..100).map(|row| added(100 + at * 100 + row)).collect();
         source.send(&[txn_part(11, at == 0, false, changes)]).await;
     }
-    bench.until("the copy", |status| status.phase == SinkPhase::Streaming).await;
+    harness.until("the copy", |status| status.phase == SinkPhase::Streaming).await;
     let is_half_applied = |status: &SinkStatus| status.transaction.as_ref().is_some_and(|large| large.rows >= 1000);
-    bench.until("half of the rows are applied", is_half_applied).await;
-    assert_eq!(bed.rows().await.len(), 3, "nothing of it is visible before its end");
+    harness.until("half of the rows are applied", is_half_applied).await;
+    assert_eq!(fixture.rows().await.len(), 3, "nothing of it is visible before its end");
     source.send(&[txn_part(11, false, true, vec![added(99)])]).await;
-    bench.until_applied(&executed(11)).await;
-    assert_eq!(bed.rows().await.len(), 3 + 2000 + 1);
-    bench.end().await;
+    harness.until_applied(&executed(11)).await;
+    assert_eq!(fixture.rows().await.len(), 3 + 2000 + 1);
+    harness.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn p1_a_stream_cut_in_a_large_transaction_leaves_nothing_of_it() {
-    let (bed, mut bench) = start(10_000).await;
-    let mut source = bench.subscribed().await;
-    source.send(&beginning(&bed)).await;
+    let (fixture, mut harness) = start(10_000).await;
+    let mut source = harness.subscribed().await;
+    source.send(&beginning(&fixture)).await;
     let parts = |is_whole: bool| {
         let changes = |at: i32| (0..100).map(|row| added(100 + at * 100 + row)).collect();
         let part = |at: i32| txn_part(11, at == 0, is_whole && at == 19, changes(at));
         (0..20).map(part).collect::<Vec<Item>>()
     };
     source.send(&parts(false)).await;
-    bench.until("the copy", |status| status.phase == SinkPhase::Streaming).await;
+    harness.until("the copy", |status| status.phase == SinkPhase::Streaming).await;
     drop(source);
-    let mut source = bench.subscribed().await;
+    let mut source = harness.subscribed().await;
     assert_eq!(source.progress.executed, executed(10));
-    assert_eq!(bed.rows().await.len(), 3, "not even what was less than a group");
+    assert_eq!(fixture.rows().await.len(), 3, "not even what was less than a group");
     source.send(&parts(true)).await;
-    bench.until_applied(&executed(11)).await;
-    assert_eq!(bed.rows().await.len(), 3 + 2000);
-    bench.end().await;
+    harness.until_applied(&executed(11)).await;
+    assert_eq!(fixture.rows().await.len(), 3 + 2000);
+    harness.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backlog_is_applied_in_few_groups_and_a_quiet_job_one_by_one() {
-    let (bed, mut bench) = start(GROUP_BYTES).await;
-    let mut source = bench.subscribed().await;
-    source.send(&beginning(&bed)).await;
+    let (fixture, mut harness) = start(GROUP_BYTES).await;
+    let mut source = harness.subscribed().await;
+    source.send(&beginning(&fixture)).await;
     for number in 11..=20 {
         source.send(&[txn(number, vec![added(number as i32)])]).await;
-        bench.until_applied(&executed(number)).await;
+        harness.until_applied(&executed(number)).await;
     }
-    let quiet = bench.status.borrow().totals;
+    let quiet = harness.status.borrow().totals;
     assert_eq!(quiet.groups, 2 + 10, "{quiet:?}");
     let backlog: Vec<Item> = (21..=2020).map(|number| txn(number, vec![added(number as i32)])).collect();
     source.send(&backlog).await;
-    let status = bench.until_applied(&executed(2020)).await;
+    let status = harness.until_applied(&executed(2020)).await;
     assert!(status.totals.groups < quiet.groups + 50, "{:?}", status.totals);
-    assert_eq!(bed.rows().await.len(), 3 + 10 + 2000);
-    bench.end().await;
+    assert_eq!(fixture.rows().await.len(), 3 + 10 + 2000);
+    harness.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fatal_report_of_the_source_ends_the_job_and_a_passing_one_does_not() {
-    let (_bed, mut bench) = start(GROUP_BYTES).await;
+    let (_bed, mut harness) = start(GROUP_BYTES).await;
     let report = |class, code: &str| ErrorReport {
         at: String::new(),
         class,
@@ -300,7 +300,7 @@ async fn a_fatal_report_of_the_source_ends_the_job_and_a_passing_one_does_not() 
         repeated: None,
     };
     for (class, code) in [(Disposition::Retry, "PEER1302"), (Disposition::Fatal, "PEER1305")] {
-        let mut source = bench.subscribed().await;
+        let mut source = harness.subscribed().await;
         let report = Json::new(report(class, code));
         source
             .stream
@@ -318,16 +318,16 @@ async fn a_fatal_report_of_the_source_ends_the_job_and_a_passing_one_does_not() 
                     .as_ref()
                     .is_some_and(|reason| reason.starts_with("the source on source failed: "))
             };
-            bench.until("the status says what failed", why).await;
+            harness.until("the status says what failed", why).await;
         }
     }
-    let error = bench.ended(SOON).await.expect_err("fatal");
+    let error = harness.ended(SOON).await.expect_err("fatal");
     assert_eq!(
         (error.disposition(), error.code().to_string().as_str()),
         (Disposition::Fatal, "PEER1305")
     );
     let mut failed = 0;
-    while let Ok(event) = bench.events.try_recv() {
+    while let Ok(event) = harness.events.try_recv() {
         failed += u32::from(matches!(event, SinkEvent::SourceFailed { .. }));
     }
     assert_eq!(failed, 1);
@@ -335,25 +335,25 @@ async fn a_fatal_report_of_the_source_ends_the_job_and_a_passing_one_does_not() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_owner_ends_the_older_one_quietly() {
-    let (bed, mut bench) = start(GROUP_BYTES).await;
-    let mut source = streaming(&bed, &mut bench).await;
+    let (fixture, mut harness) = start(GROUP_BYTES).await;
+    let mut source = streaming(&fixture, &mut harness).await;
     let (newer_stop, (status, _watching)) = (CancellationToken::new(), watch::channel(SinkStatus::default()));
     let newer = SinkArgs {
         owner: NodeId("newer".into()),
         epoch_seen: Epoch(1),
         status,
-        ..bench.args.clone()
+        ..harness.args.clone()
     };
     let sink = mysql_sink(&newer.spec);
     let newer = tokio::spawn(sink_task::run::<Target>(newer, sink, newer_stop.clone()));
-    let mut second = bench.subscribed().await;
+    let mut second = harness.subscribed().await;
     assert_eq!(second.subscribe.epoch, Epoch(2));
     let _ = source.stream.send_frame(batch(&[txn(11, vec![added(11)])])).await;
-    let error = bench.ended(SOON).await.expect_err("superseded");
+    let error = harness.ended(SOON).await.expect_err("superseded");
     assert_eq!(error.disposition(), Disposition::Superseded, "{error}");
     second.send(&[txn(11, vec![added(12)])]).await;
     support::wait::until_async("the newer owner's row", SOON, || async {
-        (bed.rows().await == rows(&[1, 2, 3, 12])).then_some(())
+        (fixture.rows().await == rows(&[1, 2, 3, 12])).then_some(())
     })
     .await;
     newer_stop.cancel();
@@ -363,42 +363,46 @@ async fn a_newer_owner_ends_the_older_one_quietly() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_target_that_falls_silent_is_left_to_another_peer_within_seconds() {
     let line = Line::to(servers().target.port).await;
-    let bed = Bed::new("silent").await;
-    let mut spec = spec(&bed, GROUP_BYTES);
+    let fixture = TargetFixture::new("silent").await;
+    let mut spec = spec(&fixture, GROUP_BYTES);
     spec.sink.endpoint_mut().port = line.port;
-    let mut bench = SinkBench::start::<Target>(spec, mysql_sink);
-    let mut source = streaming(&bed, &mut bench).await;
+    let mut harness = SinkHarness::start::<Target>(spec, mysql_sink);
+    let mut source = streaming(&fixture, &mut harness).await;
     line.die();
     source.send(&[txn(11, vec![added(11)])]).await;
     // Well before the 30 s that a commit may take.
-    let error = bench.ended(Duration::from_secs(15)).await.expect_err("gives up");
+    let error = harness.ended(Duration::from_secs(15)).await.expect_err("gives up");
     assert_eq!(error.disposition(), Disposition::Replace, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_statement_that_takes_long_on_a_living_target_is_waited_for() {
-    let (bed, mut bench) = start(GROUP_BYTES).await;
-    let mut source = streaming(&bed, &mut bench).await;
+    let (fixture, mut harness) = start(GROUP_BYTES).await;
+    let mut source = streaming(&fixture, &mut harness).await;
     let slow = format!(
         "CREATE TRIGGER {0}.slow BEFORE INSERT ON {0}.t FOR EACH ROW SET @slept = SLEEP(8)",
-        bed.schema.base
+        fixture.schema.base
     );
     servers().target.run(&[&slow]).await;
     source.send(&[txn(11, vec![added(11)])]).await;
-    bench.until_applied(&executed(11)).await;
-    assert_eq!(recorded(&bed, "fence", "epoch").await, "1", "it was never taken over again");
-    bench.end().await;
+    harness.until_applied(&executed(11)).await;
+    assert_eq!(
+        recorded(&fixture, "fence", "epoch").await,
+        "1",
+        "it was never taken over again"
+    );
+    harness.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sink_that_reaches_no_source_relocates_to_a_peer_that_does() {
-    let bed = Bed::new("relocate").await;
-    let mut bench = SinkBench::start_beside::<Target>(spec(&bed, GROUP_BYTES), mysql_sink, Some("bj-1"));
-    let _source = streaming(&bed, &mut bench).await;
-    bench.source.shutdown().await;
+    let fixture = TargetFixture::new("relocate").await;
+    let mut harness = SinkHarness::start_beside::<Target>(spec(&fixture, GROUP_BYTES), mysql_sink, Some("bj-1"));
+    let _source = streaming(&fixture, &mut harness).await;
+    harness.source.shutdown().await;
     // Two tries of 5 s.
-    let error = bench.ended(Duration::from_secs(45)).await.expect_err("gives way");
+    let error = harness.ended(Duration::from_secs(45)).await.expect_err("gives way");
     assert!(matches!(&error, FlowError::Relocated { peer } if peer == "bj-1"), "{error}");
     assert_eq!(error.disposition(), Disposition::Replace);
-    assert_eq!(recorded(&bed, "fence", "owner_id").await, "", "the fence was released");
+    assert_eq!(recorded(&fixture, "fence", "owner_id").await, "", "the fence was released");
 }

@@ -6,52 +6,53 @@ use std::process::Command;
 use std::time::Duration;
 
 use support::accounts;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::programs::tool;
 use support::servers::{Role, servers, start_as};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn as_statement(bed: &JobBed, sql: &str) {
-    bed.on_source(&["SET SESSION binlog_format = STATEMENT", sql]);
+fn as_statement(cluster: &TestCluster, sql: &str) {
+    cluster.on_source(&["SET SESSION binlog_format = STATEMENT", sql]);
 }
 
 /// Waits until the job fails with an error that contains `words`.
-fn await_failure(bed: &JobBed, words: &str) {
-    bed.await_status(words, |status| {
+fn await_failure(cluster: &TestCluster, words: &str) {
+    cluster.await_status(words, |status| {
         status["state"] == "failed" && status["errors"].to_string().contains(words)
     });
 }
 
 /// Table `{}_out.x` is outside the job.
-fn with_other_table(word: &str) -> JobBed {
-    let bed = JobBed::streaming(word, &["t"]);
-    bed.on_source(&[
+fn with_other_table(word: &str) -> TestCluster {
+    let cluster = TestCluster::streaming(word, &["t"]);
+    cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'a')",
         "CREATE DATABASE {}_out",
         "CREATE TABLE {}_out.x (id INT, v TEXT)",
     ]);
-    bed
+    cluster
 }
 
-fn grant(bed: &JobBed) {
-    bed.on_source(&[&format!("GRANT SELECT, TRIGGER ON {{}}_out.x TO {}", accounts::SOURCE)]);
+fn grant(cluster: &TestCluster) {
+    cluster.on_source(&[&format!("GRANT SELECT, TRIGGER ON {{}}_out.x TO {}", accounts::SOURCE)]);
 }
 
 #[test]
 fn p11_pt_table_checksum_does_not_stop_a_job() {
-    let mut bed = JobBed::from_source("checksum", &[], start_as(Role::Source, "checksum", &[]));
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("checksum")
+        .source(start_as(Role::Source, "checksum", &[]))
+        .one_peer()
+        .build();
+    cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT, f FLOAT, at TIMESTAMP NULL, b BIT(3), j JSON)",
         "CREATE TABLE {}.child (id VARBINARY(4) PRIMARY KEY, t INT, FOREIGN KEY (t) REFERENCES t (id))",
         "INSERT INTO {}.t (id, v) WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300) SELECT i, 'a' FROM n",
         "INSERT INTO {}.child SELECT UNHEX(HEX(0xff0000 + id * 39)), id FROM {}.t",
         "ANALYZE TABLE {}.t, {}.child",
     ]);
-    bed.job.extra = bed.filled("[[tables]]\nschema = \"/{}|percona/\"\n");
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
+    cluster.job.extra = cluster.filled("[[tables]]\nschema = \"/{}|percona/\"\n");
+    cluster.start_job();
     // Both programs are in the same package.
     let program = tool(&["pt-online-schema-change"]).with_file_name("pt-table-checksum");
     // The second run deletes the checksums of the first.
@@ -66,50 +67,50 @@ fn p11_pt_table_checksum_does_not_stop_a_job() {
                 "--set-vars=explain_format=TRADITIONAL",
                 "--databases",
             ])
-            .arg(&bed.schema.base)
-            .arg(format!("h=127.0.0.1,P={},u=root", bed.source.port))
+            .arg(&cluster.schema.base)
+            .arg(format!("h=127.0.0.1,P={},u=root", cluster.source.port))
             .output()
             .expect("percona-toolkit is installed");
         assert!(output.status.success(), "{output:?}");
     }
-    let chunks: u32 = bed.source_text("SELECT COUNT(*) FROM percona.checksums").parse().unwrap();
+    let chunks: u32 = cluster.source_text("SELECT COUNT(*) FROM percona.checksums").parse().unwrap();
     assert!(chunks > 6, "{chunks}");
-    bed.on_source(&["INSERT INTO {}.t (id, v) VALUES (1000, 'after')"]);
-    bed.await_same_schema(LIMIT);
+    cluster.on_source(&["INSERT INTO {}.t (id, v) VALUES (1000, 'after')"]);
+    cluster.await_same_schema(LIMIT);
     let copied = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'percona'";
-    assert_eq!(bed.target_number(copied), 0);
+    assert_eq!(cluster.target_number(copied), 0);
 }
 
 #[test]
 fn a_statement_that_reads_the_jobs_table_is_skipped_once_triggers_can_be_ruled_out() {
-    let bed = with_other_table("reads");
-    as_statement(&bed, "INSERT INTO {}_out.x SELECT id, UPPER(v) FROM {}.t");
-    await_failure(&bed, "GRANT SELECT, TRIGGER ON");
-    grant(&bed);
-    as_statement(&bed, "DELETE FROM {}_out.x WHERE id IN (SELECT id FROM {}.t)");
-    bed.on_source(&["FLUSH BINARY LOGS", "TRUNCATE {}_out.x", "INSERT INTO {}.t VALUES (2, 'b')"]);
-    bed.act("restart");
-    bed.await_rows(servers().target, "1a,2b");
-    bed.on_source(&["CREATE TRIGGER {}_out.hidden AFTER INSERT ON {}_out.x FOR EACH ROW INSERT INTO {}.t VALUES (3, 'c')"]);
-    as_statement(&bed, "INSERT INTO {}_out.x VALUES (1, 'a')");
-    await_failure(&bed, "has a trigger");
+    let cluster = with_other_table("reads");
+    as_statement(&cluster, "INSERT INTO {}_out.x SELECT id, UPPER(v) FROM {}.t");
+    await_failure(&cluster, "GRANT SELECT, TRIGGER ON");
+    grant(&cluster);
+    as_statement(&cluster, "DELETE FROM {}_out.x WHERE id IN (SELECT id FROM {}.t)");
+    cluster.on_source(&["FLUSH BINARY LOGS", "TRUNCATE {}_out.x", "INSERT INTO {}.t VALUES (2, 'b')"]);
+    cluster.act("restart");
+    cluster.await_rows(servers().target, "1a,2b");
+    cluster.on_source(&["CREATE TRIGGER {}_out.hidden AFTER INSERT ON {}_out.x FOR EACH ROW INSERT INTO {}.t VALUES (3, 'c')"]);
+    as_statement(&cluster, "INSERT INTO {}_out.x VALUES (1, 'a')");
+    await_failure(&cluster, "has a trigger");
     // The catalogue no longer shows the trigger, but the log does.
-    bed.on_source(&["FLUSH BINARY LOGS", "DROP TRIGGER {}_out.hidden"]);
-    bed.act("restart");
-    await_failure(&bed, "may have changed since");
-    bed.on_source(&["DROP DATABASE {}_out"]);
+    cluster.on_source(&["FLUSH BINARY LOGS", "DROP TRIGGER {}_out.hidden"]);
+    cluster.act("restart");
+    await_failure(&cluster, "may have changed since");
+    cluster.on_source(&["DROP DATABASE {}_out"]);
 }
 
 #[test]
 fn p1_a_view_that_calls_a_function_cannot_hide_a_write() {
-    let bed = with_other_table("viewcall");
-    grant(&bed);
-    bed.on_source(&[
+    let cluster = with_other_table("viewcall");
+    grant(&cluster);
+    cluster.on_source(&[
         "CREATE FUNCTION {}_out.f() RETURNS INT DETERMINISTIC BEGIN INSERT INTO {}.t VALUES (3, 'c'); RETURN 1; END",
         "CREATE VIEW {}_out.v AS SELECT {}_out.f() AS id",
         &format!("GRANT SELECT ON {{}}_out.v TO {}", accounts::SOURCE),
     ]);
-    as_statement(&bed, "INSERT INTO {}_out.x (id) SELECT id FROM {}_out.v");
-    await_failure(&bed, "is a view");
-    bed.on_source(&["DROP DATABASE {}_out"]);
+    as_statement(&cluster, "INSERT INTO {}_out.x (id) SELECT id FROM {}_out.v");
+    await_failure(&cluster, "is a view");
+    cluster.on_source(&["DROP DATABASE {}_out"]);
 }

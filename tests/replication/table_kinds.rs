@@ -5,15 +5,17 @@ use crate::support;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::servers::servers;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn p11_tables_of_other_engines_arrive_as_innodb() {
-    let mut bed = JobBed::new("engines", &["fixed", "heap", "archive", "csv", "spaced", "plain"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("engines")
+        .tables(&["fixed", "heap", "archive", "csv", "spaced", "plain"])
+        .build();
+    cluster.on_source(&[
         "DROP TABLE {}.fixed, {}.heap, {}.archive, {}.csv",
         "CREATE TABLE {}.fixed (k INT DEFAULT 1, id INT AUTO_INCREMENT, v CHAR(9), b BIT(3) DEFAULT 5, PRIMARY KEY (k, id), KEY (v)) \
          ENGINE = MyISAM ROW_FORMAT = FIXED KEY_BLOCK_SIZE = 1024 PACK_KEYS = 1 COMMENT 'a ENGINE=x'",
@@ -25,15 +27,15 @@ fn p11_tables_of_other_engines_arrive_as_innodb() {
     ]);
     let insert = |values: &str| {
         for table in ["fixed", "heap", "archive", "csv", "spaced"] {
-            bed.on_source(&[&format!("INSERT INTO {{}}.{table} (id, v) VALUES {values}")]);
+            cluster.on_source(&[&format!("INSERT INTO {{}}.{table} (id, v) VALUES {values}")]);
         }
     };
     insert("(1, 'a'), (2, 'b')");
-    bed.cluster.add("one", "dc1", &[]);
-    let submitted = bed.submit().to_string();
+    cluster.peers.add("one", "dc1", &[]);
+    let submitted = cluster.submit().to_string();
     assert!(submitted.contains("engine MyISAM"), "{submitted}");
-    bed.await_state("streaming");
-    bed.on_source(&[
+    cluster.await_state("streaming");
+    cluster.on_source(&[
         "INSERT INTO {}.archive VALUES (3, 'c')",
         "UPDATE {}.csv SET v = 'x' WHERE id = 1",
         "DELETE FROM {}.heap WHERE id = 2",
@@ -43,24 +45,26 @@ fn p11_tables_of_other_engines_arrive_as_innodb() {
         "ALTER TABLE {}.fixed ADD c INT",
         "INSERT INTO {}.fixed (v, c) VALUES ('altered', 1)",
     ]);
-    bed.await_equal(LIMIT);
+    cluster.await_equal(LIMIT);
     let others = "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}' AND engine <> 'InnoDB'";
-    assert_eq!(bed.target_number(others), 0);
+    assert_eq!(cluster.target_number(others), 0);
 }
 
 #[test]
 fn p1_myisam_tables_are_copied_while_they_are_written() {
-    let mut bed = JobBed::new("busyisam", &["keyed", "keyless"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("busyisam")
+        .tables(&["keyed", "keyless"])
+        .one_peer()
+        .build();
+    cluster.on_source(&[
         "ALTER TABLE {}.keyed ENGINE = MyISAM",
         "ALTER TABLE {}.keyless DROP PRIMARY KEY, ENGINE = MyISAM",
         "INSERT INTO {}.keyed WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 100) \
          SELECT a.i * 100 + b.i, 'a' FROM n AS a, n AS b",
         "INSERT INTO {}.keyless SELECT * FROM {}.keyed",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
     let is_copied = AtomicBool::new(false);
-    let (source, base, runtime) = (bed.source, &bed.schema.base, bed.runtime.handle());
+    let (source, base, runtime) = (cluster.source, &cluster.schema.base, cluster.runtime.handle());
     std::thread::scope(|threads| {
         threads.spawn(|| {
             let started = std::time::Instant::now();
@@ -75,23 +79,21 @@ fn p1_myisam_tables_are_copied_while_they_are_written() {
                 runtime.block_on(source.run(&[&(0..100).map(write).collect::<Vec<_>>().join("; ")]));
             }
         });
-        bed.submit();
-        bed.await_state("streaming");
+        cluster.start_job();
         is_copied.store(true, Ordering::Relaxed);
     });
-    bed.await_equal(LIMIT);
+    cluster.await_equal(LIMIT);
 }
 
 #[test]
 fn a_table_without_rows_of_its_own_and_a_myisam_target_are_refused() {
-    let mut bed = JobBed::new("norows", &["hole", "t"]);
-    bed.on_source(&["ALTER TABLE {}.hole ENGINE = BLACKHOLE"]);
-    bed.on_target(&[
+    let mut cluster = TestCluster::builder("norows").tables(&["hole", "t"]).one_peer().build();
+    cluster.on_source(&["ALTER TABLE {}.hole ENGINE = BLACKHOLE"]);
+    cluster.on_target(&[
         "CREATE DATABASE {}",
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT) ENGINE = MyISAM",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    let refusal = bed.cluster.any().json(&["submit", &bed.file()]).unwrap_err();
+    let refusal = cluster.peers.any().json(&["submit", &cluster.file()]).unwrap_err();
     assert!(
         refusal.contains("engine BLACKHOLE") && refusal.contains("engine MyISAM"),
         "{refusal}"
@@ -100,14 +102,14 @@ fn a_table_without_rows_of_its_own_and_a_myisam_target_are_refused() {
 
 #[test]
 fn p11_tables_whose_names_differ_in_case_are_two_tables() {
-    let bed = JobBed::streaming("case", &["Stock", "stock"]);
-    bed.on_source(&[
+    let cluster = TestCluster::streaming("case", &["Stock", "stock"]);
+    cluster.on_source(&[
         "INSERT INTO {}.Stock VALUES (1, 'upper')",
         "INSERT INTO {}.stock VALUES (1, 'lower')",
         "ALTER TABLE {}.Stock ADD c INT",
         "TRUNCATE {}.stock",
         "INSERT INTO {}.stock VALUES (2, 'lower')",
     ]);
-    bed.await_same_schema(LIMIT);
-    assert_eq!(bed.text(&servers().target, "SELECT v FROM {}.Stock"), "upper");
+    cluster.await_same_schema(LIMIT);
+    assert_eq!(cluster.text(&servers().target, "SELECT v FROM {}.Stock"), "upper");
 }

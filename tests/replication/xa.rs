@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
+use support::cluster::TestCluster;
 use support::guard;
-use support::job_bed::JobBed;
 use support::servers::{Server, servers};
 use support::wait::until;
 use tokio::runtime::Runtime;
@@ -38,25 +38,25 @@ async fn end_all(server: Server) {
 }
 
 /// Prepares a transaction, in a session that ends with it. `xid` is written as XA START takes it.
-fn prepare(bed: &JobBed, xid: &str, statements: &[&str]) {
+fn prepare(cluster: &TestCluster, xid: &str, statements: &[&str]) {
     let (start, end, prepare) = (
         format!("XA START {xid}"),
         format!("XA END {xid}"),
         format!("XA PREPARE {xid}"),
     );
     let all = [&[start.as_str()], statements, &[end.as_str(), prepare.as_str()]].concat();
-    bed.on_source(&all);
+    cluster.on_source(&all);
 }
 
-fn commit(bed: &JobBed, xid: &str) {
-    bed.on_source(&[&format!("XA COMMIT {xid}")]);
+fn commit(cluster: &TestCluster, xid: &str) {
+    cluster.on_source(&[&format!("XA COMMIT {xid}")]);
 }
 
-fn await_job(bed: &JobBed, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+fn await_job(cluster: &TestCluster, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
     let mut last = Value::Null;
     let waited = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
         until(what, LIMIT, || {
-            last = bed.cluster.any().status(&bed.job.name).ok()?;
+            last = cluster.peers.any().status(&cluster.job.name).ok()?;
             assert_ne!(last["state"], "failed", "{last:#}");
             wanted(&last).then(|| last.clone())
         })
@@ -65,41 +65,41 @@ fn await_job(bed: &JobBed, what: &str, wanted: impl Fn(&Value) -> bool) -> Value
 }
 
 /// Waits until the job has failed, for longer than it waits for prepared transactions, and says why.
-fn failure(bed: &JobBed) -> String {
+fn failure(cluster: &TestCluster) -> String {
     until("the job is failed", 2 * LIMIT, || {
-        let status = bed.status();
+        let status = cluster.status();
         (status["state"] == "failed").then(|| status["errors"][0].to_string())
     })
 }
 
 /// Waits until the target has all that is committed on the source now, and everything is equal.
-fn await_equal(bed: &JobBed) {
-    bed.await_equal(LIMIT);
-    assert_ne!(bed.status()["state"], "failed", "{:#}", bed.status());
+fn await_equal(cluster: &TestCluster) {
+    cluster.await_equal(LIMIT);
+    assert_ne!(cluster.status()["state"], "failed", "{:#}", cluster.status());
 }
 
 /// Waits for a row that is written now to arrive, so that everything before it was looked at.
-fn pass(bed: &JobBed, id: u32) {
-    bed.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({id}, 'behind')")]);
+fn pass(cluster: &TestCluster, id: u32) {
+    cluster.on_source(&[&format!("INSERT INTO {{}}.t VALUES ({id}, 'behind')")]);
     until("the row behind", LIMIT, || {
-        (rows(bed, "t", &id.to_string()) == 1).then_some(())
+        (rows(cluster, "t", &id.to_string()) == 1).then_some(())
     });
 }
 
-fn rows(bed: &JobBed, table: &str, ids: &str) -> u64 {
-    bed.target_number(&format!("SELECT COUNT(*) FROM {{}}.{table} WHERE id IN ({ids})"))
+fn rows(cluster: &TestCluster, table: &str, ids: &str) -> u64 {
+    cluster.target_number(&format!("SELECT COUNT(*) FROM {{}}.{table} WHERE id IN ({ids})"))
 }
 
 #[test]
 fn rows_arrive_at_their_xa_commit_and_what_is_rolled_back_never() {
-    let bed = JobBed::streaming("xaorder", &["t", "u"]);
-    let _ends = EndAll(bed.source);
-    bed.on_source(&[
+    let cluster = TestCluster::streaming("xaorder", &["t", "u"]);
+    let _ends = EndAll(cluster.source);
+    cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')",
         "CREATE TABLE {}.elsewhere (id INT PRIMARY KEY)",
     ]);
     prepare(
-        &bed,
+        &cluster,
         "'a'",
         &[
             "INSERT INTO {}.t VALUES (10, 'xa')",
@@ -107,32 +107,32 @@ fn rows_arrive_at_their_xa_commit_and_what_is_rolled_back_never() {
             "DELETE FROM {}.t WHERE id = 2",
         ],
     );
-    prepare(&bed, "'b'", &["INSERT INTO {}.t VALUES (11, 'never')"]);
-    prepare(&bed, "'elsewhere'", &["INSERT INTO {}.elsewhere VALUES (1)"]);
-    pass(&bed, 100);
-    assert_eq!(rows(&bed, "t", "10, 11"), 0, "rows that are not committed arrived");
+    prepare(&cluster, "'b'", &["INSERT INTO {}.t VALUES (11, 'never')"]);
+    prepare(&cluster, "'elsewhere'", &["INSERT INTO {}.elsewhere VALUES (1)"]);
+    pass(&cluster, 100);
+    assert_eq!(rows(&cluster, "t", "10, 11"), 0, "rows that are not committed arrived");
     let waiting = |status: &Value| status["prepared"]["transactions"] == 3 && status["caught_up"] == true;
-    let status = await_job(&bed, "three are prepared, nothing else is missing", waiting);
+    let status = await_job(&cluster, "three are prepared, nothing else is missing", waiting);
     assert_eq!(
         (status["prepared"]["xid"].as_str(), &status["lag_ms"]),
         (Some("X'61',X'',1"), &Value::from(0)),
         "{status:#}"
     );
-    let screen = String::from_utf8(bed.cluster.any().cli(&["status", &bed.job.name]).stdout).unwrap();
+    let screen = String::from_utf8(cluster.peers.any().cli(&["status", &cluster.job.name]).stdout).unwrap();
     assert!(screen.contains("3 XA transactions are waiting"), "{screen}");
 
-    bed.on_source(&["XA ROLLBACK 'b'", "XA COMMIT 'elsewhere'", "XA COMMIT 'a'"]);
-    bed.on_source(&[
+    cluster.on_source(&["XA ROLLBACK 'b'", "XA COMMIT 'elsewhere'", "XA COMMIT 'a'"]);
+    cluster.on_source(&[
         "XA START 'one'; INSERT INTO {}.t VALUES (12, 'one phase'); XA END 'one'; XA COMMIT 'one' ONE PHASE",
         "SET SESSION binlog_transaction_compression = ON; XA START 'small'; INSERT INTO {}.t VALUES (13, 'compressed'); SAVEPOINT s; \
          INSERT INTO {}.t VALUES (14, 'taken back'); ROLLBACK TO s; XA END 'small'; XA PREPARE 'small'; XA COMMIT 'small'",
         "XA START 'no rows'; SELECT COUNT(*) FROM {}.t; XA END 'no rows'; XA PREPARE 'no rows'; XA COMMIT 'no rows'",
         "XA START 'gone'; INSERT INTO {}.t VALUES (15, 'never prepared'); XA END 'gone'; XA ROLLBACK 'gone'",
     ]);
-    await_equal(&bed);
+    await_equal(&cluster);
     let done = |status: &Value| status["prepared"].is_null() && status["caught_up"] == true;
-    let status = await_job(&bed, "nothing is prepared", done);
-    let executed = bed.source_text("SELECT @@GLOBAL.gtid_executed").replace('\n', "");
+    let status = await_job(&cluster, "nothing is prepared", done);
+    let executed = cluster.source_text("SELECT @@GLOBAL.gtid_executed").replace('\n', "");
     assert_eq!(
         status["position"]["applied"],
         executed.as_str(),
@@ -142,8 +142,8 @@ fn rows_arrive_at_their_xa_commit_and_what_is_rolled_back_never() {
 
 #[test]
 fn many_names_are_told_apart_and_definitions_may_change_between() {
-    let bed = JobBed::streaming("xanames", &["t", "u"]);
-    let _ends = EndAll(bed.source);
+    let cluster = TestCluster::streaming("xanames", &["t", "u"]);
+    let _ends = EndAll(cluster.source);
     let names = [
         "'it''s'",
         "'it''s','b'",
@@ -156,28 +156,28 @@ fn many_names_are_told_apart_and_definitions_may_change_between() {
         "X'30313233343536373839303132333435363738393031323334353637383930313233343536373839303132333435363738393031323334353637383930313233'",
     ];
     for (at, name) in names.iter().enumerate() {
-        prepare(&bed, name, &[&format!("INSERT INTO {{}}.t VALUES ({at}, 'xa')")]);
+        prepare(&cluster, name, &[&format!("INSERT INTO {{}}.t VALUES ({at}, 'xa')")]);
     }
     // The stream ends with the change and begins anew: what is prepared is sent again.
-    bed.on_source(&[
+    cluster.on_source(&[
         "ALTER TABLE {}.u ADD COLUMN n INT DEFAULT 5",
         "INSERT INTO {}.u VALUES (1, 'after', 6)",
         "CREATE TABLE {}.away (id INT PRIMARY KEY)",
     ]);
-    pass(&bed, 100);
-    assert_eq!(rows(&bed, "t", "0, 1, 2, 3, 4, 5, 6, 7, 8"), 0);
+    pass(&cluster, 100);
+    assert_eq!(rows(&cluster, "t", "0, 1, 2, 3, 4, 5, 6, 7, 8"), 0);
     for (at, name) in names.iter().enumerate().rev() {
         if at == 3 {
-            bed.on_source(&[&format!("XA ROLLBACK {name}")]);
+            cluster.on_source(&[&format!("XA ROLLBACK {name}")]);
         } else {
-            commit(&bed, name);
+            commit(&cluster, name);
         }
     }
-    bed.on_source(&["ALTER TABLE {}.t ADD COLUMN n INT", "UPDATE {}.t SET n = id"]);
+    cluster.on_source(&["ALTER TABLE {}.t ADD COLUMN n INT", "UPDATE {}.t SET n = id"]);
     // A name may be used again.
-    prepare(&bed, names[0], &["INSERT INTO {}.t VALUES (200, 'again', 1)"]);
-    commit(&bed, names[0]);
-    await_equal(&bed);
+    prepare(&cluster, names[0], &["INSERT INTO {}.t VALUES (200, 'again', 1)"]);
+    commit(&cluster, names[0]);
+    await_equal(&cluster);
 }
 
 fn own_server(bed_name: &str, verb: &str) {
@@ -188,169 +188,170 @@ fn own_server(bed_name: &str, verb: &str) {
 
 #[test]
 fn a_source_that_restarts_and_peers_that_die_between_prepare_and_commit_lose_and_double_nothing() {
-    let mut bed = JobBed::with_own_source("xakill", &["t"]);
-    let _ends = EndAll(bed.source);
+    let mut cluster = TestCluster::builder("xakill").tables(&["t"]).private_source(&[]).build();
+    let _ends = EndAll(cluster.source);
     for name in ["a", "b"] {
-        bed.cluster.add(name, "dc1", &[]);
+        cluster.peers.add(name, "dc1", &[]);
     }
-    bed.cluster.await_members(2);
-    bed.submit();
-    await_job(&bed, "the job is streaming", |status| status["state"] == "streaming");
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two'), (3, 'three'), (4, 'four')"]);
-    let hold = |bed: &JobBed, round: u32| {
+    cluster.peers.await_members(2);
+    cluster.submit();
+    await_job(&cluster, "the job is streaming", |status| status["state"] == "streaming");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two'), (3, 'three'), (4, 'four')"]);
+    let hold = |cluster: &TestCluster, round: u32| {
         prepare(
-            bed,
+            cluster,
             &format!("'c{round}'"),
             &[&format!("UPDATE {{}}.t SET v = 'c{round}' WHERE id = {}", round + 1)],
         );
         prepare(
-            bed,
+            cluster,
             &format!("'r{round}'"),
             &[&format!("INSERT INTO {{}}.t VALUES ({}, 'rolled back')", 50 + round)],
         );
-        pass(bed, 100 + round);
-        await_job(bed, "two are prepared", |status| status["prepared"]["transactions"] == 2);
+        pass(cluster, 100 + round);
+        await_job(cluster, "two are prepared", |status| status["prepared"]["transactions"] == 2);
     };
-    let end = |bed: &JobBed, round: u32| {
-        bed.on_source(&[&format!("XA COMMIT 'c{round}'"), &format!("XA ROLLBACK 'r{round}'")]);
-        await_equal(bed);
-        await_job(bed, "nothing is prepared", |status| status["prepared"].is_null());
+    let end = |cluster: &TestCluster, round: u32| {
+        cluster.on_source(&[&format!("XA COMMIT 'c{round}'"), &format!("XA ROLLBACK 'r{round}'")]);
+        await_equal(cluster);
+        await_job(cluster, "nothing is prepared", |status| status["prepared"].is_null());
     };
 
-    hold(&bed, 0);
+    hold(&cluster, 0);
     own_server("xakill", "stop");
     own_server("xakill", "start");
-    end(&bed, 0);
+    end(&cluster, 0);
 
     for (round, task) in [(1, "sink"), (2, "source")] {
-        hold(&bed, round);
-        let name = bed.status()[task]["peer"].as_str().unwrap().to_owned();
-        bed.cluster.peer_mut(&name).kill();
+        hold(&cluster, round);
+        let name = cluster.status()[task]["peer"].as_str().unwrap().to_owned();
+        cluster.peers.peer_mut(&name).kill();
         let is_other = |status: &Value| status["sink"]["peer"].is_string() && status["sink"]["peer"] != name.as_str();
-        await_job(&bed, "the other peer has the sink", is_other);
-        let seed = bed.cluster.any().run_field("peer");
-        bed.cluster.peer_mut(&name).restart(Some(&seed));
+        await_job(&cluster, "the other peer has the sink", is_other);
+        let seed = cluster.peers.any().run_field("peer");
+        cluster.peers.peer_mut(&name).restart(Some(&seed));
         if round == 1 {
-            await_job(&bed, "they are prepared still", |status| {
+            await_job(&cluster, "they are prepared still", |status| {
                 status["prepared"]["transactions"] == 2
             });
         }
-        end(&bed, round);
+        end(&cluster, round);
     }
 
     // Both die, and what was prepared ends while nobody looks.
-    hold(&bed, 3);
-    bed.cluster.kill_all();
-    bed.on_source(&[
+    hold(&cluster, 3);
+    cluster.peers.kill_all();
+    cluster.on_source(&[
         "XA COMMIT 'c3'",
         "XA ROLLBACK 'r3'",
         "INSERT INTO {}.t VALUES (200, 'meanwhile')",
     ]);
-    bed.cluster.restart_all();
-    await_equal(&bed);
+    cluster.peers.restart_all();
+    await_equal(&cluster);
 }
 
 #[test]
 fn a_job_begins_beside_transactions_that_stay_prepared_and_gets_their_rows_at_their_commit() {
-    let mut bed = JobBed::new("xabefore", &["t", "u"]);
-    let _ends = EndAll(bed.source);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')"]);
+    let mut cluster = TestCluster::builder("xabefore").tables(&["t", "u"]).build();
+    let _ends = EndAll(cluster.source);
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')"]);
     prepare(
-        &bed,
+        &cluster,
         "'before'",
         &["INSERT INTO {}.t VALUES (3, 'xa')", "UPDATE {}.t SET v = 'xa' WHERE id = 1"],
     );
     // Of somebody else, and of no concern to either job: it is never ended.
-    bed.on_source(&["CREATE TABLE {}.elsewhere (id INT PRIMARY KEY)"]);
-    prepare(&bed, "'forgotten'", &["INSERT INTO {}.elsewhere VALUES (1)"]);
-    bed.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.u (id INT PRIMARY KEY, v TEXT)"]);
+    cluster.on_source(&["CREATE TABLE {}.elsewhere (id INT PRIMARY KEY)"]);
+    prepare(&cluster, "'forgotten'", &["INSERT INTO {}.elsewhere VALUES (1)"]);
+    cluster.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.u (id INT PRIMARY KEY, v TEXT)"]);
     for (name, start, table) in [("xasnapshot", "snapshot", "t"), ("xanow", "now", "u")] {
-        (bed.job.name, bed.job.start) = (name.into(), start);
-        bed.submit_tables(&[table]);
-        await_job(&bed, "the job is streaming", |status| status["state"] == "streaming");
+        (cluster.job.name, cluster.job.start) = (name.into(), start);
+        cluster.submit_tables(&[table]);
+        await_job(&cluster, "the job is streaming", |status| status["state"] == "streaming");
     }
-    prepare(&bed, "'beside'", &["INSERT INTO {}.t VALUES (4, 'xa')"]);
-    pass(&bed, 100);
-    assert_eq!(rows(&bed, "t", "3, 4"), 0, "what is prepared is not copied");
-    bed.cluster.restart_all();
-    bed.on_source(&[
+    prepare(&cluster, "'beside'", &["INSERT INTO {}.t VALUES (4, 'xa')"]);
+    pass(&cluster, 100);
+    assert_eq!(rows(&cluster, "t", "3, 4"), 0, "what is prepared is not copied");
+    cluster.peers.restart_all();
+    cluster.on_source(&[
         "XA COMMIT 'before'",
         "XA COMMIT 'beside'",
         "INSERT INTO {}.u VALUES (1, 'now')",
     ]);
-    await_equal(&bed);
+    await_equal(&cluster);
 }
 
 #[test]
 fn a_job_waits_for_a_prepared_transaction_that_the_binlog_no_longer_holds_and_says_its_name() {
-    let mut bed = JobBed::with_own_source("xapurged", &["t"]);
-    let _ends = EndAll(bed.source);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    prepare(&bed, "'old'", &["INSERT INTO {}.t VALUES (2, 'xa')"]);
-    bed.on_source(&["FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"]);
-    bed.submit();
+    let mut cluster = TestCluster::builder("xapurged").tables(&["t"]).private_source(&[]).build();
+    let _ends = EndAll(cluster.source);
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
+    prepare(&cluster, "'old'", &["INSERT INTO {}.t VALUES (2, 'xa')"]);
+    cluster.on_source(&["FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"]);
+    cluster.submit();
     let names_it = |status: &Value| {
         status["reason"]
             .as_str()
             .is_some_and(|reason| reason.contains("X'6f6c64',X'',1"))
     };
-    let status = await_job(&bed, "the job says what it waits for", names_it);
+    let status = await_job(&cluster, "the job says what it waits for", names_it);
     assert!(
         status["reason"].as_str().unwrap().contains("its XID: X'6f6c64',X'',1"),
         "{status:#}"
     );
-    commit(&bed, "'old'");
-    await_job(&bed, "the job is streaming", |status| status["state"] == "streaming");
-    await_equal(&bed);
+    commit(&cluster, "'old'");
+    await_job(&cluster, "the job is streaming", |status| status["state"] == "streaming");
+    await_equal(&cluster);
 }
 
 #[test]
 fn a_table_that_comes_into_the_job_while_its_rows_are_prepared_gets_them_at_their_commit() {
-    let mut bed = JobBed::streaming("xalate", &["t", "u"]);
-    let _ends = EndAll(bed.source);
-    bed.cluster.kill_all();
-    bed.on_source(&[
+    let mut cluster = TestCluster::streaming("xalate", &["t", "u"]);
+    let _ends = EndAll(cluster.source);
+    cluster.peers.kill_all();
+    cluster.on_source(&[
         "DROP TABLE {}.u",
         "CREATE TABLE {}.u (id INT PRIMARY KEY, v TEXT)",
         "INSERT INTO {}.u VALUES (1, 'one')",
     ]);
     // The job looks at the table when this is in the executed set and not visible.
     prepare(
-        &bed,
+        &cluster,
         "'late'",
         &["INSERT INTO {}.u VALUES (2, 'xa')", "UPDATE {}.u SET v = 'xa' WHERE id = 1"],
     );
-    prepare(&bed, "'never'", &["INSERT INTO {}.u VALUES (3, 'never')"]);
-    bed.cluster.restart_all();
-    pass(&bed, 100);
+    prepare(&cluster, "'never'", &["INSERT INTO {}.u VALUES (3, 'never')"]);
+    cluster.peers.restart_all();
+    pass(&cluster, 100);
     until("the table is copied", LIMIT, || {
-        (bed.target_number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}' AND table_name = 'u'") == 1
-            && rows(&bed, "u", "1") == 1)
+        (cluster.target_number("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = '{}' AND table_name = 'u'")
+            == 1
+            && rows(&cluster, "u", "1") == 1)
             .then_some(())
     });
-    assert_eq!(rows(&bed, "u", "2, 3"), 0);
-    bed.on_source(&["XA COMMIT 'late'", "XA ROLLBACK 'never'"]);
-    await_equal(&bed);
+    assert_eq!(rows(&cluster, "u", "2, 3"), 0);
+    cluster.on_source(&["XA COMMIT 'late'", "XA ROLLBACK 'never'"]);
+    await_equal(&cluster);
 }
 
 #[test]
 fn a_start_between_prepare_and_commit_is_refused_by_name_when_both_are_over() {
-    let mut bed = JobBed::new("xastart", &["t"]);
-    let _ends = EndAll(bed.source);
-    bed.cluster.add("one", "dc1", &[]);
-    prepare(&bed, "'early'", &["INSERT INTO {}.t VALUES (1, 'xa')"]);
-    let executed = bed.source_text("SELECT @@GLOBAL.gtid_executed").replace('\n', "");
-    commit(&bed, "'early'");
-    bed.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
-    bed.job.start = "now";
-    let path = bed.file();
+    let mut cluster = TestCluster::builder("xastart").tables(&["t"]).build();
+    let _ends = EndAll(cluster.source);
+    cluster.peers.add("one", "dc1", &[]);
+    prepare(&cluster, "'early'", &["INSERT INTO {}.t VALUES (1, 'xa')"]);
+    let executed = cluster.source_text("SELECT @@GLOBAL.gtid_executed").replace('\n', "");
+    commit(&cluster, "'early'");
+    cluster.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
+    cluster.job.start = "now";
+    let path = cluster.file();
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("start = \"now\"", &format!("start = {{ gtid = \"{executed}\" }}"));
     std::fs::write(&path, text).unwrap();
-    bed.cluster.any().json(&["submit", &path]).unwrap();
-    let text = failure(&bed);
+    cluster.ask(&["submit", &path]);
+    let text = failure(&cluster);
     assert!(
         text.contains("XA COMMIT X'6561726c79',X'',1") && text.contains("copy the tables again"),
         "{text}"
@@ -359,33 +360,33 @@ fn a_start_between_prepare_and_commit_is_refused_by_name_when_both_are_over() {
 
 #[test]
 fn a_copy_beside_xa_transactions_loses_and_doubles_nothing() {
-    let mut bed = JobBed::new("xacopy", &["t"]);
-    let _ends = EndAll(bed.source);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.on_source(&["SET SESSION cte_max_recursion_depth = 100000; INSERT INTO {}.t \
+    let mut cluster = TestCluster::builder("xacopy").tables(&["t"]).build();
+    let _ends = EndAll(cluster.source);
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.on_source(&["SET SESSION cte_max_recursion_depth = 100000; INSERT INTO {}.t \
          WITH RECURSIVE n AS (SELECT 1 i UNION ALL SELECT i + 1 FROM n WHERE i < 40000) SELECT i * 10, REPEAT('v', 200) FROM n"]);
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         for writer in 0..4u32 {
-            let (bed, stop) = (&bed, &stop);
-            scope.spawn(move || bed.runtime.block_on(write_xa(bed, writer, stop)));
+            let (cluster, stop) = (&cluster, &stop);
+            scope.spawn(move || cluster.runtime.block_on(write_xa(cluster, writer, stop)));
         }
         std::thread::sleep(Duration::from_millis(300));
-        bed.submit();
+        cluster.submit();
         let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            await_job(&bed, "the job is streaming", |status| status["state"] == "streaming");
+            await_job(&cluster, "the job is streaming", |status| status["state"] == "streaming");
         }));
         stop.store(true, Ordering::Relaxed);
         done.unwrap();
     });
-    await_equal(&bed);
+    await_equal(&cluster);
 }
 
 /// XA transactions over the whole table, one after the other, some of them rolled back, each ended by another session.
-async fn write_xa(bed: &JobBed, writer: u32, stop: &AtomicBool) {
+async fn write_xa(cluster: &TestCluster, writer: u32, stop: &AtomicBool) {
     let mut first = servers().source.conn().await;
     let mut second = servers().source.conn().await;
-    let table = bed.filled("{}.t");
+    let table = cluster.filled("{}.t");
     let mut number = writer * 7919;
     while !stop.load(Ordering::Relaxed) {
         support::traffic::pace().await;
@@ -429,32 +430,34 @@ fn large_rows(first: u32, last: u32) -> String {
 }
 
 /// What a table holds, without its rows.
-fn sum_of(bed: &JobBed, server: &Server) -> String {
-    bed.text(server, "SELECT CONCAT_WS(' ', COUNT(*), SUM(id), SUM(CRC32(v))) FROM {}.t")
+fn sum_of(cluster: &TestCluster, server: &Server) -> String {
+    cluster.text(server, "SELECT CONCAT_WS(' ', COUNT(*), SUM(id), SUM(CRC32(v))) FROM {}.t")
 }
 
 #[test]
 fn an_xa_transaction_larger_than_memory_arrives_whole_at_its_end_whatever_dies_in_between() {
-    let mut bed = JobBed::streaming("xalarge", &["t"]);
-    let _ends = EndAll(bed.source);
+    let mut cluster = TestCluster::streaming("xalarge", &["t"]);
+    let _ends = EndAll(cluster.source);
     // 115 MB of rows.
     let session = "SET SESSION cte_max_recursion_depth = 100000";
-    prepare(&bed, "'large'", &["USE {}", session, &large_rows(10_001, 11_900)]);
-    pass(&bed, 1);
-    bed.cluster.restart_all();
-    pass(&bed, 2);
-    await_job(&bed, "it is prepared still", |status| status["prepared"]["transactions"] == 1);
-    assert_eq!(bed.target_number("SELECT COUNT(*) FROM {}.t"), 2);
-    commit(&bed, "'large'");
+    prepare(&cluster, "'large'", &["USE {}", session, &large_rows(10_001, 11_900)]);
+    pass(&cluster, 1);
+    cluster.peers.restart_all();
+    pass(&cluster, 2);
+    await_job(&cluster, "it is prepared still", |status| {
+        status["prepared"]["transactions"] == 1
+    });
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.t"), 2);
+    commit(&cluster, "'large'");
     let all = |wanted: u64| {
         until("all rows at once", LIMIT, || {
-            let found = bed.target_number("SELECT COUNT(*) FROM {}.t");
+            let found = cluster.target_number("SELECT COUNT(*) FROM {}.t");
             assert!(found == wanted || found == wanted - 1_900, "{found} rows are visible");
             (found == wanted).then_some(())
         });
     };
     all(1_902);
-    bed.on_source(&[
+    cluster.on_source(&[
         "USE {}",
         session,
         "XA START 'one'",
@@ -463,8 +466,8 @@ fn an_xa_transaction_larger_than_memory_arrives_whole_at_its_end_whatever_dies_i
         "XA COMMIT 'one' ONE PHASE",
     ]);
     all(3_802);
-    assert_eq!(sum_of(&bed, &bed.source), sum_of(&bed, &servers().target));
-    let peak = bed.cluster.any().peak_mib();
+    assert_eq!(sum_of(&cluster, &cluster.source), sum_of(&cluster, &servers().target));
+    let peak = cluster.peers.any().peak_mib();
     println!("at most {peak} MiB in the peer that runs both tasks");
     assert!(peak < 250, "{peak} MiB");
 }

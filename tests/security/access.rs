@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use crate::support::peers::{TestCluster, peer_command};
+use crate::support::peers::{PeerGroup, peer_command};
 use crate::support::wait::until;
 
 fn text(output: &Output) -> String {
@@ -26,12 +26,12 @@ fn with_token(address: &str, token: &str, args: &[&str]) -> Output {
 
 #[test]
 fn tokens_and_the_audit_are_the_same_on_all_peers_and_tls_is_spoken_off_loopback() {
-    let mut cluster = TestCluster::new("access");
-    cluster.add("sh-1", "shanghai", &[]);
-    cluster.add("bj-1", "beijing", &["--http", "0.0.0.0:0"]);
-    let key = cluster.key_file().display().to_string();
-    let far = cluster.peer("bj-1").run_field("http").replace("0.0.0.0", "https://127.0.0.1");
-    let near = cluster.peer("sh-1");
+    let mut peers = PeerGroup::new("access");
+    peers.add("sh-1", "shanghai", &[]);
+    peers.add("bj-1", "beijing", &["--http", "0.0.0.0:0"]);
+    let key = peers.key_file().display().to_string();
+    let far = peers.peer("bj-1").run_field("http").replace("0.0.0.0", "https://127.0.0.1");
+    let near = peers.peer("sh-1");
     let near_http = near.run_field("http");
     until("both peers know each other", Duration::from_secs(15), || {
         let members = near.json(&["members"]).ok()?;
@@ -85,8 +85,8 @@ fn tokens_and_the_audit_are_the_same_on_all_peers_and_tls_is_spoken_off_loopback
     assert!(text(&late).contains("PEER2204"), "{}", text(&late));
 
     // What one peer was asked is still known when it is gone.
-    cluster.peer_mut("bj-1").kill();
-    let near = cluster.peer("sh-1");
+    peers.peer_mut("bj-1").kill();
+    let near = peers.peer("sh-1");
     let audit = near.json(&["cluster", "audit"]).unwrap();
     assert!(
         audit.to_string().contains("bj-1 token ci") || audit.to_string().contains("\"peer\":\"bj-1\""),
@@ -111,16 +111,16 @@ fn tokens_and_the_audit_are_the_same_on_all_peers_and_tls_is_spoken_off_loopback
         text(&removed)
     );
     // For the same reason a peer that was just started waits for another one before it takes any.
-    cluster.peer_mut("sh-1").restart(None);
-    let early = with_token(&cluster.peer("sh-1").run_field("http"), kept.trim(), &["jobs"]);
+    peers.peer_mut("sh-1").restart(None);
+    let early = with_token(&peers.peer("sh-1").run_field("http"), kept.trim(), &["jobs"]);
     assert!(text(&early).contains("PEER1052"), "{}", text(&early));
 }
 
 #[test]
 fn an_operator_submits_for_databases_and_tables_that_are_his() {
-    let mut cluster = TestCluster::new("operators");
-    cluster.add("sh-1", "shanghai", &[]);
-    let peer = cluster.any();
+    let mut peers = PeerGroup::new("operators");
+    peers.add("sh-1", "shanghai", &[]);
+    let peer = peers.any();
     let http = peer.run_field("http");
     let folder = tempfile::tempdir().unwrap();
     // Nothing listens there: what is refused is refused before any database is asked.
@@ -173,9 +173,9 @@ fn an_operator_submits_for_databases_and_tables_that_are_his() {
 
 #[test]
 fn the_command_line_and_the_shell_find_the_socket_and_the_peer_knows_who_is_there() {
-    let mut cluster = TestCluster::new("socket");
-    cluster.add("sh-1", "shanghai", &[]);
-    let peer = cluster.peer("sh-1");
+    let mut peers = PeerGroup::new("socket");
+    peers.add("sh-1", "shanghai", &[]);
+    let peer = peers.peer("sh-1");
     let data = peer.run_file().parent().unwrap().to_owned();
     let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!(
@@ -234,9 +234,9 @@ fn as_nobody(address: &str, request: &str) -> String {
 
 #[test]
 fn another_user_of_the_machine_needs_a_token() {
-    let mut cluster = TestCluster::new("nobody");
-    cluster.add("sh-1", "shanghai", &[]);
-    let http = cluster.any().run_field("http");
+    let mut peers = PeerGroup::new("nobody");
+    peers.add("sh-1", "shanghai", &[]);
+    let http = peers.any().run_field("http");
     let refused = as_nobody(&http, "GET /v1/jobs HTTP/1.1");
     assert!(refused.starts_with("HTTP/1.1 401"), "{refused}");
     assert!(
@@ -244,7 +244,7 @@ fn another_user_of_the_machine_needs_a_token() {
         "{refused}"
     );
     assert!(as_nobody(&http, "GET /v1/health HTTP/1.1").starts_with("HTTP/1.1 200"));
-    let made = cluster.any().cli(&["token", "add", "looks", "--role", "viewer"]);
+    let made = peers.any().cli(&["token", "add", "looks", "--role", "viewer"]);
     let token = String::from_utf8(made.stdout).unwrap();
     let seen = as_nobody(
         &http,

@@ -11,8 +11,8 @@ use peer::wire::message::{Request, Response, StreamKind};
 use serde_json::json;
 use tokio::task::block_in_place;
 
-use crate::support::job_bed::JobBed;
-use crate::support::peers::TestCluster;
+use crate::support::cluster::TestCluster;
+use crate::support::peers::PeerGroup;
 use crate::support::wait::until;
 
 /// An endpoint with a stolen key, under a node id that nobody has seen.
@@ -22,8 +22,8 @@ fn thief(key_file: &str) -> Endpoint {
     Endpoint::bind(config).unwrap().0
 }
 
-fn address(cluster: &TestCluster, name: &str) -> SocketAddr {
-    cluster.peer(name).run_field("peer").parse().unwrap()
+fn address(peers: &PeerGroup, name: &str) -> SocketAddr {
+    peers.peer(name).run_field("peer").parse().unwrap()
 }
 
 async fn assert_refused(thief: &Endpoint, address: SocketAddr) {
@@ -33,55 +33,55 @@ async fn assert_refused(thief: &Endpoint, address: SocketAddr) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn p8_a_revoked_key_is_refused_on_open_and_new_connections_by_every_peer_and_after_restarts() {
-    let mut cluster = TestCluster::new("revoked");
-    let (own, stolen) = (cluster.peer_key("one"), cluster.peer_key("lost"));
-    cluster.add("one", "dc1", &["--key-file", &own]);
-    cluster.add("absent", "dc1", &[]);
-    cluster.await_members(2);
-    cluster.peer_mut("absent").kill();
+    let mut peers = PeerGroup::new("revoked");
+    let (own, stolen) = (peers.peer_key("one"), peers.peer_key("lost"));
+    peers.add("one", "dc1", &["--key-file", &own]);
+    peers.add("absent", "dc1", &[]);
+    peers.await_members(2);
+    peers.peer_mut("absent").kill();
     let thief = thief(&stolen);
-    let mut open = thief.open(address(&cluster, "one"), StreamKind::Control).await.unwrap();
+    let mut open = thief.open(address(&peers, "one"), StreamKind::Control).await.unwrap();
 
     for mistake in [
         &["node", "revoke", "lost"][..],
         &["node", "revoke", "one"],
         &["node", "revoke", "lost", "--undo"],
     ] {
-        assert!(cluster.any().json(mistake).unwrap_err().contains("PEER2212"), "{mistake:?}");
+        assert!(peers.any().json(mistake).unwrap_err().contains("PEER2212"), "{mistake:?}");
     }
-    let answer = cluster.any().json(&["node", "revoke", "lost", "--force"]).unwrap();
+    let answer = peers.any().json(&["node", "revoke", "lost", "--force"]).unwrap();
     assert_eq!(answer["silent"], json!(["absent"]));
     assert_eq!(open.recv::<Response>().await.unwrap_err().fault().code, "PEER1210");
-    assert_refused(&thief, address(&cluster, "one")).await;
+    assert_refused(&thief, address(&peers, "one")).await;
 
-    block_in_place(|| cluster.restart_all());
-    assert_refused(&thief, address(&cluster, "one")).await;
+    block_in_place(|| peers.restart_all());
+    assert_refused(&thief, address(&peers, "one")).await;
     until("the peer that was down has learnt of it", Duration::from_secs(20), || {
-        (cluster.peer("absent").json(&["members"]).ok()?["revoked"] == json!(["lost"])).then_some(())
+        (peers.peer("absent").json(&["members"]).ok()?["revoked"] == json!(["lost"])).then_some(())
     });
-    assert_refused(&thief, address(&cluster, "absent")).await;
+    assert_refused(&thief, address(&peers, "absent")).await;
 
-    cluster.any().json(&["node", "revoke", "lost", "--undo"]).unwrap();
+    peers.any().json(&["node", "revoke", "lost", "--undo"]).unwrap();
     assert_eq!(
-        thief.ask(address(&cluster, "one"), &Request::Ping).await.unwrap(),
+        thief.ask(address(&peers, "one"), &Request::Ping).await.unwrap(),
         Response::Pong
     );
 }
 
 #[test]
 fn a_revoked_peer_ends_and_its_job_moves() {
-    let mut bed = JobBed::streaming("revoke_job", &["t"]);
-    let key = bed.cluster.peer_key("two");
-    bed.cluster.add("two", "dc1", &["--key-file", &key]);
-    bed.cluster.await_members(2);
-    bed.await_seen(bed.cluster.peer("two"), "the second peer knows the job", |status| {
+    let mut cluster = TestCluster::streaming("revoke_job", &["t"]);
+    let key = cluster.peers.peer_key("two");
+    cluster.peers.add("two", "dc1", &["--key-file", &key]);
+    cluster.peers.await_members(2);
+    cluster.await_seen(cluster.peers.peer("two"), "the second peer knows the job", |status| {
         status["state"] == "streaming"
     });
-    let answer = bed.cluster.peer("two").cli(&["node", "revoke", "one"]);
+    let answer = cluster.peers.peer("two").cli(&["node", "revoke", "one"]);
     let text = String::from_utf8_lossy(&answer.stdout);
     assert!(text.contains("Warning: the peer's machine has the cluster key"), "{text}");
-    assert_eq!(bed.cluster.peer_mut("one").await_end().code(), Some(1));
-    assert!(bed.cluster.peer("one").log().contains("PEER1210"));
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'after')"]);
-    bed.await_equal(Duration::from_secs(60));
+    assert_eq!(cluster.peers.peer_mut("one").await_end().code(), Some(1));
+    assert!(cluster.peers.peer("one").log().contains("PEER1210"));
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'after')"]);
+    cluster.await_equal(Duration::from_secs(60));
 }

@@ -12,12 +12,12 @@ use peer::mysql::session::Session;
 
 use support::accounts;
 use support::compare::assert_equal;
+use support::fake_server::{FalseServer, WordRelay};
 use support::job::JobFile;
-use support::peers::TestCluster;
+use support::peers::PeerGroup;
 use support::relay::Relay;
 use support::schema::TestSchema;
 use support::servers::servers;
-use support::stand_in::{FalseServer, WordRelay};
 use support::wait::{has_all, until};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,21 +33,21 @@ async fn p8_a_capture_of_the_peers_port_shows_no_row_text_in_plain() {
     servers().source.run(&[&create, &insert(0)]).await;
 
     // The source peer is only known by the address of the relay, so all row traffic passes there.
-    let mut cluster = TestCluster::new("secrecy");
+    let mut peers = PeerGroup::new("secrecy");
     let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let relay = Relay::start(&port.to_string(), true);
-    cluster.add(
+    peers.add(
         "sh-1",
         "shanghai",
         &["--listen", &port.to_string(), "--advertise", &relay.front],
     );
-    cluster.add("bj-1", "beijing", &[]);
-    cluster.await_members(2);
+    peers.add("bj-1", "beijing", &[]);
+    peers.await_members(2);
     let mut job = JobFile::new("secrecy");
     job.extra = "[link]\ncompression = \"none\"\n".into();
     let file = support::guard::folder().join("secrecy.toml");
     std::fs::write(&file, job.text(&schema, &["t"])).unwrap();
-    let done = cluster
+    let done = peers
         .any()
         .cli(&["submit", &file.display().to_string(), "--wait", "--timeout", "30s"]);
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
@@ -55,7 +55,7 @@ async fn p8_a_capture_of_the_peers_port_shows_no_row_text_in_plain() {
     let executed = servers().source.executed().await;
     tokio::task::block_in_place(|| {
         until("the target has everything", Duration::from_secs(20), || {
-            has_all(&cluster.any().status("secrecy").ok()?, &executed).then_some(())
+            has_all(&peers.any().status("secrecy").ok()?, &executed).then_some(())
         });
     });
     assert_equal(&servers().source, &servers().target, base, &["t"]).await;
@@ -211,8 +211,8 @@ fn secret(data: &str, arguments: &[&str]) -> String {
 /// Whoever writes a job names a server and what proves it; neither makes a secret go there as it is.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_secret_is_told_to_the_server_that_it_knows_whatever_the_job_calls_a_proof() {
-    let mut cluster = TestCluster::new("known");
-    let peer = cluster.add("one", "anywhere", &[]);
+    let mut peers = PeerGroup::new("known");
+    let peer = peers.add("one", "anywhere", &[]);
     let data = peer.run_file().parent().expect("a folder").display().to_string();
     let (real, thief) = (servers().source, FalseServer::start(true));
     let user = format!("known_{}", std::process::id());
@@ -226,7 +226,7 @@ async fn a_secret_is_told_to_the_server_that_it_knows_whatever_the_job_calls_a_p
         );
         let file = support::guard::folder().join("known.toml");
         std::fs::write(&file, text).expect("is written");
-        let output = cluster.any().cli(&["check", &file.display().to_string(), "--all"]);
+        let output = peers.any().cli(&["check", &file.display().to_string(), "--all"]);
         String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
     };
 
@@ -260,15 +260,15 @@ async fn a_secret_is_told_to_the_server_that_it_knows_whatever_the_job_calls_a_p
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_secret_goes_to_its_endpoint_and_no_job_makes_a_peer_read_anything_else() {
-    let mut cluster = TestCluster::new("named");
-    let peer = cluster.add("one", "anywhere", &[]);
+    let mut peers = PeerGroup::new("named");
+    let peer = peers.add("one", "anywhere", &[]);
     let data = peer.run_file().parent().expect("a folder").display().to_string();
     let thief = FalseServer::start(true);
     let set = |arguments: &[&str]| secret(&data, arguments);
     set(&["set", "orders-src", "--for", "10.0.0.9:3306"]);
     assert!(set(&["list"]).contains("10.0.0.9:3306"));
 
-    let key = cluster.key_file().display().to_string();
+    let key = peers.key_file().display().to_string();
     for (password, code) in [
         ("{ secret = \"orders-src\" }".to_owned(), "PEER2083"),
         ("{ secret = \"../cluster\" }".to_owned(), "PEER1104"),
@@ -288,7 +288,7 @@ async fn a_secret_goes_to_its_endpoint_and_no_job_makes_a_peer_read_anything_els
         );
         let file = support::guard::folder().join("theft.toml");
         std::fs::write(&file, text).expect("is written");
-        let output = cluster.any().cli(&["check", &file.display().to_string()]);
+        let output = peers.any().cli(&["check", &file.display().to_string()]);
         let talk = format!(
             "{}{}",
             String::from_utf8_lossy(&output.stdout),
@@ -296,7 +296,7 @@ async fn a_secret_goes_to_its_endpoint_and_no_job_makes_a_peer_read_anything_els
         );
         assert!(!output.status.success() && talk.contains(code), "{password}: {talk}");
         assert!(!hears_password(&thief), "{password}: it heard the password");
-        assert!(!talk.contains(PASSWORD) && !cluster.any().log().contains(PASSWORD));
+        assert!(!talk.contains(PASSWORD) && !peers.any().log().contains(PASSWORD));
     }
 }
 
@@ -334,8 +334,8 @@ async fn submit_with_false_options(word: &str, evil: &str) -> String {
         .await;
     let relay = WordRelay::start(servers().source.port, &honest, evil);
 
-    let mut cluster = TestCluster::new("injected");
-    cluster.add("one", "anywhere", &[]);
+    let mut peers = PeerGroup::new("injected");
+    peers.add("one", "anywhere", &[]);
     let mut job = JobFile::new("injected");
     (job.source_site, job.sink_site) = (None, None);
     let (real, altered) = (servers().source.port, relay.port);
@@ -345,7 +345,7 @@ async fn submit_with_false_options(word: &str, evil: &str) -> String {
     let text = text.replacen(&format!("port = {real}\n"), &format!("port = {altered}\n"), 1);
     let file = support::guard::folder().join("injected.toml");
     std::fs::write(&file, text).expect("is written");
-    let output = cluster.any().cli(&[
+    let output = peers.any().cli(&[
         "submit",
         &file.display().to_string(),
         "--no-check",

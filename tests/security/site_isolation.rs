@@ -13,10 +13,9 @@ use peer::wire::message::{Request, Response, SourceToSink, StreamKind, Subscribe
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::support::job_bed::JobBed;
+use crate::support::cluster::TestCluster;
+use crate::support::fake_server::WordRelay;
 use crate::support::servers::servers;
-use crate::support::sites::Sites;
-use crate::support::stand_in::WordRelay;
 use crate::support::wait::until;
 use crate::support::{accounts, guard};
 
@@ -27,11 +26,11 @@ fn typed<T: DeserializeOwned>(value: Value) -> T {
 }
 
 /// A job between two sites. The source's account may do anything, so only its secret, which allows reading one schema, protects it.
-fn two_sites(word: &str) -> (JobBed, String) {
-    let mut bed = JobBed::new(word, &["t"]);
-    (bed.job.source_site, bed.job.sink_site) = (Some("shanghai"), Some("beijing"));
-    let (source, user) = (bed.source, format!("{word}_{}", std::process::id()));
-    bed.on_source(&[
+fn two_sites(word: &str) -> (TestCluster, String) {
+    let mut cluster = TestCluster::builder(word).tables(&["t"]).build();
+    (cluster.job.source_site, cluster.job.sink_site) = (Some("shanghai"), Some("beijing"));
+    let (source, user) = (cluster.source, format!("{word}_{}", std::process::id()));
+    cluster.on_source(&[
         &format!("CREATE USER {user} IDENTIFIED BY 'pw'"),
         &format!("GRANT ALL ON *.* TO {user}"),
     ]);
@@ -43,31 +42,31 @@ fn two_sites(word: &str) -> (JobBed, String) {
         ("", "pw"),
         ("_FOR", &endpoint),
         ("_CERTIFICATE", &certificate),
-        ("_SCHEMAS", &format!("{},{}", bed.schema.base, bed.schema.meta)),
+        ("_SCHEMAS", &format!("{},{}", cluster.schema.base, cluster.schema.meta)),
     ];
     let secret = secret.map(|(suffix, value)| (format!("PEER_SECRET_SRC{suffix}"), value.to_owned()));
-    bed.cluster.add("bj", "beijing", &[]);
-    bed.cluster.add_knowing(
+    cluster.peers.add("bj", "beijing", &[]);
+    cluster.peers.add_knowing(
         "sh",
         "shanghai",
         &Vec::from_iter(secret.iter().map(|(name, value)| (name.as_str(), value.as_str()))),
     );
-    bed.cluster.await_members(2);
+    cluster.peers.await_members(2);
     let login = format!("user = \"{user}\"\npassword = {{ secret = \"src\" }}\n");
-    let file = bed.edited_file(&[(&accounts::login(source, accounts::SOURCE), &login)]);
-    bed.ask(&["submit", &file]);
-    bed.await_state("streaming");
-    (bed, std::fs::read_to_string(file).unwrap())
+    let file = cluster.edited_file(&[(&accounts::login(source, accounts::SOURCE), &login)]);
+    cluster.ask(&["submit", &file]);
+    cluster.await_state("streaming");
+    (cluster, std::fs::read_to_string(file).unwrap())
 }
 
 #[test]
 fn x1_forged_requests_neither_write_to_the_source_nor_read_another_schema() {
-    let (bed, text) = two_sites("forged");
+    let (cluster, text) = two_sites("forged");
     let (job, victim) = (
-        JobName(bed.job.name.clone()),
-        bed.cluster.peer("sh").run_field("peer").parse().unwrap(),
+        JobName(cluster.job.name.clone()),
+        cluster.peers.peer("sh").run_field("peer").parse().unwrap(),
     );
-    let key = ClusterKey::load(bed.cluster.peer_key("intruder").as_ref()).unwrap();
+    let key = ClusterKey::load(cluster.peers.peer_key("intruder").as_ref()).unwrap();
     let users = TableSchema::new(
         TableName::new("mysql", "user"),
         vec![Column::new("User", ColumnKind::Char { bytes_max: 96 })],
@@ -80,7 +79,7 @@ fn x1_forged_requests_neither_write_to_the_source_nor_read_another_schema() {
         order: Json::new(typed(order)),
     };
     let terms = json!({ "id": "x", "holds_writes": true, "was_source_writable": true, "has_failback": false, "uses_offline_mode": false, "events": [] });
-    let object = json!({ "kind": "Procedure", "scope": bed.schema.base, "name": "p", "table": null });
+    let object = json!({ "kind": "Procedure", "scope": cluster.schema.base, "name": "p", "table": null });
     let requests = [
         order(json!({ "Hold": terms })),
         order(
@@ -89,12 +88,12 @@ fn x1_forged_requests_neither_write_to_the_source_nor_read_another_schema() {
         order(json!({ "Survey": ["mysql"] })),
         Request::DigestRows {
             job: job.clone(),
-            server: ("127.0.0.1".into(), bed.source.port),
+            server: ("127.0.0.1".into(), cluster.source.port),
             table: Json::new(users.clone()),
             rows: Json::new(typed(json!("buckets"))),
         },
     ];
-    bed.runtime.block_on(async {
+    cluster.runtime.block_on(async {
         let any = "127.0.0.1:0".parse().unwrap();
         let (intruder, _streams) = Endpoint::bind(EndpointConfig::new(any, NodeId("intruder".into()), key, "default")).unwrap();
         for request in requests {
@@ -127,7 +126,7 @@ fn x1_forged_requests_neither_write_to_the_source_nor_read_another_schema() {
         };
         assert_eq!(report.code, "PEER2089");
     });
-    let audit = bed.cluster.peer("sh").json(&["cluster", "audit"]).unwrap().to_string();
+    let audit = cluster.peers.peer("sh").json(&["cluster", "audit"]).unwrap().to_string();
     assert!(
         audit.contains("switch-hold") && audit.contains("the key of intruder"),
         "{audit}"
@@ -136,10 +135,10 @@ fn x1_forged_requests_neither_write_to_the_source_nor_read_another_schema() {
 
 #[test]
 fn x1_a_forged_job_neither_writes_to_the_source_nor_reads_another_schema() {
-    let (bed, text) = two_sites("turned");
-    bed.on_source(&["CREATE DATABASE {}_hr", "CREATE TABLE {}_hr.t (id INT PRIMARY KEY)"]);
-    let base = bed.filled("schema = \"{}\"");
-    let reading = text.replace(&base, &bed.filled("schema = \"{}_hr\""));
+    let (cluster, text) = two_sites("turned");
+    cluster.on_source(&["CREATE DATABASE {}_hr", "CREATE TABLE {}_hr.t (id INT PRIMARY KEY)"]);
+    let base = cluster.filled("schema = \"{}\"");
+    let reading = text.replace(&base, &cluster.filled("schema = \"{}_hr\""));
     let (source, sink) = (
         &text[text.find("[source]").unwrap()..text.find("[[tables]]").unwrap()],
         &text[text.find("[sink]").unwrap()..],
@@ -161,9 +160,10 @@ fn x1_a_forged_job_neither_writes_to_the_source_nor_reads_another_schema() {
     for (name, text) in [("reading", reading), ("writing", writing)] {
         let file = guard::folder().join(format!("{name}.toml"));
         std::fs::write(&file, text.replace("name = \"turned\"", &format!("name = \"{name}\""))).unwrap();
-        bed.ask(&["submit", file.to_str().unwrap(), "--no-check"]);
+        cluster.ask(&["submit", file.to_str().unwrap(), "--no-check"]);
         until(name, LIMIT, || {
-            bed.cluster
+            cluster
+                .peers
                 .peer("sh")
                 .status(name)
                 .ok()?
@@ -175,17 +175,17 @@ fn x1_a_forged_job_neither_writes_to_the_source_nor_reads_another_schema() {
     let tables = "SELECT GROUP_CONCAT(TABLE_NAME) FROM information_schema.TABLES WHERE TABLE_SCHEMA = ";
     assert_eq!(
         (
-            bed.text(&bed.source, &format!("{tables}'{{}}'")),
-            bed.text(&servers().target, &format!("{tables}'{{}}_hr'"))
+            cluster.text(&cluster.source, &format!("{tables}'{{}}'")),
+            cluster.text(&servers().target, &format!("{tables}'{{}}_hr'"))
         ),
         ("t".into(), String::new())
     );
-    bed.on_source(&["DROP DATABASE {}_hr"]);
+    cluster.on_source(&["DROP DATABASE {}_hr"]);
 }
 
 #[test]
 fn a_target_whose_secret_allows_only_reading_is_refused_with_the_command_that_allows_writing() {
-    let mut bed = JobBed::new("readonly", &["t"]);
+    let mut cluster = TestCluster::builder("readonly").tables(&["t"]).build();
     let target = servers().target;
     let (endpoint, certificate) = (
         format!("127.0.0.1:{}", target.port),
@@ -196,58 +196,57 @@ fn a_target_whose_secret_allows_only_reading_is_refused_with_the_command_that_al
         ("PEER_SECRET_DST_FOR", &endpoint),
         ("PEER_SECRET_DST_CERTIFICATE", &certificate),
     ];
-    bed.cluster.add_knowing("one", "dc1", &secret);
-    bed.ask(&["check", &bed.file()]);
+    cluster.peers.add_knowing("one", "dc1", &secret);
+    cluster.ask(&["check", &cluster.file()]);
     let login = format!("user = \"{}\"\npassword = {{ secret = \"dst\" }}\n", accounts::TARGET);
-    let refusal = bed.refusal(&[
+    let refusal = cluster.refusal(&[
         "submit",
-        &bed.edited_file(&[(&accounts::login(target, accounts::TARGET), &login)]),
+        &cluster.edited_file(&[(&accounts::login(target, accounts::TARGET), &login)]),
     ]);
     assert!(refusal.contains("peer secret allow dst --use write"), "{refusal}");
 }
 
 #[test]
 fn x5_a_pinned_secret_is_not_used_without_tls() {
-    let mut bed = JobBed::new("stripped", &["t"]);
-    let relay = WordRelay::slow(bed.source.port, Duration::ZERO);
+    let mut cluster = TestCluster::builder("stripped").tables(&["t"]).build();
+    let relay = WordRelay::slow(cluster.source.port, Duration::ZERO);
     let (endpoint, certificate) = (format!("127.0.0.1:{}", relay.port), format!("sha256:{}", "0".repeat(64)));
     let secret = [
         ("PEER_SECRET_SRC", accounts::PASSWORD),
         ("PEER_SECRET_SRC_FOR", &endpoint),
         ("PEER_SECRET_SRC_CERTIFICATE", &certificate),
     ];
-    bed.cluster.add_knowing("one", "dc1", &secret);
+    cluster.peers.add_knowing("one", "dc1", &secret);
     // The server now knows the account, and would accept it without TLS.
-    bed.ask(&["check", &bed.file()]);
+    cluster.ask(&["check", &cluster.file()]);
     let direct = format!(
         "port = {}\n{}",
-        bed.source.port,
-        accounts::login(bed.source, accounts::SOURCE)
+        cluster.source.port,
+        accounts::login(cluster.source, accounts::SOURCE)
     );
     let relayed = format!(
         "port = {}\nuser = \"{}\"\npassword = {{ secret = \"src\" }}\ntls = \"disabled\"\n",
         relay.port,
         accounts::SOURCE
     );
-    let refusal = bed.refusal(&["check", &bed.edited_file(&[(&direct, &relayed)])]);
+    let refusal = cluster.refusal(&["check", &cluster.edited_file(&[(&direct, &relayed)])]);
     assert!(refusal.contains("PEER2085"), "{refusal}");
 }
 
 #[test]
 fn x4_x10_a_hostile_job_file_bloats_no_peer_and_injects_no_sql() {
-    let mut bed = JobBed::new("hostile", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    let (before, schema) = (bed.cluster.any().peak_mib(), bed.filled("schema = \"{}\""));
+    let mut cluster = TestCluster::builder("hostile").tables(&["t"]).one_peer().build();
+    let (before, schema) = (cluster.peers.any().peak_mib(), cluster.filled("schema = \"{}\""));
     for (name, words) in [
         (format!("'/{}/'", r"\w".repeat(125_000)), "longer than"),
         ("\"a\\nDROP DATABASE b; --\"".to_owned(), "control character"),
     ] {
-        let file = bed.edited_file(&[(&schema, &format!("schema = {name}")), ("job_", "other_")]);
-        let refusal = bed.refusal(&["grants", &file]);
+        let file = cluster.edited_file(&[(&schema, &format!("schema = {name}")), ("job_", "other_")]);
+        let refusal = cluster.refusal(&["grants", &file]);
         assert!(refusal.contains(words), "{refusal:.500}");
     }
-    assert!(bed.cluster.any().peak_mib() < before + 100);
-    let printed = bed.ask(&["grants", &bed.file()]);
+    assert!(cluster.peers.any().peak_mib() < before + 100);
+    let printed = cluster.ask(&["grants", &cluster.file()]);
     assert!(
         printed["source"]["statements"][0]["sql"]
             .as_str()
@@ -258,9 +257,9 @@ fn x4_x10_a_hostile_job_file_bloats_no_peer_and_injects_no_sql() {
 
 #[test]
 fn x7_only_peer_itself_can_mark_a_write_as_replicated() {
-    let sites = Sites::pair("marks");
-    let (other, meta) = (sites.text(1, "SELECT @@server_uuid"), &sites.bed.schema.meta);
-    sites.write(
+    let sites = TestCluster::two_way("marks");
+    let (other, meta) = (sites.site_text(1, "SELECT @@server_uuid"), &sites.schema.meta);
+    sites.on_site(
         0,
         &[
             &format!("CREATE TABLE {{}}.progress LIKE {meta}.progress"),
@@ -274,5 +273,5 @@ fn x7_only_peer_itself_can_mark_a_write_as_replicated() {
             "CREATE TABLE {}.later (id INT PRIMARY KEY)",
         ],
     );
-    assert_eq!(sites.rows("t"), 1);
+    assert_eq!(sites.settled_row_count("t"), 1);
 }

@@ -33,7 +33,7 @@ pub fn login_with(server: Server, user: &str, password: &str) -> String {
     format!("user = \"{user}\"\npassword = '''{password}'''\n{tls}\n")
 }
 
-/// The test bed's MySQL 5.7 has no TLS.
+/// The MySQL 5.7 test server has no TLS.
 fn tls_line(server: Server) -> String {
     match server.series().starts_with("5.7") {
         true => "tls = \"preferred\"".to_owned(),

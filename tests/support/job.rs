@@ -15,6 +15,8 @@ pub struct JobFile {
     pub sink_site: Option<&'static str>,
     /// More lines of `[sink]`.
     pub sink: String,
+    /// More lines of `[[tables]]`, for a Kafka job.
+    pub table_rule: &'static str,
     pub extra: String,
 }
 
@@ -26,6 +28,7 @@ impl JobFile {
             source_site: Some("shanghai"),
             sink_site: Some("beijing"),
             sink: String::new(),
+            table_rule: "",
             extra: String::new(),
         }
     }

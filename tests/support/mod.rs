@@ -1,4 +1,4 @@
-//! The test bed: real servers, real peers, and waiting for conditions instead of hoping.
+//! Shared fixtures: real servers, real peers, and waiting for conditions instead of hoping.
 //!
 //! nextest runs each test in a process of its own. The tests of a group share a source and a target (`servers`), and each test has its
 //! own schemas. A guard process stops everything that a test has started, also after a panic or a kill (`guard`).
@@ -7,13 +7,16 @@
 
 pub mod accounts;
 pub mod broker;
+pub mod builder;
+pub mod cluster;
 pub mod compare;
-pub mod copy_bed;
+pub mod copy;
 pub mod endpoint;
+pub mod fake_server;
 pub mod gossip_node;
 pub mod guard;
 pub mod job;
-pub mod job_bed;
+pub mod kafka;
 pub mod line;
 pub mod long_line;
 pub mod peers;
@@ -23,9 +26,8 @@ pub mod receivers;
 pub mod relay;
 pub mod schema;
 pub mod servers;
-pub mod sink_bench;
+pub mod sink;
 pub mod sites;
-pub mod stand_in;
 pub mod target;
 pub mod traffic;
 pub mod wait;

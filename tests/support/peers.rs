@@ -15,11 +15,11 @@ use super::guard;
 use super::wait::until;
 
 /// Peers that share one key; the first one starts the cluster, the others join through it.
-pub struct TestCluster {
+pub struct PeerGroup {
     folder: PathBuf,
     /// The binary of its peers; `None` if it is the one under test.
     build: Option<PathBuf>,
-    pub peers: Vec<TestPeer>,
+    pub members: Vec<TestPeer>,
 }
 
 pub struct TestPeer {
@@ -31,7 +31,7 @@ pub struct TestPeer {
     child: Option<Child>,
 }
 
-impl TestCluster {
+impl PeerGroup {
     /// A cluster with a fresh key and no peers.
     pub fn new(word: &str) -> Self {
         Self::with_build(word, None)
@@ -59,33 +59,21 @@ impl TestCluster {
         Self {
             folder,
             build,
-            peers: Vec::new(),
+            members: Vec::new(),
         }
     }
 
-    /// Three peers in two sites, as the demo has them.
-    pub fn two_sites(word: &str) -> Self {
-        let mut cluster = Self::new(word);
-        cluster.add("sh-1", "shanghai", &[]);
-        cluster.add("bj-1", "beijing", &[]);
-        cluster.add("bj-2", "beijing", &[]);
-        cluster.await_members(3);
-        cluster
-    }
-
-    /// Two peers in each of the sites, so that either end of a job has where to go.
-    pub fn two_by_two(word: &str) -> Self {
-        let mut cluster = Self::new(word);
-        for (name, site) in [
-            ("sh-1", "shanghai"),
-            ("sh-2", "shanghai"),
-            ("bj-1", "beijing"),
-            ("bj-2", "beijing"),
-        ] {
-            cluster.add(name, site, &[]);
+    /// Peers `sh-1`, `sh-2`, … in Shanghai and `bj-1`, `bj-2`, … in Beijing.
+    pub fn in_two_sites(name: &str, shanghai: usize, beijing: usize) -> Self {
+        let mut peers = Self::new(name);
+        for number in 1..=shanghai {
+            peers.add(&format!("sh-{number}"), "shanghai", &[]);
         }
-        cluster.await_members(4);
-        cluster
+        for number in 1..=beijing {
+            peers.add(&format!("bj-{number}"), "beijing", &[]);
+        }
+        peers.await_members(shanghai + beijing);
+        peers
     }
 
     pub fn key_file(&self) -> PathBuf {
@@ -116,7 +104,7 @@ impl TestCluster {
     fn add_peer(&mut self, name: &str, datacenter: &str, extra: &[&str], variables: &[(&str, &str)]) -> &TestPeer {
         let folder = self.folder.join(name);
         fs::create_dir_all(&folder).expect("folder of the peer");
-        let mut args: Vec<String> = match self.peers.iter().find(|peer| peer.is_running()) {
+        let mut args: Vec<String> = match self.members.iter().find(|peer| peer.is_running()) {
             None => vec!["start".into()],
             Some(_) if extra.contains(&"--seed") => vec!["join".into()],
             Some(seed) => vec!["join".into(), "--seed".into(), seed.run_field("peer")],
@@ -150,19 +138,19 @@ impl TestCluster {
         };
         peer.spawn();
         peer.await_ready();
-        self.peers.push(peer);
-        self.peers.last().expect("just pushed")
+        self.members.push(peer);
+        self.members.last().expect("just pushed")
     }
 
     pub fn peer(&self, name: &str) -> &TestPeer {
-        self.peers
+        self.members
             .iter()
             .find(|peer| peer.name == name)
             .unwrap_or_else(|| panic!("no peer {name}"))
     }
 
     pub fn peer_mut(&mut self, name: &str) -> &mut TestPeer {
-        self.peers
+        self.members
             .iter_mut()
             .find(|peer| peer.name == name)
             .unwrap_or_else(|| panic!("no peer {name}"))
@@ -170,19 +158,19 @@ impl TestCluster {
 
     /// Any peer that runs.
     pub fn any(&self) -> &TestPeer {
-        self.peers.iter().find(|peer| peer.is_running()).expect("a running peer")
+        self.members.iter().find(|peer| peer.is_running()).expect("a running peer")
     }
 
     /// SIGKILL to every peer.
     pub fn kill_all(&mut self) {
-        self.peers.iter_mut().for_each(TestPeer::kill);
+        self.members.iter_mut().for_each(TestPeer::kill);
     }
 
     /// SIGKILL to every peer, then all start again; the first one needs nobody, the others join through it.
     pub fn restart_all(&mut self) {
         self.kill_all();
         let mut seed = None;
-        for peer in &mut self.peers {
+        for peer in &mut self.members {
             peer.restart(seed.as_deref());
             seed.get_or_insert_with(|| peer.run_field("peer"));
         }
@@ -190,7 +178,7 @@ impl TestCluster {
 
     /// Waits until each running peer sees `count` live members.
     pub fn await_members(&self, count: usize) {
-        for peer in self.peers.iter().filter(|peer| peer.is_running()) {
+        for peer in self.members.iter().filter(|peer| peer.is_running()) {
             until(
                 &format!("{} sees {count} live members", peer.name),
                 Duration::from_secs(15),

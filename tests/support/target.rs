@@ -46,13 +46,13 @@ pub fn database(server: Server) -> DatabaseSpec {
 }
 
 /// A job on a target with a table `t(id INT PRIMARY KEY, v INT)`.
-pub struct Bed {
+pub struct TargetFixture {
     pub schema: TestSchema,
     pub sink: MysqlSink,
     pub job: JobId,
 }
 
-impl Bed {
+impl TargetFixture {
     pub async fn new(word: &str) -> Self {
         let schema = TestSchema::new(word).await;
         let sink = mysql_sink(&job_spec(&schema, &["t"]));
@@ -254,20 +254,20 @@ pub fn delete(id: i32, value: i32) -> Change {
 }
 
 /// The value of row `id` as a reader of uncommitted changes sees it.
-pub async fn dirty(bed: &Bed, id: i32) -> Option<i32> {
+pub async fn dirty(fixture: &TargetFixture, id: i32) -> Option<i32> {
     let mut conn = servers().target.conn().await;
     conn.query_drop("SET SESSION transaction_isolation = 'READ-UNCOMMITTED'")
         .await
         .unwrap();
-    let sql = format!("SELECT v FROM {}.t WHERE id = {id}", bed.schema.base);
+    let sql = format!("SELECT v FROM {}.t WHERE id = {id}", fixture.schema.base);
     let value = conn.query_first(sql).await.unwrap();
     conn.disconnect().await.unwrap();
     value
 }
 
-pub async fn until_dirty(bed: &Bed, id: i32, value: i32) {
+pub async fn until_dirty(fixture: &TargetFixture, id: i32, value: i32) {
     for _ in 0..400 {
-        if dirty(bed, id).await == Some(value) {
+        if dirty(fixture, id).await == Some(value) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

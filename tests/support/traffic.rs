@@ -32,6 +32,9 @@ pub struct Traffic {
 }
 
 impl Traffic {
+    /// The columns that table `t` must have.
+    pub const COLUMNS: &str = "id BIGINT AUTO_INCREMENT PRIMARY KEY, v DOUBLE";
+
     pub async fn start(schema: &TestSchema) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let grown = Arc::new(Mutex::new(Vec::new()));

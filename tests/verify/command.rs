@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use mysql_async::prelude::Queryable;
 use serde_json::Value;
 use support::accounts;
-use support::job_bed::JobBed;
+use support::cluster::TestCluster;
 use support::servers::servers;
 
 /// Runs `peer verify` to its end; returns its exit code and the report.
-fn verify(bed: &JobBed, flags: &[&str]) -> (i32, Value) {
-    let mut args = vec!["verify", &bed.job.name, "--json"];
+fn verify(cluster: &TestCluster, flags: &[&str]) -> (i32, Value) {
+    let mut args = vec!["verify", &cluster.job.name, "--json"];
     args.extend(flags);
-    let output = bed.cluster.any().cli(&args);
+    let output = cluster.peers.any().cli(&args);
     let text = String::from_utf8(output.stdout).unwrap();
     let view: Value = serde_json::from_str(&text).unwrap_or_else(|_| panic!("{text}{}", String::from_utf8_lossy(&output.stderr)));
     assert!(view["report"].is_object(), "{text}");
@@ -62,8 +62,8 @@ const MANY: &str = "INSERT INTO {}.a WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL 
 
 #[test]
 fn every_seeded_damage_is_found_down_to_one_byte_and_nothing_else() {
-    let mut bed = JobBed::new("damage", &["a", "b"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("damage").tables(&["a", "b"]).one_peer().build();
+    cluster.on_source(&[
         "CREATE TABLE {}.bag (n INT, v VARCHAR(20))",
         "CREATE TABLE {}.wide (k VARCHAR(20), d DATETIME(3), f FLOAT, j JSON, e ENUM('x','y'), b VARBINARY(9), x DECIMAL(9,2), l TEXT \
          CHARACTER SET latin1, PRIMARY KEY (k, d))",
@@ -75,13 +75,12 @@ fn every_seeded_damage_is_found_down_to_one_byte_and_nothing_else() {
         "INSERT INTO {}.wide VALUES ('é', '2026-01-01 00:00:00.123', 0.1, '{\"a\": [1, 2.5]}', 'x', x'00ff', 1.10, 'ä'), ('ü', '2026-01-01', NULL, \
          NULL, NULL, NULL, NULL, NULL)",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.cluster.add("two", "dc1", &[]);
-    bed.job.extra = "[[tables]]\nschema = \"SCHEMA\"\n".replace("SCHEMA", &bed.schema.base);
-    let file = bed.file_of(&[]);
-    bed.cluster.any().json(&["submit", &file]).unwrap();
-    bed.await_state("streaming");
-    let (code, report) = verify(&bed, &[]);
+    cluster.peers.add("two", "dc1", &[]);
+    cluster.job.extra = "[[tables]]\nschema = \"SCHEMA\"\n".replace("SCHEMA", &cluster.schema.base);
+    let file = cluster.file_of(&[]);
+    cluster.ask(&["submit", &file]);
+    cluster.await_state("streaming");
+    let (code, report) = verify(&cluster, &[]);
     assert_eq!((code, named(&report)), (0, vec![]), "{report:#}");
     let rows: u64 = report["tables"]
         .as_array()
@@ -91,7 +90,7 @@ fn every_seeded_damage_is_found_down_to_one_byte_and_nothing_else() {
         .sum();
     assert_eq!(rows, 25_000 + 5 + 2 + 2, "{report:#}");
 
-    bed.on_target(&[
+    cluster.on_target(&[
         "UPDATE {}.a SET v = 'row 17O01' WHERE id = 17001",
         "DELETE FROM {}.a WHERE id IN (1, 25000)",
         "INSERT INTO {}.a VALUES (0, 'more'), (30000, 'more')",
@@ -102,7 +101,7 @@ fn every_seeded_damage_is_found_down_to_one_byte_and_nothing_else() {
         "UPDATE {}.wide SET f = 0.10000001 WHERE k = 'é'",
         "UPDATE {}.wide SET b = x'' WHERE k = 'ü'",
     ]);
-    let (code, report) = verify(&bed, &[]);
+    let (code, report) = verify(&cluster, &[]);
     let mut found = named(&report);
     found.sort();
     let expected = [
@@ -119,7 +118,7 @@ fn every_seeded_damage_is_found_down_to_one_byte_and_nothing_else() {
         "wide: k='ü', d='2026-01-01 00:00:00.000000' different 1",
     ];
     assert_eq!((code, found), (1, expected.map(str::to_owned).to_vec()), "{report:#}");
-    let (code, report) = verify(&bed, &["--table", &format!("{}.b", bed.schema.base)]);
+    let (code, report) = verify(&cluster, &["--table", &format!("{}.b", cluster.schema.base)]);
     assert_eq!((code, report["tables"].as_array().unwrap().len()), (0, 1));
 }
 
@@ -156,34 +155,34 @@ const KINDS: &[(&str, &str, &str, &str)] = &[
 
 #[test]
 fn a_label_that_the_server_prints_as_a_question_mark_is_equal_on_the_target() {
-    let mut bed = JobBed::new("labels", &[]);
+    let mut cluster = TestCluster::builder("labels").build();
     let create = |name: &str| {
         format!(
             "CREATE TABLE {{}}.{name} (id INT PRIMARY KEY, e ENUM('a','😀'), s SET('a','👍')) CHARSET utf8mb4 COLLATE utf8mb4_bin"
         )
     };
     for name in ["by_job", "by_hand"] {
-        bed.on_source(&[
+        cluster.on_source(&[
             &create(name),
             &format!("INSERT INTO {{}}.{name} VALUES (1, 1, 1), (2, 2, 1), (3, 1, 3)"),
         ]);
     }
-    bed.on_target(&["CREATE DATABASE IF NOT EXISTS {}", &create("by_hand")]);
-    bed.cluster.add("one", "dc1", &[]);
-    let file = bed.file_of(&["by_job", "by_hand"]);
-    bed.cluster.any().json(&["submit", &file]).unwrap();
-    bed.await_state("streaming");
-    let (code, report) = verify(&bed, &[]);
+    cluster.on_target(&["CREATE DATABASE IF NOT EXISTS {}", &create("by_hand")]);
+    cluster.peers.add("one", "dc1", &[]);
+    let file = cluster.file_of(&["by_job", "by_hand"]);
+    cluster.ask(&["submit", &file]);
+    cluster.await_state("streaming");
+    let (code, report) = verify(&cluster, &[]);
     assert_eq!((code, named(&report)), (0, vec![]), "{report:#}");
 }
 
 #[test]
 fn one_value_of_any_kind_is_found_and_repaired_and_so_are_keys_that_are_equal_to_the_server() {
-    let mut bed = JobBed::new("kinds", &[]);
+    let mut cluster = TestCluster::builder("kinds").build();
     let columns: Vec<String> = KINDS.iter().map(|(name, kind, ..)| format!("{name} {kind}")).collect();
     let values: Vec<&str> = KINDS.iter().map(|(_, _, value, _)| *value).collect();
     let rows: Vec<String> = (0..KINDS.len()).map(|id| format!("({id}, {})", values.join(", "))).collect();
-    bed.on_source(&[
+    cluster.on_source(&[
         &format!("CREATE TABLE {{}}.kinds (id INT PRIMARY KEY, {})", columns.join(", ")),
         &format!("INSERT INTO {{}}.kinds VALUES {}", rows.join(", ")),
         "CREATE TABLE {}.names (k VARCHAR(9) PRIMARY KEY, n INT)",
@@ -191,24 +190,24 @@ fn one_value_of_any_kind_is_found_and_repaired_and_so_are_keys_that_are_equal_to
         "CREATE TABLE {}.pairs (id INT PRIMARY KEY, u INT UNIQUE)",
         "INSERT INTO {}.pairs VALUES (1, 1), (2, 2)",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.job.extra = format!("[[tables]]\nschema = \"{}\"\n", bed.schema.base);
-    let file = bed.file_of(&[]);
-    bed.cluster.any().json(&["submit", &file]).unwrap();
-    bed.await_state("streaming");
-    let (code, report) = verify(&bed, &[]);
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.job.extra = format!("[[tables]]\nschema = \"{}\"\n", cluster.schema.base);
+    let file = cluster.file_of(&[]);
+    cluster.ask(&["submit", &file]);
+    cluster.await_state("streaming");
+    let (code, report) = verify(&cluster, &[]);
     assert_eq!((code, named(&report)), (0, vec![]), "{report:#}");
     let damages = KINDS.iter().enumerate();
     let damages = damages.map(|(id, (name, _, _, other))| format!("UPDATE {{}}.kinds SET {name} = {other} WHERE id = {id}"));
     let damages: Vec<String> = damages.collect();
-    bed.on_target(&damages.iter().map(String::as_str).collect::<Vec<_>>());
-    bed.on_target(&[
+    cluster.on_target(&damages.iter().map(String::as_str).collect::<Vec<_>>());
+    cluster.on_target(&[
         "UPDATE {}.names SET k = 'b' WHERE n = 2",
         "UPDATE {}.names SET k = 'e' WHERE n = 3",
         "UPDATE {}.pairs SET u = u + 10",
         "UPDATE {}.pairs SET u = 13 - u",
     ]);
-    let (code, report) = verify(&bed, &["--limit", "100"]);
+    let (code, report) = verify(&cluster, &["--limit", "100"]);
     let (kinds, found) = (&report["tables"][0], values_of(&report));
     assert_eq!(
         (code, kinds["differences"].as_u64()),
@@ -223,36 +222,35 @@ fn one_value_of_any_kind_is_found_and_repaired_and_so_are_keys_that_are_equal_to
     ] {
         assert!(found.iter().any(|found| found == expected), "{expected}: {found:#?}");
     }
-    let (_, report) = verify(&bed, &["--repair", "apply"]);
+    let (_, report) = verify(&cluster, &["--repair", "apply"]);
     let open: u64 = tables(&report)
         .map(|table| table["differences"].as_u64().unwrap() - table["repaired"].as_u64().unwrap())
         .sum();
     assert_eq!(open, 1, "only the row is left that no message can carry: {report:#}");
-    bed.on_target(&["UPDATE {}.kinds SET lb = 'x'"]);
-    bed.await_same_schema(Duration::from_secs(5));
+    cluster.on_target(&["UPDATE {}.kinds SET lb = 'x'"]);
+    cluster.await_same_schema(Duration::from_secs(5));
 }
 
 #[test]
 fn a_repair_writes_exactly_the_rows_that_differ() {
-    let mut bed = JobBed::new("repair", &["a"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("repair").tables(&["a"]).one_peer().build();
+    cluster.on_source(&[
         "CREATE TABLE {}.bag (n INT, v VARCHAR(20))",
         "INSERT INTO {}.a VALUES (1, 'a'), (2, 'b'), (3, 'c'), (4, 'd')",
         "INSERT INTO {}.bag VALUES (1, 'a'), (1, 'a'), (2, 'b')",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.job.extra = format!("[[tables]]\nschema = \"{}\"\n", bed.schema.base);
-    let file = bed.file_of(&[]);
-    bed.cluster.any().json(&["submit", &file]).unwrap();
-    bed.await_state("streaming");
-    bed.on_target(&[
+    cluster.job.extra = format!("[[tables]]\nschema = \"{}\"\n", cluster.schema.base);
+    let file = cluster.file_of(&[]);
+    cluster.ask(&["submit", &file]);
+    cluster.await_state("streaming");
+    cluster.on_target(&[
         "DELETE FROM {}.a WHERE id = 1",
         "UPDATE {}.a SET v = 'x' WHERE id = 2",
         "INSERT INTO {}.a VALUES (9, 'more')",
         "DELETE FROM {}.bag",
         "INSERT INTO {}.bag VALUES (1, 'x'), (1, 'x'), (2, 'b')",
     ]);
-    let (code, report) = verify(&bed, &["--repair", "dry"]);
+    let (code, report) = verify(&cluster, &["--repair", "dry"]);
     let statements: Vec<&str> = tables(&report)
         .flat_map(|table| table["named"].as_array().unwrap())
         .filter_map(|found| found["statement"].as_str())
@@ -261,51 +259,53 @@ fn a_repair_writes_exactly_the_rows_that_differ() {
     for verb in ["UPDATE ", "INSERT ", "DELETE "] {
         assert!(statements.iter().any(|sql| sql.starts_with(verb)), "{verb}: {statements:#?}");
     }
-    assert_eq!(bed.target_number("SELECT COUNT(*) FROM {}.a"), 4, "nothing is written");
-    let (code, report) = verify(&bed, &["--repair", "apply"]);
+    assert_eq!(cluster.target_number("SELECT COUNT(*) FROM {}.a"), 4, "nothing is written");
+    let (code, report) = verify(&cluster, &["--repair", "apply"]);
     let repaired: Vec<u64> = tables(&report).map(|table| table["repaired"].as_u64().unwrap()).collect();
     assert_eq!((code, repaired), (0, vec![3, 4]), "{report:#}");
-    bed.await_same_schema(Duration::from_secs(5));
-    bed.on_source(&["UPDATE {}.a SET v = CONCAT(v, '!')", "DELETE FROM {}.bag WHERE n = 2"]);
-    bed.await_same_schema(Duration::from_secs(20));
-    assert_eq!(bed.status()["state"], "streaming", "the job goes on over repaired rows");
+    cluster.await_same_schema(Duration::from_secs(5));
+    cluster.on_source(&["UPDATE {}.a SET v = CONCAT(v, '!')", "DELETE FROM {}.bag WHERE n = 2"]);
+    cluster.await_same_schema(Duration::from_secs(20));
+    assert_eq!(cluster.status()["state"], "streaming", "the job goes on over repaired rows");
 }
 
 #[test]
 fn a_repair_leaves_a_table_alone_that_is_copied_again_meanwhile() {
-    let mut bed = JobBed::new("again", &["a", "b"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("again").tables(&["a", "b"]).one_peer().build();
+    cluster.on_source(&[
         "SET SESSION cte_max_recursion_depth = 30000",
         MANY,
         "INSERT INTO {}.b VALUES (1, 'a'), (2, 'b')",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
-    bed.on_target(&["DELETE FROM {}.b WHERE id = 2"]);
+    cluster.start_job();
+    cluster.on_target(&["DELETE FROM {}.b WHERE id = 2"]);
     let report = std::thread::scope(|scope| {
-        let comparing = scope.spawn(|| verify(&bed, &["--repair", "apply", "--rate", "8000"]).1);
+        let comparing = scope.spawn(|| verify(&cluster, &["--repair", "apply", "--rate", "8000"]).1);
         support::wait::until("the comparison is at the first table", Duration::from_secs(20), || {
             // There is no report until the comparison has begun.
-            let shown = bed.cluster.any().cli(&["verify", &bed.job.name, "--json", "--show"]);
+            let shown = cluster.peers.any().cli(&["verify", &cluster.job.name, "--json", "--show"]);
             let view: Value = serde_json::from_slice(&shown.stdout).unwrap();
             (view["report"]["is_done"] == false).then_some(())
         });
-        bed.on_target(&["UPDATE {}_meta.copy SET state = 'copying', existing_rows = 'merge' WHERE table_name = 'b'"]);
+        cluster.on_target(&["UPDATE {}_meta.copy SET state = 'copying', existing_rows = 'merge' WHERE table_name = 'b'"]);
         comparing.join().unwrap()
     });
     let left_out: Vec<bool> = tables(&report).map(|table| table["left_out"].is_string()).collect();
     assert_eq!((named(&report), left_out), (vec![], vec![false, true]), "{report:#}");
-    assert_eq!(bed.target_number("SELECT COUNT(*) FROM {}.b"), 1, "the copy brings the row");
-    bed.on_target(&["UPDATE {}_meta.copy SET state = 'done', existing_rows = 'none'"]);
-    verify(&bed, &["--repair", "apply"]);
-    bed.await_same_schema(Duration::from_secs(5));
+    assert_eq!(
+        cluster.target_number("SELECT COUNT(*) FROM {}.b"),
+        1,
+        "the copy brings the row"
+    );
+    cluster.on_target(&["UPDATE {}_meta.copy SET state = 'done', existing_rows = 'none'"]);
+    verify(&cluster, &["--repair", "apply"]);
+    cluster.await_same_schema(Duration::from_secs(5));
 }
 
 #[test]
 fn a_comparison_of_many_tables_leaves_few_connections_behind() {
     const TABLES: u64 = 24;
-    let mut bed = JobBed::new("connections", &[]);
+    let mut cluster = TestCluster::builder("connections").build();
     let user = format!("verify_{}", std::process::id());
     let made: Vec<String> = (0..TABLES)
         .flat_map(|at| {
@@ -319,51 +319,49 @@ fn a_comparison_of_many_tables_leaves_few_connections_behind() {
             format!("GRANT ALL ON *.* TO {user}"),
         ])
         .collect();
-    bed.on_source(&made.iter().map(String::as_str).collect::<Vec<_>>());
-    bed.cluster.add("one", "dc1", &[]);
-    bed.job.extra = format!("[[tables]]\nschema = \"{}\"\n", bed.schema.base);
-    let file = bed.file_of(&[]);
-    let login = accounts::login_with(bed.source, &user, "right");
+    cluster.on_source(&made.iter().map(String::as_str).collect::<Vec<_>>());
+    cluster.peers.add("one", "dc1", &[]);
+    cluster.job.extra = format!("[[tables]]\nschema = \"{}\"\n", cluster.schema.base);
+    let file = cluster.file_of(&[]);
+    let login = accounts::login_with(cluster.source, &user, "right");
     let text = accounts::with_login(&std::fs::read_to_string(&file).unwrap(), accounts::SOURCE, &login);
     std::fs::write(&file, text).unwrap();
-    bed.cluster.any().json(&["submit", &file]).unwrap();
-    bed.await_state("streaming");
+    cluster.ask(&["submit", &file]);
+    cluster.await_state("streaming");
     let connections = || -> u64 {
         let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE user = '{user}'");
-        bed.runtime.block_on(bed.source.number(&sql))
+        cluster.runtime.block_on(cluster.source.number(&sql))
     };
     let before = connections();
-    let (code, report) = verify(&bed, &[]);
+    let (code, report) = verify(&cluster, &[]);
     assert_eq!((code, tables(&report).count() as u64), (0, TABLES), "{report:#}");
     let after = connections();
     assert!(after <= before + TABLES / 3, "{before} before, {after} after");
-    bed.on_source(&[&format!("DROP USER {user}")]);
+    cluster.on_source(&[&format!("DROP USER {user}")]);
 }
 
 #[test]
 fn a_sample_of_a_small_table_reads_some_of_it_and_a_killed_peer_ends_no_comparison() {
-    let mut bed = JobBed::new("sample", &["a", "b"]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("sample").tables(&["a", "b"]).one_peer().build();
+    cluster.on_source(&[
         "SET SESSION cte_max_recursion_depth = 30000",
         MANY,
         "INSERT INTO {}.b VALUES (1, 'a')",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.cluster.add("two", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
+    cluster.peers.add("two", "dc1", &[]);
+    cluster.start_job();
     for sample in ["1%", "5%", "50%"] {
-        let (code, report) = verify(&bed, &["--sample", sample]);
+        let (code, report) = verify(&cluster, &["--sample", sample]);
         let read: Vec<u64> = tables(&report).map(|table| table["rows"].as_u64().unwrap()).collect();
         assert!(code == 0 && read[0] >= 5_000 && read[1] == 1, "{sample}: {report:#}");
     }
-    let owner = bed.status()["sink"]["peer"].as_str().unwrap().to_owned();
+    let owner = cluster.status()["sink"]["peer"].as_str().unwrap().to_owned();
     let other = if owner == "one" { "two" } else { "one" };
     let asked = std::thread::scope(|scope| {
-        let (job, peer) = (&bed.job.name, bed.cluster.peer(other));
+        let (job, peer) = (&cluster.job.name, cluster.peers.peer(other));
         let asking = scope.spawn(move || peer.cli(&["verify", job, "--rate", "4000", "--json"]));
         std::thread::sleep(Duration::from_secs(2));
-        bed.cluster.peer(&owner).signal("KILL");
+        cluster.peers.peer(&owner).signal("KILL");
         asking.join().unwrap()
     });
     let text = String::from_utf8_lossy(&asked.stdout).into_owned();
@@ -378,16 +376,14 @@ fn a_sample_of_a_small_table_reads_some_of_it_and_a_killed_peer_ends_no_comparis
 
 #[test]
 fn rows_on_their_way_are_no_difference() {
-    let mut bed = JobBed::new("moving", &["a"]);
-    bed.on_source(&["SET SESSION cte_max_recursion_depth = 30000", MANY]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.submit();
-    bed.await_state("streaming");
+    let mut cluster = TestCluster::builder("moving").tables(&["a"]).one_peer().build();
+    cluster.on_source(&["SET SESSION cte_max_recursion_depth = 30000", MANY]);
+    cluster.start_job();
     let is_over = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..3_u32)
         .map(|writer| {
-            let (is_over, table, source) = (is_over.clone(), bed.filled("{}.a"), bed.source);
-            bed.runtime.spawn(async move {
+            let (is_over, table, source) = (is_over.clone(), cluster.filled("{}.a"), cluster.source);
+            cluster.runtime.spawn(async move {
                 let (mut conn, mut written) = (source.conn().await, 0_u32);
                 while !is_over.load(Ordering::Relaxed) {
                     support::traffic::pace().await;
@@ -410,96 +406,96 @@ fn rows_on_their_way_are_no_difference() {
     let started = Instant::now();
     let mut runs = 0;
     while runs < 3 || started.elapsed() < Duration::from_secs(15) {
-        let (code, report) = verify(&bed, &[]);
+        let (code, report) = verify(&cluster, &[]);
         assert_eq!((code, named(&report)), (0, vec![]), "run {runs}: {report:#}");
         assert!(report["tables"][0]["rows"].as_u64() > Some(24_000), "{report:#}");
         runs += 1;
     }
     is_over.store(true, Ordering::Relaxed);
-    let written: u32 = writers.into_iter().map(|writer| bed.runtime.block_on(writer).unwrap()).sum();
+    let written: u32 = writers
+        .into_iter()
+        .map(|writer| cluster.runtime.block_on(writer).unwrap())
+        .sum();
     println!("{runs} comparisons beside {} changes in {:?}", written * 4, started.elapsed());
-    let (code, report) = verify(&bed, &[]);
+    let (code, report) = verify(&cluster, &[]);
     assert_eq!((code, report["tables"][0]["unsettled"].as_u64()), (0, Some(0)), "{report:#}");
 }
 
 #[test]
 fn a_job_that_is_compared_all_the_time_says_in_its_status_what_differs() {
-    let mut bed = JobBed::new("standing", &["a"]);
-    bed.on_source(&["INSERT INTO {}.a VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.job.extra = "[verify]\nmode = \"continuous\"\nrate = \"1000 rows/s\"\nfull_pass = \"1 m\"\n".into();
-    bed.submit();
-    bed.await_state("streaming");
-    let status = |bed: &JobBed, what: &str, is_so: &dyn Fn(&Value) -> bool| {
+    let mut cluster = TestCluster::builder("standing").tables(&["a"]).one_peer().build();
+    cluster.on_source(&["INSERT INTO {}.a VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
+    cluster.job.extra = "[verify]\nmode = \"continuous\"\nrate = \"1000 rows/s\"\nfull_pass = \"1 m\"\n".into();
+    cluster.start_job();
+    let status = |cluster: &TestCluster, what: &str, is_so: &dyn Fn(&Value) -> bool| {
         support::wait::until(what, Duration::from_secs(30), || {
-            is_so(&bed.status()["verification"]).then_some(())
+            is_so(&cluster.status()["verification"]).then_some(())
         });
     };
-    status(&bed, "all rows are compared", &|seen| {
+    status(&cluster, "all rows are compared", &|seen| {
         seen["last_pass"]["rows"] == 3 && seen["last_pass"]["differences"] == 0
     });
-    bed.on_source(&["UPDATE {}.a SET v = 'new' WHERE id = 2"]);
-    bed.await_same_schema(Duration::from_secs(5));
-    bed.on_target(&["UPDATE {}.a SET v = 'somebody else was here' WHERE id = 2"]);
-    status(&bed, "the changed row differs", &|seen| {
+    cluster.on_source(&["UPDATE {}.a SET v = 'new' WHERE id = 2"]);
+    cluster.await_same_schema(Duration::from_secs(5));
+    cluster.on_target(&["UPDATE {}.a SET v = 'somebody else was here' WHERE id = 2"]);
+    status(&cluster, "the changed row differs", &|seen| {
         seen["changed"]["differences"] == 1
             && seen["changed"]["last_difference"]
                 .as_str()
                 .is_some_and(|row| row.ends_with(".a, row key id=2"))
     });
-    bed.on_source(&["UPDATE {}.a SET v = 'newer' WHERE id = 2"]);
-    status(&bed, "it is equal again", &|seen| {
+    cluster.on_source(&["UPDATE {}.a SET v = 'newer' WHERE id = 2"]);
+    status(&cluster, "it is equal again", &|seen| {
         seen["changed"]["differences"] == 0 && seen["changed"]["compared"] != 0
     });
     support::wait::until("`peer jobs` says so", Duration::from_secs(10), || {
-        let jobs = bed.cluster.any().json(&["jobs"]).unwrap();
+        let jobs = cluster.ask(&["jobs"]);
         (jobs["jobs"][0]["verify"]["differences"] == 0).then_some(())
     });
-    bed.cluster.any().json(&["verify", &bed.job.name]).unwrap();
+    cluster.ask(&["verify", &cluster.job.name]);
 }
 
 #[test]
 fn a_repair_ends_the_difference_that_the_continuous_comparison_reports() {
-    let bed = JobBed::streaming("fixed", &["a"]);
-    bed.on_target(&["INSERT INTO {}.a VALUES (1, 'too many')"]);
-    let file = bed.file();
+    let cluster = TestCluster::streaming("fixed", &["a"]);
+    cluster.on_target(&["INSERT INTO {}.a VALUES (1, 'too many')"]);
+    let file = cluster.file();
     std::fs::write(
         &file,
         format!("verify = \"continuous\"\n{}", std::fs::read_to_string(&file).unwrap()),
     )
     .unwrap();
-    bed.cluster.any().json(&["submit", &file, "--update"]).unwrap();
+    cluster.ask(&["submit", &file, "--update"]);
     let differences = |status: &Value| status["verification"]["last_pass"]["differences"].as_u64();
-    bed.await_status("the row is found", |status| differences(status) == Some(1));
-    verify(&bed, &["--repair", "apply"]);
-    bed.await_status("the difference is gone a week before the next pass", |status| {
+    cluster.await_status("the row is found", |status| differences(status) == Some(1));
+    verify(&cluster, &["--repair", "apply"]);
+    cluster.await_status("the difference is gone a week before the next pass", |status| {
         differences(status) == Some(0)
     });
 }
 
 #[test]
 fn tables_with_another_name_fewer_columns_and_a_filter_are_compared_as_they_are_mapped() {
-    let mut bed = JobBed::new("mapped", &[]);
-    bed.on_source(&[
+    let mut cluster = TestCluster::builder("mapped").one_peer().build();
+    cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, kept VARCHAR(9), left_out INT, n INT)",
         "INSERT INTO {}.t VALUES (1, 'a', 1, 1), (2, 'b', 2, 20), (3, 'c', 3, 3)",
     ]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.job.extra = format!(
+    cluster.job.extra = format!(
         "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nwhere = \"n < 10\"\ncolumns = [\"n\", \"id\", \"kept\"]\nto = {{ table = \"u\", columns = {{ kept = \
          \"other\" }} }}\n",
-        bed.schema.base
+        cluster.schema.base
     );
-    let file = bed.file_of(&[]);
-    bed.cluster.any().json(&["submit", &file]).unwrap();
-    bed.await_state("streaming");
-    let (code, report) = verify(&bed, &[]);
+    let file = cluster.file_of(&[]);
+    cluster.ask(&["submit", &file]);
+    cluster.await_state("streaming");
+    let (code, report) = verify(&cluster, &[]);
     assert_eq!((code, report["tables"][0]["rows"].as_u64()), (0, Some(2)), "{report:#}");
-    bed.on_target(&[
+    cluster.on_target(&[
         "UPDATE {}.u SET other = 'd' WHERE id = 3",
         "INSERT INTO {}.u VALUES (20, 2, 'b')",
     ]);
-    let (code, report) = verify(&bed, &[]);
+    let (code, report) = verify(&cluster, &[]);
     assert_eq!(
         (code, named(&report)),
         (1, vec!["t: id=2 extra 1".into(), "t: id=3 different 1".into()]),
@@ -507,7 +503,7 @@ fn tables_with_another_name_fewer_columns_and_a_filter_are_compared_as_they_are_
     );
     let other = servers().target;
     assert_eq!(
-        bed.text(&other, "SELECT other FROM {}.u WHERE id = 3"),
+        cluster.text(&other, "SELECT other FROM {}.u WHERE id = 3"),
         "d",
         "nothing is written"
     );

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::support::accounts;
-use crate::support::job_bed::JobBed;
+use crate::support::cluster::TestCluster;
 use crate::support::peers::TestPeer;
 use crate::support::wait::until;
 use browser::Browser;
@@ -21,26 +21,25 @@ fn url(peer: &TestPeer, path: &str) -> String {
 
 #[test]
 fn an_operator_submits_a_job_finds_its_bottleneck_and_settles_a_conflict_on_the_page() {
-    let mut bed = JobBed::new("page", &["t"]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
-    bed.cluster.add("one", "dc1", &[]);
+    let mut cluster = TestCluster::builder("page").tables(&["t"]).one_peer().build();
+    cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     let mut browser = Browser::start();
-    browser.open(&url(bed.cluster.any(), ""));
+    browser.open(&url(cluster.peers.any(), ""));
     browser.shows("No jobs yet");
     the_page_is_small_and_has_all_its_texts(&mut browser);
     the_page_turns_dark_and_light_again(&mut browser);
-    a_job_is_checked_planned_and_submitted(&bed, &mut browser);
-    a_locked_target_is_the_bottleneck(&bed, &mut browser);
-    a_conflict_is_shown_with_its_row(&bed, &mut browser);
-    every_view_fits_a_phone_in_chinese(&bed, &mut browser);
-    the_source_wins_once_that_is_confirmed(&bed, &mut browser);
-    a_verification_shows_the_row_that_differs(&bed, &mut browser);
-    an_edit_does_not_undo_a_concurrent_update(&bed, &mut browser);
-    an_error_page_has_lists_and_links(&bed, &mut browser);
-    a_hidden_tab_counts_an_alert_in_its_title(&bed, &mut browser);
-    a_dialog_does_not_lift_a_hold_that_it_has_not_seen(&bed, &mut browser);
-    the_peer_accepts_every_action(&bed, &mut browser);
-    bed.cluster.kill_all();
+    a_job_is_checked_planned_and_submitted(&cluster, &mut browser);
+    a_locked_target_is_the_bottleneck(&cluster, &mut browser);
+    a_conflict_is_shown_with_its_row(&cluster, &mut browser);
+    every_view_fits_a_phone_in_chinese(&cluster, &mut browser);
+    the_source_wins_once_that_is_confirmed(&cluster, &mut browser);
+    a_verification_shows_the_row_that_differs(&cluster, &mut browser);
+    an_edit_does_not_undo_a_concurrent_update(&cluster, &mut browser);
+    an_error_page_has_lists_and_links(&cluster, &mut browser);
+    a_hidden_tab_counts_an_alert_in_its_title(&cluster, &mut browser);
+    a_dialog_does_not_lift_a_hold_that_it_has_not_seen(&cluster, &mut browser);
+    the_peer_accepts_every_action(&cluster, &mut browser);
+    cluster.peers.kill_all();
     browser.shows("one does not answer");
 }
 
@@ -63,8 +62,8 @@ fn the_page_turns_dark_and_light_again(browser: &mut Browser) {
     }
 }
 
-fn a_job_is_checked_planned_and_submitted(bed: &JobBed, browser: &mut Browser) {
-    let file = bed.file();
+fn a_job_is_checked_planned_and_submitted(cluster: &TestCluster, browser: &mut Browser) {
+    let file = cluster.file();
     accounts::granted_for_file(&[&file]);
     browser.press("Submit a job");
     browser.fill("textarea", &format!("name = \"{MARKUP}\""));
@@ -72,22 +71,22 @@ fn a_job_is_checked_planned_and_submitted(bed: &JobBed, browser: &mut Browser) {
     browser.shows(MARKUP);
     browser.fill("textarea", &std::fs::read_to_string(file).unwrap());
     browser.press("Check and plan");
-    browser.shows(&bed.filled("{}.t"));
+    browser.shows(&cluster.filled("{}.t"));
     browser.press("Submit");
     browser.shows("Submit page?");
-    assert_eq!(bed.cluster.any().json(&["jobs"]).unwrap()["jobs"], json!([]));
+    assert_eq!(cluster.ask(&["jobs"])["jobs"], json!([]));
     browser.press("Submit");
     browser.shows("Streaming");
 }
 
-fn a_locked_target_is_the_bottleneck(bed: &JobBed, browser: &mut Browser) {
-    let _lock = bed.lock_on_target("t");
-    bed.on_source(&["INSERT INTO {}.t VALUES (2, 'two')"]);
+fn a_locked_target_is_the_bottleneck(cluster: &TestCluster, browser: &mut Browser) {
+    let _lock = cluster.lock_on_target("t");
+    cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'two')"]);
     browser.shows("write (bottleneck)");
     browser.shows("behind and growing");
     browser.until("document.querySelector('.chart path').getBBox().height > 0");
     until("the wait for the target is counted", Duration::from_secs(5), || {
-        let text = ureq::get(url(bed.cluster.any(), "metrics"))
+        let text = ureq::get(url(cluster.peers.any(), "metrics"))
             .call()
             .ok()?
             .body_mut()
@@ -98,9 +97,9 @@ fn a_locked_target_is_the_bottleneck(bed: &JobBed, browser: &mut Browser) {
     });
 }
 
-fn a_conflict_is_shown_with_its_row(bed: &JobBed, browser: &mut Browser) {
-    bed.on_target(&[&format!("INSERT INTO {{}}.t VALUES (3, '{MARKUP}')")]);
-    bed.on_source(&["INSERT INTO {}.t VALUES (3, 'three')"]);
+fn a_conflict_is_shown_with_its_row(cluster: &TestCluster, browser: &mut Browser) {
+    cluster.on_target(&[&format!("INSERT INTO {{}}.t VALUES (3, '{MARKUP}')")]);
+    cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'three')"]);
     browser.shows(MARKUP);
     browser.shows("Applied up to");
     for (args, start) in [
@@ -111,12 +110,12 @@ fn a_conflict_is_shown_with_its_row(bed: &JobBed, browser: &mut Browser) {
         (&["status", "--lags"], "JOB"),
         (&["status", "--series", "page"], "MINUTES AGO"),
     ] {
-        let text = String::from_utf8(bed.cluster.any().cli(args).stdout).unwrap();
+        let text = String::from_utf8(cluster.peers.any().cli(args).stdout).unwrap();
         assert!(text.starts_with(start), "{args:?}: {text}");
     }
 }
 
-fn every_view_fits_a_phone_in_chinese(bed: &JobBed, browser: &mut Browser) {
+fn every_view_fits_a_phone_in_chinese(cluster: &TestCluster, browser: &mut Browser) {
     browser.resize(390);
     browser.press("中文");
     for (view, text) in [
@@ -129,7 +128,7 @@ fn every_view_fits_a_phone_in_chinese(bed: &JobBed, browser: &mut Browser) {
         ("#/errors/PEER1314", "Usual causes"),
         ("#/jobs/page", "目标端现值"),
     ] {
-        browser.open(&url(bed.cluster.any(), view));
+        browser.open(&url(cluster.peers.any(), view));
         browser.shows(text);
         assert_eq!(
             browser.evaluate("document.documentElement.scrollWidth <= 390"),
@@ -140,38 +139,38 @@ fn every_view_fits_a_phone_in_chinese(bed: &JobBed, browser: &mut Browser) {
     browser.press("English");
 }
 
-fn the_source_wins_once_that_is_confirmed(bed: &JobBed, browser: &mut Browser) {
+fn the_source_wins_once_that_is_confirmed(cluster: &TestCluster, browser: &mut Browser) {
     let reason = format!("误写 {MARKUP}");
     browser.press("Let the source win");
     browser.fill("[name=reason]", &reason);
     assert_eq!(browser.evaluate("document.querySelector('dialog .primary').disabled"), true);
     browser.fill("[name=confirmation]", "page");
     browser.press("Let the source win");
-    bed.await_equal(Duration::from_secs(60));
+    cluster.await_equal(Duration::from_secs(60));
     browser.press("Overview");
     browser.shows("No job needs attention");
     browser.shows(&reason);
 }
 
-fn a_verification_shows_the_row_that_differs(bed: &JobBed, browser: &mut Browser) {
-    browser.open(&url(bed.cluster.any(), "#/jobs/page"));
+fn a_verification_shows_the_row_that_differs(cluster: &TestCluster, browser: &mut Browser) {
+    browser.open(&url(cluster.peers.any(), "#/jobs/page"));
     browser.shows("This job has not been verified yet.");
     for (value, result) in [
         ("other", r#"v is "one" on the source and "other" on the target"#),
         ("one", "Identical"),
     ] {
-        bed.on_target(&[&format!("UPDATE {{}}.t SET v = '{value}' WHERE id = 1")]);
+        cluster.on_target(&[&format!("UPDATE {{}}.t SET v = '{value}' WHERE id = 1")]);
         browser.press("Verify");
         browser.shows("Verify page?");
         browser.press("Verify");
         browser.until("!document.querySelector('dialog')");
         browser.shows(result);
     }
-    bed.cluster.any().json(&["verify", "page", "--sample", "50%"]).unwrap();
+    cluster.ask(&["verify", "page", "--sample", "50%"]);
     browser.shows("Identical in the sample");
 }
 
-fn an_edit_does_not_undo_a_concurrent_update(bed: &JobBed, browser: &mut Browser) {
+fn an_edit_does_not_undo_a_concurrent_update(cluster: &TestCluster, browser: &mut Browser) {
     let update = |browser: &mut Browser| {
         browser.press("Check and plan");
         browser.press("Update");
@@ -185,10 +184,10 @@ fn an_edit_does_not_undo_a_concurrent_update(bed: &JobBed, browser: &mut Browser
             &text.as_str().unwrap().replace(&format!("{from} MB/s"), "33 MB/s"),
         );
     };
-    bed.ask(&["set", "page", "link.rate=11 MB/s"]);
+    cluster.ask(&["set", "page", "link.rate=11 MB/s"]);
     browser.press("Edit");
     edit_rate(browser, "11");
-    bed.ask(&["set", "page", "link.rate=22 MB/s"]);
+    cluster.ask(&["set", "page", "link.rate=22 MB/s"]);
     browser.shows("while you were editing");
     update(browser);
     browser.until("document.querySelector('dialog .faults') !== null");
@@ -199,48 +198,45 @@ fn an_edit_does_not_undo_a_concurrent_update(bed: &JobBed, browser: &mut Browser
     edit_rate(browser, "22");
     update(browser);
     browser.until("location.hash === '#/jobs/page'");
-    assert!(bed.act("show")["text"].as_str().unwrap().contains("33 MB/s"));
+    assert!(cluster.act("show")["text"].as_str().unwrap().contains("33 MB/s"));
 }
 
-fn an_error_page_has_lists_and_links(bed: &JobBed, browser: &mut Browser) {
-    browser.open(&url(bed.cluster.any(), "#/errors/PEER1362"));
+fn an_error_page_has_lists_and_links(cluster: &TestCluster, browser: &mut Browser) {
+    browser.open(&url(cluster.peers.any(), "#/errors/PEER1362"));
     assert!(!browser.shows("docs/guides/tables.md").contains("]("));
     browser.until("['ul', 'ol'].every((list) => document.querySelector(`article ${list} li`))");
 }
 
-fn a_hidden_tab_counts_an_alert_in_its_title(bed: &JobBed, browser: &mut Browser) {
-    browser.open(&url(bed.cluster.any(), "#/jobs/page"));
+fn a_hidden_tab_counts_an_alert_in_its_title(cluster: &TestCluster, browser: &mut Browser) {
+    browser.open(&url(cluster.peers.any(), "#/jobs/page"));
     // The page's clock runs fast, so that the test need not wait for the slow poll.
     browser.evaluate("Object.defineProperty(document, 'hidden', {value: true})");
     browser.evaluate("{ const now = performance.now.bind(performance); performance.now = () => now() * 20 }");
-    bed.cluster.any().json(&["alerts", "set", "page", "paused=0"]).unwrap();
-    bed.cluster
-        .any()
-        .json(&["alerts", "mute", "page", "1h", "--rule", "lag"])
-        .unwrap();
-    bed.act("pause");
+    cluster.ask(&["alerts", "set", "page", "paused=0"]);
+    cluster.ask(&["alerts", "mute", "page", "1h", "--rule", "lag"]);
+    cluster.act("pause");
     browser.until("document.title.startsWith('(1) ')");
     browser.evaluate("location.reload()");
     browser.shows("page has been paused for more than");
     browser.shows("The lag alerts of page are muted until");
 }
 
-fn a_dialog_does_not_lift_a_hold_that_it_has_not_seen(bed: &JobBed, browser: &mut Browser) {
-    browser.open(&url(bed.cluster.any(), "#/jobs/page"));
+fn a_dialog_does_not_lift_a_hold_that_it_has_not_seen(cluster: &TestCluster, browser: &mut Browser) {
+    browser.open(&url(cluster.peers.any(), "#/jobs/page"));
     browser.press("Resume");
-    bed.act("stop");
+    cluster.act("stop");
     browser.press("Resume");
     browser.shows("PEER1704");
     browser.press("Cancel");
-    let headline = bed.status()["headline"].to_string();
+    let headline = cluster.status()["headline"].to_string();
     assert!(headline.contains("stopped") && headline.contains(" on one"), "{headline}");
-    let restart = ureq::post(url(bed.cluster.any(), "v1/jobs/page/restart?expect_holds=0")).send_empty();
+    let restart = ureq::post(url(cluster.peers.any(), "v1/jobs/page/restart?expect_holds=0")).send_empty();
     assert!(matches!(restart, Err(ureq::Error::StatusCode(409))), "{restart:?}");
 }
 
 /// The job has no conflict, so `resolve` understands its requests and refuses them.
-fn the_peer_accepts_every_action(bed: &JobBed, browser: &mut Browser) {
-    let text = json!(std::fs::read_to_string(bed.file()).unwrap());
+fn the_peer_accepts_every_action(cluster: &TestCluster, browser: &mut Browser) {
+    let text = json!(std::fs::read_to_string(cluster.file()).unwrap());
     assert_eq!(
         browser.evaluate(&format!("({})({text})", include_str!("actions.js"))),
         "pause resume restart consent retry source-wins PEER1732 target-wins PEER1732 skip update drain undrain"
@@ -249,14 +245,13 @@ fn the_peer_accepts_every_action(bed: &JobBed, browser: &mut Browser) {
 
 #[test]
 fn another_site_gets_nothing_and_a_token_only_its_own_jobs() {
-    let mut bed = JobBed::new("pageaccess", &["t"]);
-    bed.cluster.add("one", "dc1", &[]);
-    bed.job.sink_site = Some("nowhere");
+    let mut cluster = TestCluster::builder("pageaccess").tables(&["t"]).one_peer().build();
+    cluster.job.sink_site = Some("nowhere");
     for name in ["shop-1", "payroll"] {
-        bed.job.name = name.to_owned();
-        bed.submit_unchecked();
+        cluster.job.name = name.to_owned();
+        cluster.submit_unchecked();
     }
-    let peer = bed.cluster.any();
+    let peer = cluster.peers.any();
     // To the browser this is another site whose name leads to the peer, as after DNS rebinding.
     let by_name = url(peer, "").replace("127.0.0.1", "rebound.localhost");
     let mut browser = Browser::start();
@@ -268,7 +263,7 @@ fn another_site_gets_nothing_and_a_token_only_its_own_jobs() {
         url(peer, "v1/jobs/payroll/pause")
     );
     assert_eq!(browser.evaluate(&format!("{forged}.then((answer) => answer.type)")), "opaque");
-    assert_eq!(bed.status()["desired"], "run");
+    assert_eq!(cluster.status()["desired"], "run");
     browser.evaluate(&format!("location = '{}'", url(peer, "")));
     browser.shows("2 of 2 jobs need attention");
 

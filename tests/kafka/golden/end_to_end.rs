@@ -10,8 +10,9 @@ use super::comparison::{TextRecord, compare};
 use super::exceptions::{Difference, Rule};
 use super::file::{FOLDER, GoldenFile};
 use super::input::{BEFORE_COPY, STREAMED, in_schema, server_with_vectors, statements};
-use crate::kafka::bed::{KafkaBed, LIMIT};
 use crate::support::broker::{Broker, Consumed, script};
+use crate::support::cluster::TestCluster;
+use crate::support::kafka::LIMIT;
 use crate::support::wait::until;
 
 const SINK: &str = "topic_prefix = 'dbz{}'\n[sink.debezium]\nschemas = true\nheaders = 'debezium'\nnull_as_default = true\n";
@@ -35,15 +36,15 @@ const UNDERSTOOD: [&str; 5] = [
 /// Servers are shared, so the job's schema stands for `g`, and `dbz` followed by that schema for `dbz`.
 struct GoldenJob {
     writer: Conn,
-    bed: KafkaBed,
+    cluster: TestCluster,
 }
 
 impl GoldenJob {
     fn new() -> Self {
         let source = tokio::runtime::Runtime::new().unwrap().block_on(server_with_vectors());
-        let bed = KafkaBed::between("golden", source, Broker::shared());
-        let writer = bed.runtime.block_on(source.conn());
-        Self { writer, bed }
+        let cluster = TestCluster::builder("golden").source(source).kafka(Broker::shared()).build();
+        let writer = cluster.runtime.block_on(source.conn());
+        Self { writer, cluster }
     }
 
     fn run(&mut self, settings: &str) {
@@ -52,43 +53,44 @@ impl GoldenJob {
             self.execute(&sql);
         }
         // Tables that are copied side by side end in any order, and the records tell which was the last.
-        self.bed.stream(&format!("{SINK}{settings}[source.snapshot]\nparallel = 1"));
+        self.cluster
+            .start_kafka_job(&format!("{SINK}{settings}[source.snapshot]\nparallel = 1"));
         self.execute("SET @o = 100, binlog_rows_query_log_events = ON");
         for sql in STREAMED.into_iter().flat_map(statements) {
             self.execute(&sql);
             // The binlog may have no column names, so the job must see each definition before the next replaces it.
             if ["CREATE", "ALTER", "RENAME", "DROP"].iter().any(|verb| sql.starts_with(verb)) {
-                self.bed.await_applied();
+                self.cluster.await_applied();
             }
         }
-        self.bed.await_applied();
+        self.cluster.await_applied();
         until("the last row is visible", LIMIT, || self.records("dbz.g.done").pop());
     }
 
     fn create_partitioned_topics(&self) {
         let topics = PARTITIONED.map(|topic| NewTopic::new(self.real_topic(topic), 5, 1).unwrap());
-        self.bed.runtime.block_on(async {
-            let admin = self.bed.broker.connect().await.admin();
+        self.cluster.runtime.block_on(async {
+            let admin = self.cluster.broker().connect().await.admin();
             admin.create_topics(topics, Default::default()).await.unwrap();
         });
     }
 
     fn execute(&mut self, sql: &str) {
-        let sql = in_schema(sql, &self.bed.schema.base);
-        self.bed.runtime.block_on(self.writer.query_drop(&sql)).expect(&sql);
+        let sql = in_schema(sql, &self.cluster.schema.base);
+        self.cluster.runtime.block_on(self.writer.query_drop(&sql)).expect(&sql);
     }
 
     fn real_topic(&self, topic: &str) -> String {
-        self.bed.filled(&topic.replace("dbz", "dbz{}").replace(".g.", ".{}."))
+        self.cluster.filled(&topic.replace("dbz", "dbz{}").replace(".g.", ".{}."))
     }
 
     fn with_golden_names(&self, text: &str) -> String {
-        text.replace(&self.bed.filled("dbz{}"), "dbz")
-            .replace(&self.bed.schema.base, "g")
+        text.replace(&self.cluster.filled("dbz{}"), "dbz")
+            .replace(&self.cluster.schema.base, "g")
     }
 
     fn records(&self, topic: &str) -> Vec<TextRecord> {
-        let mut records = self.bed.read(&self.real_topic(topic));
+        let mut records = self.cluster.read_topic(&self.real_topic(topic));
         if PARTITIONED.contains(&topic) {
             assert!(records.iter().any(|record| record.partition > 0), "{topic} is spread");
             records.sort_by_key(|record| record.key["payload"]["id"].as_i64());
@@ -123,7 +125,7 @@ impl GoldenJob {
         let reader = [
             "java".to_owned(),
             format!("{FOLDER}/OutsideReader.java"),
-            self.bed.broker.address(),
+            self.cluster.broker().address(),
         ];
         let topics = topics.iter().map(|topic| self.real_topic(topic));
         self.with_golden_names(&script(reader.into_iter().chain(topics)))
@@ -158,7 +160,7 @@ fn kf01_kf02_a_job_writes_the_records_of_debezium_and_java_reads_them() {
 #[test]
 fn kf01_a_job_writes_transactions_queries_and_heartbeats_as_debezium_does() {
     let mut job = GoldenJob::new();
-    job.bed.rule = "table = '/bits|defs|done|ev|ev2|gens|k_none|k_two|k_unique|late/'";
+    job.cluster.job.table_rule = "table = '/bits|defs|done|ev|ev2|gens|k_none|k_two|k_unique|late/'";
     job.run(EXTRAS);
     until("a heartbeat", LIMIT, || job.records("__debezium-heartbeat.dbz").pop());
     job.assert_equals(&GoldenFile::read("3.7.1/extras"));

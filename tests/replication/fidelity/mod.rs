@@ -12,15 +12,15 @@
 //!   FIDELITY=json,bits scripts/test --test integration fidelity          only the cases whose names contain one of these
 //!   scripts/test --test integration fidelity::every_case_arrives_in_the_stream     only this way
 
-mod bed;
 mod case;
 mod cases;
+mod runner;
 use crate::support;
 
 use std::collections::BTreeMap;
 
-use bed::Bed;
 use case::{Case, Verdict, Way};
+use runner::Runner;
 use support::servers::{Dialect, Server, servers, start};
 
 /// Each schema change starts the stream anew, at a cost that grows with the tables of its job.
@@ -102,11 +102,12 @@ async fn what_the_engine_of_the_source_cascades_and_does_not_log_arrives_too() {
 
 async fn check(source: Server, cases: &[Case], ways: &[Way]) {
     let mut verdicts = BTreeMap::new();
-    let mut bed = Bed::new(source).await;
+    let mut runner = Runner::new(source).await;
     for &way in ways {
         for some in cases.chunks(CASES_PER_JOB) {
             verdicts.extend(
-                bed.run(way, some)
+                runner
+                    .run(way, some)
                     .await
                     .into_iter()
                     .map(|(name, verdict)| ((name, way), verdict)),
@@ -114,7 +115,7 @@ async fn check(source: Server, cases: &[Case], ways: &[Way]) {
         }
     }
     // Peers print their logs when a test fails while they run; what differs is the report here.
-    drop(bed);
+    drop(runner);
     print(cases, &verdicts);
     let wrong: Vec<_> = verdicts
         .iter()

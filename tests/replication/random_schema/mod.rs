@@ -17,7 +17,7 @@ use serde_json::Value;
 use support::compare;
 use support::guard;
 use support::job::JobFile;
-use support::peers::TestCluster;
+use support::peers::PeerGroup;
 use support::schema::TestSchema;
 use support::servers::servers;
 use table::Table;
@@ -89,10 +89,10 @@ async fn create(conn: &mut Conn, count: usize, random: &mut StdRng) -> Vec<Table
 }
 
 /// Waits until the job streams and, when `mark` is told, until that row is on the target.
-async fn await_target(cluster: &TestCluster, job: &str, mark: Option<&str>) -> Result<(), String> {
+async fn await_target(peers: &PeerGroup, job: &str, mark: Option<&str>) -> Result<(), String> {
     let start = Instant::now();
     loop {
-        let status = tokio::task::block_in_place(|| cluster.any().status(job)).unwrap_or(Value::Null);
+        let status = tokio::task::block_in_place(|| peers.any().status(job)).unwrap_or(Value::Null);
         let is_here = match mark {
             None => true,
             Some(sql) => servers().target.number(sql).await == 1,
@@ -112,7 +112,7 @@ async fn await_target(cluster: &TestCluster, job: &str, mark: Option<&str>) -> R
 }
 
 /// One job over new tables; what differs at its end.
-async fn round(cluster: &TestCluster, count: usize, seed: u64) -> Vec<String> {
+async fn round(peers: &PeerGroup, count: usize, seed: u64) -> Vec<String> {
     let mut random = StdRng::seed_from_u64(seed);
     let schema = TestSchema::new("random").await;
     let mut conn = servers().source.conn().await;
@@ -129,14 +129,14 @@ async fn round(cluster: &TestCluster, count: usize, seed: u64) -> Vec<String> {
     job.extra = format!("[[tables]]\nschema = \"{}\"\n", schema.base);
     let file = guard::folder().join(format!("{}.toml", schema.base));
     std::fs::write(&file, job.text(&schema, &[])).unwrap();
-    let act = |args: &[&str]| tokio::task::block_in_place(|| cluster.any().json(args)).unwrap();
+    let act = |args: &[&str]| tokio::task::block_in_place(|| peers.any().json(args)).unwrap();
     act(&["submit", &file.display().to_string()]);
-    let mut ended = await_target(cluster, &name, None).await;
+    let mut ended = await_target(peers, &name, None).await;
     if ended.is_ok() {
         write(&mut conn, &tables, &mut random, &mut written).await;
         conn.query_drop("INSERT INTO mark VALUES (1)").await.unwrap();
         let mark = format!("SELECT COUNT(*) FROM {}.mark", schema.base);
-        ended = await_target(cluster, &name, Some(&mark)).await;
+        ended = await_target(peers, &name, Some(&mark)).await;
     }
     let mut wrong: Vec<String> = ended.err().into_iter().collect();
     if let Some(difference) = compare::schema_difference(&servers().source, &servers().target, &schema.base).await {
@@ -169,11 +169,11 @@ async fn random_tables_with_random_rows_end_equal() {
     let mut left = usize::try_from(number("RANDOM_SCHEMA_TABLES").unwrap_or(200)).unwrap();
     let mut seed = number("RANDOM_SCHEMA_SEED").unwrap_or(1);
     println!("RANDOM_SCHEMA_SEED={seed}");
-    let mut cluster = TestCluster::new("random");
-    tokio::task::block_in_place(|| cluster.add("one", "dc1", &[]));
+    let mut peers = PeerGroup::new("random");
+    tokio::task::block_in_place(|| peers.add("one", "dc1", &[]));
     while left > 0 {
         let count = left.min(TABLES_PER_JOB);
-        let wrong = round(&cluster, count, seed).await;
+        let wrong = round(&peers, count, seed).await;
         assert!(
             wrong.is_empty(),
             "RANDOM_SCHEMA_SEED={seed} RANDOM_SCHEMA_TABLES={count}\n{}",

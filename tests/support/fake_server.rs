@@ -1,4 +1,4 @@
-//! Stand-ins for a MySQL server: one that asks for the password and keeps what it gets, and one that changes a real server's words.
+//! Fake MySQL servers: one that asks for the password and keeps what it gets, and one that changes a real server's words.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -15,7 +15,7 @@ use crate::support::accounts;
 use crate::support::compare;
 use crate::support::guard;
 use crate::support::job::JobFile;
-use crate::support::peers::TestCluster;
+use crate::support::peers::PeerGroup;
 use crate::support::schema::TestSchema;
 use crate::support::servers::{Dialect, Server, servers};
 use crate::support::wait;
@@ -26,8 +26,8 @@ const LIMIT: Duration = Duration::from_secs(400);
 const SESSION: &str =
     "SET sql_mode = REPLACE(REPLACE(@@sql_mode, 'NO_ZERO_IN_DATE', ''), 'NO_ZERO_DATE', ''), lock_wait_timeout = 20";
 
-pub struct Bed {
-    cluster: TestCluster,
+pub struct Runner {
+    peers: PeerGroup,
     source: Server,
 }
 
@@ -45,12 +45,12 @@ struct Run<'a> {
     failed: HashMap<&'static str, String>,
 }
 
-impl Bed {
-    /// A bed whose cases are written to this server.
+impl Runner {
+    /// A runner whose cases are written to this server.
     pub async fn new(source: Server) -> Self {
         source.run(&["SET GLOBAL max_connections = 2000"]).await;
         Self {
-            cluster: tokio::task::block_in_place(|| TestCluster::two_sites("fidelity")),
+            peers: tokio::task::block_in_place(|| PeerGroup::in_two_sites("fidelity", 1, 2)),
             source,
         }
     }
@@ -90,7 +90,7 @@ impl Bed {
     }
 
     fn json(&self, args: &[&str]) -> Result<Value, String> {
-        tokio::task::block_in_place(|| self.cluster.any().json(args))
+        tokio::task::block_in_place(|| self.peers.any().json(args))
     }
 
     fn submit(&self, run: &Run<'_>) {
@@ -105,7 +105,7 @@ impl Bed {
 
     /// The status; Err: the job came to an end before all was done.
     fn status(&self, run: &Run<'_>) -> Result<Value, String> {
-        let status = tokio::task::block_in_place(|| self.cluster.any().status(run.way.word())).unwrap_or(Value::Null);
+        let status = tokio::task::block_in_place(|| self.peers.any().status(run.way.word())).unwrap_or(Value::Null);
         match status["state"].as_str() {
             Some("failed" | "paused" | "stopped") => Err(format!(
                 "the job is {}: {} {}",
@@ -159,7 +159,7 @@ impl Bed {
     async fn kill_sink(&mut self, run: &Run<'_>) -> Option<String> {
         let status = self.status(run).ok()?;
         let name = status["sink"]["peer"].as_str().expect("a peer runs the sink").to_owned();
-        self.cluster.peer_mut(&name).kill();
+        self.peers.peer_mut(&name).kill();
         Some(name)
     }
 
@@ -171,8 +171,8 @@ impl Bed {
         };
         // An end of the job is told by the wait for the mark.
         let _ = self.await_that(run, "another peer runs the sink", is_moved).await;
-        let seed = self.cluster.any().run_field("peer");
-        tokio::task::block_in_place(|| self.cluster.peer_mut(&name).restart(Some(&seed)));
+        let seed = self.peers.any().run_field("peer");
+        tokio::task::block_in_place(|| self.peers.peer_mut(&name).restart(Some(&seed)));
     }
 }
 

@@ -1,5 +1,6 @@
 //! One job between the two servers with real peers, for scenario tests: submit, inject a fault, check, repair.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use mysql_async::Conn;
@@ -8,15 +9,24 @@ use serde_json::Value;
 use tokio::runtime::{Handle, Runtime};
 
 use super::accounts;
-use super::compare::{difference, schema_difference};
+use super::broker::Broker;
+use super::builder::ClusterBuilder;
+use super::compare::{assert_equal, difference, schema_difference};
 use super::guard;
 use super::job::JobFile;
-use super::peers::{TestCluster, TestPeer};
+use super::peers::{PeerGroup, TestPeer};
+use super::relay::Relay;
 use super::schema::TestSchema;
-use super::servers::{self, Server, servers};
-use super::wait::until;
+use super::servers::{Server, servers};
+use super::wait::{has_all, until};
 
-/// A lock on a table; goes when dropped.
+/// Returns a number that is unique within this process.
+pub(super) fn next_id() -> u32 {
+    static NEXT: AtomicU32 = AtomicU32::new(1);
+    NEXT.fetch_add(1, Ordering::Relaxed)
+}
+
+/// A lock on a table, released when dropped.
 pub struct Locked {
     conn: Option<Conn>,
     runtime: Handle,
@@ -29,63 +39,56 @@ impl Drop for Locked {
     }
 }
 
-/// Fields drop in this order: peers end before their schema goes.
-pub struct JobBed {
-    pub cluster: TestCluster,
+/// Real peers, a schema and a job. Fields drop in declaration order, so the peers exit before the schema is dropped.
+pub struct TestCluster {
+    pub peers: PeerGroup,
     pub schema: TestSchema,
     pub job: JobFile,
     pub source: Server,
     pub runtime: Runtime,
-    tables: Vec<&'static str>,
+    /// The source, the target and any further server. The methods in `sites` refer to them by index.
+    pub servers: Vec<Server>,
+    /// The relay in front of each site's peer, if the link between the sites can be cut.
+    pub(super) links: Vec<Relay>,
+    pub(super) broker: Option<Broker>,
+    pub(super) tables: Vec<String>,
 }
 
-impl JobBed {
-    /// A cluster without peers and a schema with `tables`, all `(id INT PRIMARY KEY, v TEXT)`.
-    pub fn new(word: &str, tables: &[&'static str]) -> Self {
-        Self::from_source(word, tables, servers().source)
+impl TestCluster {
+    /// `name` is the name of the job, and part of the name of its schema.
+    pub fn builder(name: &str) -> ClusterBuilder {
+        ClusterBuilder::new(name)
     }
 
-    /// The same with a source server of its own, for what would disturb other tests.
-    pub fn with_own_source(word: &str, tables: &[&'static str]) -> Self {
-        Self::with_source_flags(word, tables, &[])
+    /// Shorthand for the most common setup: one peer, and a streaming job over these tables.
+    pub fn streaming(name: &str, tables: &[&str]) -> Self {
+        Self::builder(name).tables(tables).one_peer().start()
     }
 
-    /// The same, started with these flags.
-    pub fn with_source_flags(word: &str, tables: &[&'static str], flags: &[&str]) -> Self {
-        Self::from_source(word, tables, servers::start(word, flags))
+    /// Submits the job and waits until it streams.
+    pub fn start_job(&self) {
+        self.submit();
+        self.await_state("streaming");
     }
 
-    /// The same with any server as the source.
-    pub fn from_source(word: &str, tables: &[&'static str], source: Server) -> Self {
-        let runtime = Runtime::new().expect("a runtime");
-        let schema = runtime.block_on(TestSchema::new(word));
+    /// Starts an unrelated job with its sink on this peer, and waits until that job has streamed a row.
+    ///
+    /// This is a barrier for asserting that something did not happen: the peer has had the opportunity to start the main job too.
+    pub fn await_control_job(&self, sink_peer: &str) {
+        let name = format!("control{}", next_id());
+        self.on_source(&[&format!("CREATE TABLE {{}}.{name} (id INT PRIMARY KEY)")]);
         let job = JobFile {
             source_site: None,
             sink_site: None,
-            ..JobFile::new(word)
+            extra: format!("[[sink.constraint]]\nattribute = \"${{node.unique.name}}\"\nvalue = \"{sink_peer}\"\n"),
+            ..JobFile::new(&name)
         };
-        let bed = Self {
-            cluster: TestCluster::new(word),
-            schema,
-            job,
-            source,
-            runtime,
-            tables: tables.to_vec(),
-        };
-        bed.on_source(&["CREATE DATABASE IF NOT EXISTS {}"]);
-        for table in tables {
-            bed.on_source(&[&format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT)")]);
-        }
-        bed
-    }
-
-    /// The same with one peer that runs both tasks, submitted and streaming.
-    pub fn streaming(word: &str, tables: &[&'static str]) -> Self {
-        let mut bed = Self::new(word, tables);
-        bed.cluster.add("one", "dc1", &[]);
-        bed.submit();
-        bed.await_state("streaming");
-        bed
+        self.ask(&["submit", &self.write_job(&job, &[&name])]);
+        self.await_other(&name, "streaming");
+        self.on_source(&[&format!("INSERT INTO {{}}.{name} VALUES (1)")]);
+        until("the control job has streamed a row", Duration::from_secs(30), || {
+            (self.target_number(&format!("SELECT COUNT(*) FROM {{}}.{name}")) == 1).then_some(())
+        });
     }
 
     /// Runs statements; `{}` in them is the schema.
@@ -181,13 +184,18 @@ impl JobBed {
 
     /// Writes job.toml and returns its path.
     pub fn file(&self) -> String {
-        self.file_of(&self.tables)
+        let tables: Vec<&str> = self.tables.iter().map(String::as_str).collect();
+        self.file_of(&tables)
     }
 
     /// The same with only some of the tables.
     pub fn file_of(&self, tables: &[&str]) -> String {
-        let path = guard::folder().join(format!("{}-{}.toml", self.schema.base, self.job.name));
-        let text = self.job.text(&self.schema, tables);
+        self.write_job(&self.job, tables)
+    }
+
+    fn write_job(&self, job: &JobFile, tables: &[&str]) -> String {
+        let path = guard::folder().join(format!("{}-{}.toml", self.schema.base, job.name));
+        let text = job.text(&self.schema, tables);
         std::fs::write(&path, accounts::at_server(&text, servers().source, self.source)).expect("job file");
         path.display().to_string()
     }
@@ -246,7 +254,7 @@ impl JobBed {
 
     /// Returns what a command that must fail has printed.
     pub fn refusal(&self, args: &[&str]) -> String {
-        self.cluster.any().json(args).expect_err("the command fails")
+        self.peers.any().json(args).expect_err("the command fails")
     }
 
     /// A command about the job, `peer VERB JOB`.
@@ -254,8 +262,16 @@ impl JobBed {
         self.ask(&[verb, &self.job.name])
     }
 
+    /// Runs a command on any peer; `{}` in an argument is the schema. The error contains the command's output.
+    pub fn try_cli(&self, args: &[&str]) -> Result<Value, String> {
+        let args: Vec<String> = args.iter().map(|arg| self.filled(arg)).collect();
+        let args: Vec<&str> = args.iter().map(String::as_str).collect();
+        self.peers.any().json(&args)
+    }
+
+    /// Runs a command that must succeed.
     pub fn ask(&self, args: &[&str]) -> Value {
-        self.cluster
+        self.peers
             .any()
             .json(args)
             .unwrap_or_else(|talk| panic!("peer {}: {talk}", args.join(" ")))
@@ -263,7 +279,7 @@ impl JobBed {
 
     /// The job as any peer sees it.
     pub fn status(&self) -> Value {
-        let status = self.cluster.any().status(&self.job.name);
+        let status = self.peers.any().status(&self.job.name);
         status.unwrap_or_else(|talk| panic!("peer status: {talk}"))
     }
 
@@ -275,7 +291,7 @@ impl JobBed {
     pub fn await_job(peer: &TestPeer, job: &str, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         let mut last = Value::Null;
         let waiting = std::panic::AssertUnwindSafe(|| {
-            // A second or two on a quiet machine; ten beds may start at once on a busy one.
+            // A second or two on a quiet machine; ten clusters may start at once on a busy one.
             until(what, Duration::from_secs(60), || {
                 last = peer.status(job).ok()?;
                 wanted(&last).then(|| last.clone())
@@ -285,7 +301,23 @@ impl JobBed {
     }
 
     pub fn await_status(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        self.await_seen(self.cluster.any(), what, wanted)
+        self.await_seen(self.peers.any(), what, wanted)
+    }
+
+    /// Like `await_status`, but panics as soon as the job fails.
+    pub fn await_progress(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+        self.await_status(what, |status| {
+            assert_ne!(status["state"], "failed");
+            wanted(status)
+        })
+    }
+
+    /// Waits until the job reports that it has caught up with the source. These tables must then be equal immediately.
+    pub fn await_caught_up(&self, tables: &[&str]) {
+        let executed = self.runtime.block_on(self.source.executed());
+        self.await_progress("the job has caught up", |status| has_all(status, &executed));
+        self.runtime
+            .block_on(assert_equal(&self.source, &servers().target, &self.schema.base, tables));
     }
 
     pub fn await_state(&self, state: &str) -> Value {
@@ -295,7 +327,7 @@ impl JobBed {
     /// The same of another job.
     pub fn await_other(&self, job: &str, state: &str) -> Value {
         let is_so = |status: &Value| status["state"] == state;
-        Self::await_job(self.cluster.any(), job, &format!("{job} is {state}"), is_so)
+        Self::await_job(self.peers.any(), job, &format!("{job} is {state}"), is_so)
     }
 
     /// Waits until table `t` of a server has these rows, `1a,2b` for (1, 'a') and (2, 'b').
@@ -339,7 +371,7 @@ impl JobBed {
                 let found = self.runtime.block_on(difference(source, target, &self.schema.base, table));
                 let Some(difference) = found else { break };
                 let statuses = || {
-                    self.cluster
+                    self.peers
                         .any()
                         .status(&self.job.name)
                         .unwrap_or_else(|_| self.ask(&["jobs"]))

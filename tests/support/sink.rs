@@ -31,7 +31,7 @@ use super::endpoint::bind;
 pub const SOON: Duration = Duration::from_secs(20);
 
 /// A sink flow, and the endpoint at which its source is expected.
-pub struct SinkBench {
+pub struct SinkHarness {
     pub args: SinkArgs,
     pub source: Endpoint,
     pub sources: IncomingStreams,
@@ -41,7 +41,7 @@ pub struct SinkBench {
     pub flow: JoinHandle<Result<(), FlowError>>,
 }
 
-impl SinkBench {
+impl SinkHarness {
     /// Starts the flow of a job. `target_of` returns the settings of its sink.
     pub fn start<S: Sink + Sync + 'static>(spec: JobSpec, target_of: impl FnOnce(&JobSpec) -> S::Spec) -> Self {
         Self::start_beside::<S>(spec, target_of, None)

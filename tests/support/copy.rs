@@ -117,7 +117,7 @@ impl Sink {
     }
 }
 
-pub struct CopyBed {
+pub struct CopyFixture {
     pub schema: TestSchema,
     pub full_name: String,
     pub source: DatabaseSpec,
@@ -130,7 +130,7 @@ pub struct CopyBed {
     range: Option<KeyRange>,
 }
 
-impl CopyBed {
+impl CopyFixture {
     /// A table of these columns and rows; the copy begins behind them.
     pub async fn new(word: &str, columns: &str, rows: &[&str]) -> Self {
         Self::on(servers().source, word, columns, rows).await
