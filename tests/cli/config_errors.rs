@@ -21,7 +21,7 @@ table = "orders"
 "#;
 
 #[test]
-fn a_refused_job_reads_as_text_and_as_json() {
+fn job_errors_render_as_text_and_json() {
     let faults =
         parse_job(&JOB.replace("user = \"repl\"", "user = \"repl\"\nport = \"3306\"\nhots = 1")).expect_err("is refused");
     let expected = "PEER1103 `source.port` at line 6, column 8\n  found:    a value of type string\n  \
@@ -36,7 +36,7 @@ fn a_refused_job_reads_as_text_and_as_json() {
 }
 
 #[test]
-fn every_fault_says_what_was_found_what_was_expected_and_what_to_do() {
+fn every_error_has_found_expected_and_fix_fields() {
     let broken = r#"
 name = 1
 datacenters = "x"
@@ -102,7 +102,7 @@ delay = "soon"
 }
 
 #[test]
-fn no_refusal_and_no_debug_output_repeats_a_password() {
+fn errors_and_debug_output_omit_passwords() {
     let faults = parse_job(&format!("{JOB}\n[link]\nrate = 1.5\n")).expect_err("is refused");
     let spec = parse_job(JOB).expect("is valid");
     for text in [faults.to_string(), faults.to_json().to_string(), format!("{spec:?}")] {
@@ -111,7 +111,7 @@ fn no_refusal_and_no_debug_output_repeats_a_password() {
 }
 
 #[test]
-fn a_cluster_file_on_disk_is_read_and_its_key_lies_beside_it() {
+fn key_path_is_relative_to_the_cluster_file() {
     let folder = tempfile::tempdir().expect("makes a folder");
     let path = folder.path().join("cluster.toml");
     std::fs::write(&path, "[cluster]\nkey_file = \"cluster.key\"\n[peer]\nname = \"sh-1\"\n").expect("writes");
@@ -121,7 +121,7 @@ fn a_cluster_file_on_disk_is_read_and_its_key_lies_beside_it() {
 }
 
 #[test]
-fn without_a_file_flags_alone_make_a_peer() {
+fn flags_alone_configure_a_peer() {
     let flags = Overrides {
         data_dir: Some(Override::flag("data-dir", "/tmp/x")),
         name: Some(Override::flag("name", "n")),
@@ -134,7 +134,7 @@ fn without_a_file_flags_alone_make_a_peer() {
 }
 
 #[test]
-fn listeners_are_read_from_every_layer() {
+fn listen_addresses_come_from_flags_and_environment() {
     let env = Overrides::from_env(|name| (name == "PEER_ADMIN").then(|| "0.0.0.0:1".to_owned()));
     let flags = Overrides {
         http: Some(Override::flag("http", "192.0.2.1:80")),
@@ -147,7 +147,7 @@ fn listeners_are_read_from_every_layer() {
 }
 
 #[test]
-fn a_cluster_file_that_is_not_text_is_refused() {
+fn binary_cluster_file_is_refused() {
     let folder = tempfile::tempdir().expect("makes a folder");
     let path = folder.path().join("cluster.toml");
     std::fs::write(&path, [0xff, 0xfe, 0x00]).expect("writes");

@@ -159,7 +159,8 @@ fn pair() -> (Server, Server) {
 }
 
 #[test]
-fn one_table_goes_from_source_to_target() {
+#[ignore = "needs Nomad"]
+fn dtle_job_replicates_one_table() {
     for version in NOMADS {
         let nomad = Nomad::new("onetoone", version);
         let (cluster, id) = (&nomad.cluster, nomad.id("Demo"));
@@ -246,6 +247,7 @@ fn one_table_goes_from_source_to_target() {
 }
 
 #[test]
+#[ignore = "needs Nomad"]
 fn two_sources_feed_one_table_without_a_key() {
     let second = servers::start("aggregated", &[]);
     for version in NOMADS {
@@ -307,6 +309,7 @@ fn two_sources_feed_one_table_without_a_key() {
 }
 
 #[test]
+#[ignore = "needs Nomad"]
 fn one_table_is_split_between_two_targets() {
     let second = servers::start("split", &[]);
     for version in NOMADS {
@@ -373,17 +376,20 @@ fn fails_over_within_its_site(version: &'static str) {
 }
 
 #[test]
-fn a_job_fails_over_within_its_site_with_the_oldest_nomad() {
+#[ignore = "needs Nomad"]
+fn job_fails_over_within_its_site_with_oldest_nomad() {
     fails_over_within_its_site(NOMADS[0]);
 }
 
 #[test]
-fn a_job_fails_over_within_its_site_with_the_newest_nomad() {
+#[ignore = "needs Nomad"]
+fn job_fails_over_within_its_site_with_newest_nomad() {
     fails_over_within_its_site(NOMADS[1]);
 }
 
 #[test]
-fn tokens_and_roles_apply_to_nomads_api() {
+#[ignore = "needs Nomad"]
+fn nomad_api_enforces_tokens_and_roles() {
     let nomad = Nomad::new("roles", NOMADS[1]);
     let id = nomad.id("job");
     let file = nomad.hcl(&id, pair(), "", "", "");
@@ -428,7 +434,8 @@ fn tokens_and_roles_apply_to_nomads_api() {
 }
 
 #[test]
-fn a_stopped_job_of_dtle_is_taken_over_with_the_gaps_in_its_position() {
+#[ignore = "needs Nomad and Consul"]
+fn takeover_of_a_dtle_job_preserves_its_gtid_gaps() {
     let (source, target) = (servers::start("handed-over", &[]), servers::start("taken-over", &[]));
     let nomad = Nomad::new("takeover", NOMADS[1]);
     let (cluster, file) = (&nomad.cluster, nomad.hcl("moved", (source, target), "", "", ""));

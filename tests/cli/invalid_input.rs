@@ -79,7 +79,7 @@ fn job_count(peer: &TestPeer) -> usize {
 }
 
 #[test]
-fn p10_every_fault_of_cluster_toml_is_named_at_once() {
+fn p10_all_cluster_file_errors_are_reported_at_once() {
     let file = write(
         "faulty-cluster.toml",
         "[cluster]\nnmae = \"x\"\n[peer]\ncapacity = \"many\"\n[listen]\nadmin = \"everywhere:7421\"\n[limits]\nmemory = \"64 Mebi\"\n",
@@ -89,7 +89,8 @@ fn p10_every_fault_of_cluster_toml_is_named_at_once() {
 }
 
 #[test]
-fn p10_every_fault_of_job_toml_is_named_at_once_and_nothing_is_accepted() {
+#[ignore = "starts real peers"]
+fn p10_all_job_file_errors_are_reported_at_once() {
     let peers = one_peer("faultyjob");
     let peer = peers.any();
     let file = write(
@@ -117,7 +118,8 @@ fn p10_every_fault_of_job_toml_is_named_at_once_and_nothing_is_accepted() {
 }
 
 #[test]
-fn p10_a_wrong_password_fails_the_job_and_says_which_account() {
+#[ignore = "needs MySQL"]
+fn p10_wrong_password_error_names_the_account() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("password"));
     let peers = one_peer("password");
@@ -136,7 +138,8 @@ fn p10_a_wrong_password_fails_the_job_and_says_which_account() {
 }
 
 #[test]
-fn p10_an_unreachable_database_is_named_while_the_job_waits_for_it() {
+#[ignore = "needs MySQL"]
+fn p10_waiting_job_reports_its_unreachable_database() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("unreachable"));
     let peers = one_peer("unreachable");
@@ -152,7 +155,8 @@ fn p10_an_unreachable_database_is_named_while_the_job_waits_for_it() {
 }
 
 #[test]
-fn p10_a_missing_table_is_named() {
+#[ignore = "needs MySQL"]
+fn p10_missing_table_is_reported() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("missing"));
     let peers = one_peer("missing");
@@ -162,7 +166,8 @@ fn p10_a_missing_table_is_named() {
 }
 
 #[test]
-fn p10_a_source_without_a_row_binlog_is_refused() {
+#[ignore = "needs MySQL"]
+fn p10_source_without_a_row_binlog_is_refused() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("nogtid"));
     let flags = [
@@ -268,17 +273,20 @@ fn missing_privileges_are_fixed(word: &str, side: &str, words: &[&str]) {
 }
 
 #[test]
-fn p10_missing_privileges_on_the_source_are_named_with_the_grant_that_fixes_them() {
+#[ignore = "needs MySQL"]
+fn p10_missing_source_privileges_are_reported_with_a_working_grant() {
     missing_privileges_are_fixed("rightssource", "source", &["REPLICATION SLAVE", "GRANT"]);
 }
 
 #[test]
-fn p10_missing_privileges_on_the_target_are_named_with_the_grant_that_fixes_them() {
+#[ignore = "needs MySQL"]
+fn p10_missing_target_privileges_are_reported_with_a_working_grant() {
     missing_privileges_are_fixed("rightssink", "sink", &["CREATE", "GRANT"]);
 }
 
 #[test]
-fn p10_a_job_name_with_another_content_is_refused_with_what_differs() {
+#[ignore = "needs MySQL"]
+fn p10_resubmitting_a_changed_job_is_refused_with_a_diff() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("twice"));
     runtime.block_on(
@@ -299,7 +307,8 @@ fn p10_a_job_name_with_another_content_is_refused_with_what_differs() {
 }
 
 #[test]
-fn p10_a_seed_that_does_not_answer_is_said_and_the_peer_goes_on_trying() {
+#[ignore = "starts real peers"]
+fn p10_unreachable_seed_is_reported_and_retried() {
     let mut peers = PeerGroup::new("seed");
     peers.add("one", "dc1", &[]);
     let one = peers.any();
@@ -331,7 +340,8 @@ fn p10_a_seed_that_does_not_answer_is_said_and_the_peer_goes_on_trying() {
 }
 
 #[test]
-fn p10_a_port_in_use_is_named() {
+#[ignore = "starts real peers"]
+fn p10_port_in_use_is_reported() {
     let peers = one_peer("port");
     let taken = peers.any().run_field("http");
     let data = guard::folder().join("port-data").display().to_string();
@@ -342,7 +352,8 @@ fn p10_a_port_in_use_is_named() {
 }
 
 #[test]
-fn p10_p8_a_peer_with_another_key_is_refused_on_both_sides() {
+#[ignore = "starts real peers"]
+fn p10_p8_peer_with_wrong_key_is_refused_on_both_sides() {
     let peers = one_peer("key");
     let stranger = PeerGroup::new("stranger");
     let data = guard::folder().join("stranger-data").display().to_string();
@@ -359,7 +370,8 @@ fn p10_p8_a_peer_with_another_key_is_refused_on_both_sides() {
 }
 
 #[test]
-fn p10_a_peer_of_another_cluster_name_is_refused() {
+#[ignore = "starts real peers"]
+fn p10_peer_with_wrong_cluster_name_is_refused() {
     let peers = one_peer("name");
     let config = write("other-name.toml", "[cluster]\nname = \"elsewhere\"\n");
     let data = guard::folder().join("other-name-data").display().to_string();
@@ -379,7 +391,8 @@ fn p10_join_without_a_key_says_where_to_get_one() {
 }
 
 #[test]
-fn p10_a_damaged_data_dir_is_refused_and_left_as_it_is() {
+#[ignore = "starts real peers"]
+fn p10_corrupt_data_dir_is_refused_and_left_untouched() {
     let mut peers = one_peer("damaged");
     let data = peers.any().run_file().parent().unwrap().to_owned();
     peers.peer_mut("one").kill();
@@ -401,7 +414,8 @@ fn p10_a_damaged_data_dir_is_refused_and_left_as_it_is() {
 }
 
 #[test]
-fn p10_wrong_usage_ends_with_2_and_no_peer_with_3() {
+#[ignore = "starts real peers"]
+fn p10_usage_error_exits_with_2_and_unreachable_peer_with_3() {
     assert_refused(&peer_command().args(["show"]).output().unwrap(), 2, &["JOB"]);
     assert_refused(
         &peer_command().args(["--address", "127.0.0.1:1", "members"]).output().unwrap(),

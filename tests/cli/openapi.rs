@@ -48,6 +48,7 @@ const REQUESTS: &str = r#"
 "#;
 
 #[test]
+#[ignore = "needs MySQL"]
 fn real_responses_match_their_schemas() {
     let cluster = TestCluster::streaming("openapi", &["t"]);
     let (openapi, file) = (openapi(), std::fs::read_to_string(cluster.file()).unwrap());
@@ -68,7 +69,7 @@ fn real_responses_match_their_schemas() {
 }
 
 #[test]
-fn a_response_that_differs_from_its_schema_is_detected() {
+fn validator_detects_a_schema_mismatch() {
     let openapi = openapi();
     let schema = &openapi["components"]["schemas"]["Liveness"];
     let is_valid = |value: Value| validate(&openapi, schema, &value, "").is_ok();

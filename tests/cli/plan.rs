@@ -39,7 +39,8 @@ fn agreed_plan(peer: &TestPeer, path: &str) -> Value {
 }
 
 #[test]
-fn a_plan_says_what_a_submit_would_do_and_does_nothing() {
+#[ignore = "starts real peers"]
+fn plan_previews_a_submit_without_changing_anything() {
     let mut peers = PeerGroup::new("plan");
     peers.add("sh-1", "shanghai", &[]);
     peers.add("bj-1", "beijing", &[]);
@@ -102,7 +103,8 @@ fn a_plan_says_what_a_submit_would_do_and_does_nothing() {
 }
 
 #[test]
-fn a_plan_refuses_a_table_that_another_job_of_the_cluster_writes_and_says_which() {
+#[ignore = "starts real peers"]
+fn plan_refuses_a_table_written_by_another_job() {
     let mut peers = PeerGroup::new("clash");
     peers.add("sh-1", "shanghai", &[]);
     peers.add("bj-1", "beijing", &[]);

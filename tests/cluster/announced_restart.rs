@@ -33,7 +33,8 @@ fn assert_refused(asked: &TestPeer, name: &str, word: &str) {
 }
 
 #[test]
-fn a_peer_that_announced_its_restart_keeps_its_sinks() {
+#[ignore = "needs MySQL"]
+fn peer_keeps_its_sinks_across_an_announced_restart() {
     let mut cluster = TestCluster::builder(JOB).tables(&["t"]).two_sites(1, 2).build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 1)"]);
     cluster.submit();

@@ -74,7 +74,8 @@ fn drain_owner(cluster: &TestCluster, traffic: &Traffic, task: &str) -> String {
 }
 
 #[test]
-fn a_planned_move_loses_nothing() {
+#[ignore = "needs MySQL"]
+fn planned_moves_lose_no_rows() {
     let mut cluster = TestCluster::builder(JOB)
         .tables(&["t"])
         .columns(Traffic::COLUMNS)

@@ -53,7 +53,8 @@ impl Drop for Run {
 }
 
 #[test]
-fn the_oldest_live_candidate_leads_for_as_long_as_a_majority_of_the_peers_lives() {
+#[ignore = "starts real peers"]
+fn oldest_candidate_leads_while_a_majority_is_alive() {
     let mut peers = PeerGroup::in_two_sites("elect", 1, 2);
     let candidate = |at: usize, name| Run::candidate(peers.members[at].command(&["cluster", "elect", "cron"]), "by-peers", name);
     let (first, mut second, mut third) = (candidate(0, "first"), candidate(1, "second"), candidate(2, "third"));
@@ -79,7 +80,8 @@ fn the_oldest_live_candidate_leads_for_as_long_as_a_majority_of_the_peers_lives(
 }
 
 #[test]
-fn in_a_database_the_token_of_the_leader_is_there_for_transactions_to_check() {
+#[ignore = "needs MySQL"]
+fn database_election_exposes_a_fencing_token() {
     let cluster = TestCluster::builder("elect_table").build();
     let candidate = |name| {
         let mut command = peer_command();

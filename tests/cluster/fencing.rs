@@ -17,7 +17,8 @@ use support::servers::servers;
 use support::target::{TargetFixture, delete, gtids, insert, mismatch, update};
 
 #[tokio::test]
-async fn the_epoch_grows_with_every_owner_and_beyond_any_seen() {
+#[ignore = "needs MySQL"]
+async fn each_new_owner_gets_a_higher_epoch() {
     let fixture = TargetFixture::new("epoch").await;
     let first = fixture.acquire("a").await;
     assert_eq!(first.epoch(), Epoch(1));
@@ -30,7 +31,8 @@ async fn the_epoch_grows_with_every_owner_and_beyond_any_seen() {
 }
 
 #[tokio::test]
-async fn the_loser_of_a_race_leaves_the_fence_to_the_winner() {
+#[ignore = "needs MySQL"]
+async fn race_loser_does_not_take_the_fence_from_the_winner() {
     let fixture = TargetFixture::new("race").await;
     let acquire = |peer, seen| {
         let mut request = fixture.request(peer);
@@ -55,7 +57,8 @@ async fn the_loser_of_a_race_leaves_the_fence_to_the_winner() {
 }
 
 #[tokio::test]
-async fn a_meta_schema_of_another_version_is_refused() {
+#[ignore = "needs MySQL"]
+async fn meta_schema_version_mismatch_is_refused() {
     let fixture = TargetFixture::new("meta_version").await;
     fixture.acquire("a").await.close().await;
     fixture
@@ -72,7 +75,8 @@ async fn a_meta_schema_of_another_version_is_refused() {
 }
 
 #[tokio::test]
-async fn a_wrong_epoch_commits_nothing() {
+#[ignore = "needs MySQL"]
+async fn wrong_epoch_commits_nothing() {
     let fixture = TargetFixture::new("wrong_epoch").await;
     let mut target = fixture.started("a").await;
     fixture.take_epoch().await;
@@ -95,7 +99,8 @@ async fn a_wrong_epoch_commits_nothing() {
 }
 
 #[tokio::test]
-async fn a_takeover_puts_its_epoch_where_progress_commits_check_it() {
+#[ignore = "needs MySQL"]
+async fn takeover_writes_its_epoch_to_the_progress_row() {
     let fixture = TargetFixture::new("epoch_in_both").await;
     drop(fixture.started("a").await);
     let new = fixture.acquire("b").await;
@@ -106,7 +111,8 @@ async fn a_takeover_puts_its_epoch_where_progress_commits_check_it() {
 }
 
 #[tokio::test]
-async fn a_wrong_sequence_commits_nothing() {
+#[ignore = "needs MySQL"]
+async fn wrong_sequence_commits_nothing() {
     let fixture = TargetFixture::new("wrong_seq").await;
     let mut target = fixture.started("a").await;
     fixture.meta("UPDATE META.progress SET commit_seq = 7 WHERE job <> ''").await;
@@ -120,7 +126,8 @@ async fn a_wrong_sequence_commits_nothing() {
 }
 
 #[tokio::test]
-async fn a_purged_job_commits_nothing() {
+#[ignore = "needs MySQL"]
+async fn purged_job_commits_nothing() {
     let fixture = TargetFixture::new("no_fence").await;
     let mut target = fixture.started("a").await;
     fixture.meta("DELETE FROM META.progress WHERE job <> ''").await;
@@ -134,7 +141,8 @@ async fn a_purged_job_commits_nothing() {
 }
 
 #[tokio::test]
-async fn a_missing_progress_row_is_never_made_anew_by_a_group() {
+#[ignore = "needs MySQL"]
+async fn commit_never_recreates_a_missing_progress_row() {
     let fixture = TargetFixture::new("no_progress").await;
     let mut target = fixture.started("a").await;
     fixture.meta("DELETE FROM META.progress WHERE job <> ''").await;
@@ -147,7 +155,8 @@ async fn a_missing_progress_row_is_never_made_anew_by_a_group() {
 }
 
 #[tokio::test]
-async fn a_wrong_count_commits_nothing_and_names_the_key() {
+#[ignore = "needs MySQL"]
+async fn row_count_mismatch_rolls_back_and_reports_the_key() {
     let fixture = TargetFixture::new("count").await;
     let mut target = fixture.started("a").await;
     let seq = target
@@ -181,7 +190,8 @@ async fn a_wrong_count_commits_nothing_and_names_the_key() {
 }
 
 #[tokio::test]
-async fn an_update_that_finds_its_row_changed_already_is_a_wrong_count() {
+#[ignore = "needs MySQL"]
+async fn already_applied_update_is_a_row_count_mismatch() {
     let fixture = TargetFixture::new("unchanged").await;
     let mut target = fixture.started("a").await;
     target
@@ -196,7 +206,8 @@ async fn an_update_that_finds_its_row_changed_already_is_a_wrong_count() {
 }
 
 #[tokio::test]
-async fn the_guard_of_a_following_packet_raises_before_the_commit() {
+#[ignore = "needs MySQL"]
+async fn row_count_check_in_a_later_packet_prevents_the_commit() {
     let fixture = TargetFixture::new("guard").await;
     let mut target = fixture.started("a").await;
     let error = target
@@ -216,7 +227,8 @@ async fn the_guard_of_a_following_packet_raises_before_the_commit() {
 }
 
 #[tokio::test]
-async fn after_a_connection_killed_in_its_turn_progress_tells_what_landed() {
+#[ignore = "needs MySQL"]
+async fn progress_shows_what_committed_after_a_killed_connection() {
     let fixture = TargetFixture::new("killed").await;
     let mut target = fixture.started("a").await;
     let server = servers().target;
@@ -259,7 +271,8 @@ async fn after_a_connection_killed_in_its_turn_progress_tells_what_landed() {
 }
 
 #[tokio::test]
-async fn a_takeover_ends_an_older_session_that_holds_locks() {
+#[ignore = "needs MySQL"]
+async fn takeover_kills_an_old_session_that_holds_locks() {
     let fixture = TargetFixture::new("takeover").await;
     let mut old = fixture.started("a").await;
     old.apply_group(&fixture.group(11, vec![insert(1, 1)]))
@@ -283,7 +296,8 @@ async fn a_takeover_ends_an_older_session_that_holds_locks() {
 }
 
 #[tokio::test]
-async fn a_takeover_is_not_held_up_by_a_session_that_holds_progress() {
+#[ignore = "needs MySQL"]
+async fn takeover_is_not_blocked_by_a_locked_progress_row() {
     let fixture = TargetFixture::new("holds_fence").await;
     let old = fixture.started("a").await;
     // The old owner's session stops between its turn statement and its COMMIT.
@@ -326,7 +340,8 @@ async fn a_takeover_is_not_held_up_by_a_session_that_holds_progress() {
 }
 
 #[tokio::test]
-async fn of_racing_owners_only_the_newest_commits() {
+#[ignore = "needs MySQL"]
+async fn only_the_newest_of_racing_owners_commits() {
     let fixture = TargetFixture::new("race").await;
     fixture.started("first").await.release().await.expect("released");
     let racing = ["a", "b", "c", "d"].map(|owner| {
@@ -361,7 +376,8 @@ async fn of_racing_owners_only_the_newest_commits() {
 }
 
 #[tokio::test]
-async fn owners_that_race_for_a_target_nobody_had_end_quietly_but_one() {
+#[ignore = "needs MySQL"]
+async fn race_for_a_new_target_leaves_one_owner_without_errors() {
     let fixture = TargetFixture::new("fresh").await;
     for round in 1..=8 {
         let racing = ["a", "b", "c", "d"].map(|owner| {
@@ -381,6 +397,7 @@ async fn owners_that_race_for_a_target_nobody_had_end_quietly_but_one() {
 }
 
 #[tokio::test]
+#[ignore = "needs MySQL"]
 async fn progress_of_another_cluster_or_instance_is_refused() {
     let fixture = TargetFixture::new("foreign").await;
     fixture.started("a").await.release().await.expect("released");
@@ -407,7 +424,8 @@ async fn progress_of_another_cluster_or_instance_is_refused() {
 }
 
 #[tokio::test]
-async fn a_released_job_has_no_owner_and_keeps_its_epoch() {
+#[ignore = "needs MySQL"]
+async fn released_job_has_no_owner_and_keeps_its_epoch() {
     let fixture = TargetFixture::new("release").await;
     let mut target = fixture.started("a").await;
     target.committer().owner().send_heartbeat().await.expect("beats");
@@ -430,7 +448,8 @@ async fn a_released_job_has_no_owner_and_keeps_its_epoch() {
 }
 
 #[tokio::test]
-async fn the_next_owner_reads_what_the_last_one_committed() {
+#[ignore = "needs MySQL"]
+async fn new_owner_reads_the_previous_owners_progress() {
     let fixture = TargetFixture::new("resume").await;
     let mut target = fixture.started("a").await;
     target
@@ -452,7 +471,8 @@ async fn the_next_owner_reads_what_the_last_one_committed() {
 }
 
 #[tokio::test]
-async fn a_purge_ends_the_owner_and_forgets_only_its_job() {
+#[ignore = "needs MySQL"]
+async fn purge_fences_the_owner_and_removes_only_its_job() {
     let fixture = TargetFixture::new("purge").await;
     let mut target = fixture.started("a").await;
     let other = JobId {
@@ -472,7 +492,8 @@ async fn a_purge_ends_the_owner_and_forgets_only_its_job() {
 }
 
 #[tokio::test]
-async fn earlier_incarnations_are_those_of_this_cluster_below_the_asked_one() {
+#[ignore = "needs MySQL"]
+async fn earlier_incarnations_exclude_newer_ones_and_other_clusters() {
     let fixture = TargetFixture::new("earlier").await;
     let asked = |incarnation| {
         let mut request = fixture.request("a");
@@ -496,7 +517,8 @@ async fn earlier_incarnations_are_those_of_this_cluster_below_the_asked_one() {
 }
 
 #[tokio::test]
-async fn an_account_without_the_right_to_create_is_refused_for_good() {
+#[ignore = "needs MySQL"]
+async fn missing_create_privilege_is_a_fatal_error() {
     let fixture = TargetFixture::new("grant").await;
     let user = format!("u{}", std::process::id());
     servers()
@@ -525,7 +547,8 @@ async fn an_account_without_the_right_to_create_is_refused_for_good() {
 }
 
 #[tokio::test]
-async fn a_fence_that_was_shut_ends_the_owner_and_takes_only_who_has_heard() {
+#[ignore = "needs MySQL"]
+async fn closed_fence_rejects_owners_unaware_of_the_stop() {
     let fixture = TargetFixture::new("shut").await;
     let nobody = Ownership::of(&fixture.sink)
         .fence_out(&fixture.request("asked"))
@@ -563,7 +586,8 @@ async fn a_fence_that_was_shut_ends_the_owner_and_takes_only_who_has_heard() {
 }
 
 #[tokio::test]
-async fn adopted_progress_goes_on_and_its_old_owner_is_ended() {
+#[ignore = "needs MySQL"]
+async fn adoption_keeps_progress_and_fences_the_old_owner() {
     let fixture = TargetFixture::new("adopt").await;
     let mut theirs = fixture.started("a").await;
     theirs

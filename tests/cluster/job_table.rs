@@ -153,7 +153,7 @@ async fn stop(members: Vec<Member>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_record_submitted_on_one_of_five_is_pushed_to_all() {
+async fn submitted_record_is_pushed_to_all_peers() {
     let dir = tempfile::tempdir().unwrap();
     let members = start_all(&Network::new(), dir.path(), 5).await;
     let bytes = members[2].table.submit("orders", "first");
@@ -168,7 +168,7 @@ async fn a_record_submitted_on_one_of_five_is_pushed_to_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_that_was_away_gets_and_gives_what_was_missed() {
+async fn returning_peer_exchanges_missed_records() {
     let dir = tempfile::tempdir().unwrap();
     let network = Network::new();
     let members = start_all(&network, dir.path(), 3).await;
@@ -191,7 +191,8 @@ async fn a_peer_that_was_away_gets_and_gives_what_was_missed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_peer_receives_a_thousand_records() {
+#[ignore = "heavy: thousands of jobs"]
+async fn new_peer_receives_a_thousand_records() {
     let dir = tempfile::tempdir().unwrap();
     let network = Network::new();
     let mut members = start_all(&network, dir.path(), 2).await;
@@ -209,7 +210,7 @@ async fn a_new_peer_receives_a_thousand_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bad_record_is_reported_and_the_others_arrive() {
+async fn invalid_record_does_not_block_the_others() {
     let dir = tempfile::tempdir().unwrap();
     let network = Network::new();
     let (a, b) = (Arc::new(MemoryTable::default()), Arc::new(MemoryTable::default()));
@@ -234,7 +235,8 @@ async fn a_bad_record_is_reported_and_the_others_arrive() {
 
 /// Purged names stay in the table for ever, so a cluster in which scripts make and purge jobs has many more names than jobs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_peer_learns_every_job_of_a_cluster_with_twenty_thousand_names() {
+#[ignore = "heavy: thousands of jobs"]
+async fn new_peer_syncs_twenty_thousand_job_names() {
     const NAMES: usize = 20_000;
     let dir = tempfile::tempdir().unwrap();
     let network = Network::new();

@@ -102,7 +102,8 @@ fn await_known(peers: &PeerGroup, desired: &str) {
 }
 
 #[test]
-fn five_peers_agree_on_a_thousand_jobs_and_stop_them_after_one_peer_has_died() {
+#[ignore = "heavy: thousands of jobs"]
+fn five_peers_sync_and_stop_a_thousand_jobs_despite_a_dead_peer() {
     let mut peers = peers("thousand");
     submit_all(peers.peer("p2"));
     await_known(&peers, "run");

@@ -48,7 +48,7 @@ fn state_of(roster: &[Member], name: &str) -> Vec<MemberState> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn five_peers_find_each_other_and_hear_facts() {
+async fn five_peers_discover_each_other_and_share_state() {
     let dir = tempfile::tempdir().unwrap();
     let began = Instant::now();
     let nodes = cluster(&Network::new(), dir.path(), 5).await;
@@ -83,7 +83,7 @@ async fn five_peers_find_each_other_and_hear_facts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_peer_is_declared_dead_and_returns_as_one_entry() {
+async fn killed_peer_is_declared_dead_and_rejoins_without_a_duplicate() {
     let dir = tempfile::tempdir().unwrap();
     let network = Network::new();
     let mut nodes = cluster(&network, dir.path(), 5).await;
@@ -111,7 +111,7 @@ async fn a_killed_peer_is_declared_dead_and_returns_as_one_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quick_restart_and_an_empty_data_dir_show_one_live_entry() {
+async fn quick_restart_or_wiped_data_dir_leaves_no_duplicate_member() {
     let dir = tempfile::tempdir().unwrap();
     let network = Network::new();
     let mut nodes = cluster(&network, dir.path(), 3).await;
@@ -145,7 +145,7 @@ async fn a_quick_restart_and_an_empty_data_dir_show_one_live_entry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_goodbye_is_known_before_the_peer_is_gone() {
+async fn graceful_leave_is_announced_before_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = cluster(&Network::new(), dir.path(), 3).await;
     let leaver = nodes.pop().unwrap();
@@ -159,7 +159,7 @@ async fn a_goodbye_is_known_before_the_peer_is_gone() {
 }
 
 #[tokio::test]
-async fn what_gossip_cannot_carry_is_refused() {
+async fn oversized_gossip_value_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let node = Network::new().start("a", dir.path(), &[], None).await;
     let config = MembershipConfig {
@@ -216,7 +216,8 @@ fn poison(from: SocketAddr) -> GossipPacket {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_panic_of_the_library_is_survived_and_the_others_still_listen() {
+#[ignore = "needs a process of its own: replaces the panic hook"]
+async fn gossip_survives_a_library_panic() {
     let dir = tempfile::tempdir().unwrap();
     let nodes = cluster(&Network::new(), dir.path(), 2).await;
     let panics = Arc::new(AtomicUsize::new(0));
@@ -257,7 +258,7 @@ async fn a_panic_of_the_library_is_survived_and_the_others_still_listen() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partition_is_seen_by_both_sides_and_heals() {
+async fn partition_is_seen_by_both_sides_and_heals() {
     let dir = tempfile::tempdir().unwrap();
     let network = Network::new();
     let nodes = cluster(&network, dir.path(), 4).await;

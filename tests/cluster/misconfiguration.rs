@@ -38,7 +38,8 @@ fn refused_join(peers: &PeerGroup, seed: &str, data_dir: &str, flags: &[&str]) -
 }
 
 #[test]
-fn c1_p6_a_stop_is_obeyed_although_its_peer_was_restored_from_a_backup() {
+#[ignore = "needs MySQL"]
+fn p6_stop_is_obeyed_after_a_peer_is_restored_from_backup() {
     let mut cluster = TestCluster::streaming("rollback", &["t"]);
     let (data, backup) = (cluster.peers.any().data_dir(), guard::folder().join("backup"));
     cluster.peers.add("two", "dc1", &[]);
@@ -74,7 +75,8 @@ fn c1_p6_a_stop_is_obeyed_although_its_peer_was_restored_from_a_backup() {
 }
 
 #[test]
-fn c1_a_peer_with_a_copied_data_dir_names_the_cause_and_leaves() {
+#[ignore = "starts real peers"]
+fn peer_with_a_cloned_data_dir_exits_with_an_explanation() {
     let mut peers = PeerGroup::new("clone");
     let data = peers.add("one", "dc1", &[]).data_dir();
     let seed = peers.add("two", "dc1", &[]).run_field("peer");
@@ -98,7 +100,8 @@ fn c1_a_peer_with_a_copied_data_dir_names_the_cause_and_leaves() {
 }
 
 #[test]
-fn c2_an_advertised_address_that_nobody_can_call_is_refused_on_either_side() {
+#[ignore = "starts real peers"]
+fn unreachable_advertised_address_is_refused() {
     let (mut good, mut bad) = (PeerGroup::new("reached"), PeerGroup::new("unreached"));
     let wrong = ["--advertise", "127.0.0.1:1"];
     let seeds = [
@@ -112,7 +115,8 @@ fn c2_an_advertised_address_that_nobody_can_call_is_refused_on_either_side() {
 }
 
 #[test]
-fn c5_p12_a_frozen_sink_loses_its_row_locks_within_seconds() {
+#[ignore = "needs MySQL"]
+fn p12_frozen_sink_loses_its_row_locks_within_seconds() {
     let cluster = TestCluster::streaming("frozen", &["t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
     cluster.await_equal(LIMIT);

@@ -26,7 +26,8 @@ fn status_when(peer: &TestPeer, what: &str, is_so: impl Fn(&Value) -> bool) -> V
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_starts_on_the_peer_that_reaches_its_target_and_says_so_while_there_is_none() {
+#[ignore = "needs MySQL"]
+async fn job_waits_for_a_peer_that_can_reach_its_target() {
     let schema = TestSchema::new("reach").await;
     let create = format!("CREATE TABLE {}.t (id BIGINT PRIMARY KEY, v INT)", schema.base);
     let insert = |id: u32| format!("INSERT INTO {}.t VALUES ({id}, {id})", schema.base);

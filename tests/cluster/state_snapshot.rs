@@ -54,7 +54,8 @@ fn set_secrets(peer: &TestPeer, job: &str) {
 }
 
 #[test]
-fn a_restore_never_moves_a_position() {
+#[ignore = "needs MySQL"]
+fn restore_never_changes_a_job_position() {
     let mut cluster = TestCluster::streaming("restored", &["t"]);
     let job = cluster.job.name.clone();
     ask(cluster.peers.any(), &format!("set {job} apply.group_transactions=5"));
@@ -91,7 +92,8 @@ fn a_restore_never_moves_a_position() {
 }
 
 #[test]
-fn a_restore_lets_nobody_in_who_was_shut_out() {
+#[ignore = "starts real peers"]
+fn restore_does_not_undo_revocations() {
     let mut peers = PeerGroup::new("shutout");
     let peer = peers.add("one", "dc1", &[]);
     let token = write(
@@ -127,7 +129,8 @@ fn a_restore_lets_nobody_in_who_was_shut_out() {
 }
 
 #[test]
-fn the_agent_keeps_the_newest_files_and_a_damaged_one_is_refused() {
+#[ignore = "starts real peers"]
+fn snapshot_agent_prunes_old_files_and_corrupt_files_are_refused() {
     let mut peers = PeerGroup::new("agent");
     let peer = peers.add("one", "dc1", &[]);
     ask(peer, "alerts set profile:batch lag=1h");
@@ -169,7 +172,8 @@ fn the_agent_keeps_the_newest_files_and_a_damaged_one_is_refused() {
 }
 
 #[test]
-fn a_standby_cluster_continues_a_mirrored_job_and_fences_the_other_cluster_out() {
+#[ignore = "needs MySQL"]
+fn standby_cluster_takes_over_a_mirrored_job_and_fences_the_primary() {
     let cluster = TestCluster::streaming("mirrored", &["t"]);
     let (job, primary) = (&cluster.job.name, cluster.peers.any());
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);

@@ -24,7 +24,7 @@ fn refused(dir: &Path) -> StoreError {
 }
 
 #[test]
-fn reopening_keeps_records_and_identity_and_the_generation_grows() {
+fn reopening_keeps_the_data_and_increments_the_generation() {
     let dir = tempfile::tempdir().unwrap();
     let first = open(dir.path());
     first
@@ -45,7 +45,7 @@ fn reopening_keeps_records_and_identity_and_the_generation_grows() {
 }
 
 #[test]
-fn a_draining_peer_still_drains_after_a_restart() {
+fn draining_peer_still_drains_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     assert!(!store.is_draining().unwrap());
@@ -60,7 +60,7 @@ fn a_draining_peer_still_drains_after_a_restart() {
 }
 
 #[test]
-fn a_record_that_does_not_decode_is_set_aside_and_kept() {
+fn undecodable_record_is_quarantined() {
     #[derive(Debug, serde::Deserialize)]
     struct Strict {
         #[serde(rename = "name")]
@@ -85,7 +85,7 @@ fn a_record_that_does_not_decode_is_set_aside_and_kept() {
 }
 
 #[test]
-fn a_second_open_is_refused_and_the_first_goes_on() {
+fn store_cannot_be_opened_twice() {
     let dir = tempfile::tempdir().unwrap();
     let first = open(dir.path());
     let error = refused(dir.path());
@@ -109,7 +109,7 @@ fn flipped(bytes: &[u8], at: usize, count: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_damaged_file_is_refused_with_its_name_and_not_changed() {
+fn corrupt_file_is_reported_and_left_untouched() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join(FILE_NAME);
     let store = open(dir.path());
@@ -144,7 +144,7 @@ fn a_damaged_file_is_refused_with_its_name_and_not_changed() {
 }
 
 #[test]
-fn the_run_file_is_written_whole_read_back_and_removed() {
+fn run_file_is_written_read_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(RunFile::read(dir.path()).unwrap(), None);
     let run = RunFile {

@@ -108,7 +108,8 @@ fn assert_replicates(from: &TestPeer, to: &TestPeer) {
 }
 
 #[test]
-fn each_component_that_fails_is_reported_and_restarted() {
+#[ignore = "starts real peers"]
+fn failed_component_is_reported_and_restarted() {
     let mut peers = PeerGroup::new("supervision");
     let faults = FaultFolder::add_peer(&mut peers);
     let peer = peers.peer("faulty");
@@ -148,14 +149,16 @@ fn each_component_that_fails_is_reported_and_restarted() {
 }
 
 #[test]
-fn a_component_that_keeps_failing_ends_the_peer() {
+#[ignore = "starts real peers"]
+fn peer_exits_when_a_component_keeps_failing() {
     let mut peers = PeerGroup::new("supervision-streak");
     FaultFolder::add_peer(&mut peers).assert_ends_peer("cutover", peers.peer_mut("faulty"));
     assert_eq!(peers.peer("faulty").log().matches("will be restarted").count(), 5);
 }
 
 #[test]
-fn a_component_that_cannot_be_restarted_ends_the_peer() {
+#[ignore = "starts real peers"]
+fn peer_exits_when_a_component_cannot_be_restarted() {
     for name in NOT_RESTARTABLE {
         let mut peers = PeerGroup::new("supervision-fatal");
         FaultFolder::add_peer(&mut peers).assert_ends_peer(name, peers.peer_mut("faulty"));

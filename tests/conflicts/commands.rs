@@ -54,7 +54,8 @@ fn await_row(cluster: &TestCluster, id: u32, value: &str) {
 }
 
 #[test]
-fn a_conflict_pauses_the_job_until_the_row_is_repaired() {
+#[ignore = "needs MySQL"]
+fn conflict_pauses_the_job_until_the_row_is_repaired() {
     let cluster = streaming("repaired");
     cluster.on_target(&["DELETE FROM {}.a WHERE id = 5"]);
     cluster.on_source(&["UPDATE {}.a SET v = CONCAT(v, '!') WHERE id IN (4, 5)"]);
@@ -98,7 +99,8 @@ fn a_conflict_pauses_the_job_until_the_row_is_repaired() {
 }
 
 #[test]
-fn a_transaction_is_passed_over_by_its_gtid_and_nothing_else_is() {
+#[ignore = "needs MySQL"]
+fn skip_by_gtid_skips_only_that_transaction() {
     let cluster = streaming("skip");
     cluster.on_target(&["INSERT INTO {}.a VALUES (20, 'mine')"]);
     cluster.on_source(&[
@@ -146,7 +148,8 @@ fn a_transaction_is_passed_over_by_its_gtid_and_nothing_else_is() {
 }
 
 #[test]
-fn rows_are_decided_once_while_the_sinks_peer_is_killed_again_and_again() {
+#[ignore = "needs MySQL"]
+fn conflicts_are_resolved_once_despite_repeated_kills() {
     let mut cluster = TestCluster::builder("killed").tables(&["a"]).build();
     cluster.job.sink = "on_conflict = \"source-wins\"\n".into();
     cluster.job.extra = "[apply]\ngroup_transactions = 20\n".into();
@@ -181,7 +184,8 @@ fn rows_are_decided_once_while_the_sinks_peer_is_killed_again_and_again() {
 }
 
 #[test]
-fn the_row_is_found_in_a_group_of_hundreds_and_a_setting_decides_it_while_the_job_stands() {
+#[ignore = "needs MySQL"]
+fn policy_change_resolves_a_conflict_in_a_large_group() {
     let cluster = streaming("behind");
     cluster.act("pause");
     cluster.await_state("paused");
@@ -238,7 +242,8 @@ const CARELESS: [(&str, &str, &str); 16] = [
 ];
 
 #[test]
-fn with_the_image_checked_every_type_is_compared_byte_by_byte() {
+#[ignore = "needs MySQL"]
+fn image_check_compares_every_type_byte_by_byte() {
     let mut cluster = TestCluster::builder("image").tables(&["a"]).build();
     cluster.job.extra = "[apply]\ncheck = \"image\"\n".into();
     for (at, (column, ..)) in CARELESS.iter().enumerate() {
@@ -277,7 +282,8 @@ fn await_row_there(cluster: &TestCluster, id: usize) {
 }
 
 #[test]
-fn a_change_of_definitions_is_passed_over_only_where_rows_stay_readable() {
+#[ignore = "needs MySQL"]
+fn ddl_can_be_skipped_only_if_rows_stay_readable() {
     let cluster = streaming("ddl");
     cluster.on_target(&["CREATE INDEX by_v ON {}.a (v(9))"]);
     cluster.on_source(&["CREATE INDEX by_v ON {}.a (v(5))", "INSERT INTO {}.a VALUES (30, 'behind')"]);
@@ -317,7 +323,8 @@ fn gtid_in(text: &Value) -> String {
 }
 
 #[test]
-fn what_cannot_be_read_at_all_is_passed_over_too() {
+#[ignore = "needs MySQL"]
+fn unreadable_transaction_can_be_skipped() {
     let cluster = streaming("unread");
     cluster.on_source(&["SET SESSION binlog_format = STATEMENT; UPDATE {}.a SET v = 'lost' WHERE id = 1"]);
     cluster.on_source(&["INSERT INTO {}.a VALUES (40, 'behind')"]);
@@ -331,7 +338,8 @@ fn what_cannot_be_read_at_all_is_passed_over_too() {
 }
 
 #[test]
-fn the_records_are_read_through_any_peer_while_the_owner_is_dead() {
+#[ignore = "needs MySQL"]
+fn conflicts_can_be_listed_while_the_owner_is_dead() {
     let mut cluster = TestCluster::builder("twopeers").tables(&["a"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.a VALUES (1, 'a')"]);
     cluster.peers.add("two", "dc1", &[]);

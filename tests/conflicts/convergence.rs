@@ -88,7 +88,8 @@ impl Writers {
 
 /// `newest` goes by the column in table `stamped`, and by commit times in table `t`. `CONVERGENCE_COMMITS` makes each stretch of the run longer.
 #[test]
-fn p3_sites_that_write_the_same_keys_end_equal_under_each_policy_through_cut_links_and_kills() {
+#[ignore = "needs MySQL"]
+fn p3_sites_converge_under_each_policy_despite_partitions_and_kills() {
     let stretch = std::env::var("CONVERGENCE_COMMITS").map_or(40, |text| text.parse().unwrap());
     let mut sites = TestCluster::builder("converge").site_tables().peer_per_site().build();
     sites.on_site(0, &["CREATE TABLE {}.stamped (id INT PRIMARY KEY, stamp INT)"]);
@@ -135,7 +136,8 @@ fn p3_sites_that_write_the_same_keys_end_equal_under_each_policy_through_cut_lin
 }
 
 #[test]
-fn the_newest_change_wins_on_both_sites_and_both_record_the_two_rows() {
+#[ignore = "needs MySQL"]
+fn newest_change_wins_and_both_sites_record_the_conflict() {
     let sites = TestCluster::builder("newest").site_tables().one_peer().build();
     sites.on_site(
         0,
@@ -214,7 +216,8 @@ fn the_newest_change_wins_on_both_sites_and_both_record_the_two_rows() {
 }
 
 #[test]
-fn a_row_that_was_changed_under_another_spelling_of_its_key_is_not_overwritten() {
+#[ignore = "needs MySQL"]
+fn row_changed_under_a_collation_equal_key_is_not_overwritten() {
     let sites = TestCluster::builder("collation").site_tables().one_peer().build();
     sites.on_site(
         0,
@@ -232,7 +235,8 @@ fn a_row_that_was_changed_under_another_spelling_of_its_key_is_not_overwritten()
 }
 
 #[test]
-fn a_row_that_a_cascade_has_deleted_is_not_brought_back() {
+#[ignore = "needs MySQL"]
+fn row_deleted_by_a_cascade_is_not_resurrected() {
     let sites = TestCluster::builder("cascaded").site_tables().one_peer().build();
     sites.on_site(
         0,

@@ -89,7 +89,8 @@ fn cases() -> Vec<Case> {
 }
 
 #[tokio::test]
-async fn each_kind_is_told_and_nothing_of_its_transaction_is_there_when_the_job_pauses() {
+#[ignore = "needs MySQL"]
+async fn pause_policy_reports_each_conflict_kind_and_rolls_back() {
     for (change, check, kind, _) in cases() {
         let (fixture, mut target) = altered("pause").await;
         target.tables().set_policy(policy(OnConflict::Pause, check));
@@ -119,7 +120,8 @@ async fn each_kind_is_told_and_nothing_of_its_transaction_is_there_when_the_job_
 }
 
 #[tokio::test]
-async fn each_kind_ends_as_the_source_or_the_target_has_it_and_is_recorded_with_its_progress() {
+#[ignore = "needs MySQL"]
+async fn source_wins_and_target_wins_resolve_and_record_each_conflict_kind() {
     for wins in [OnConflict::SourceWins, OnConflict::TargetWins] {
         for (change, check, kind, rows) in cases() {
             let (fixture, mut target) = altered("wins").await;
@@ -146,7 +148,8 @@ async fn each_kind_ends_as_the_source_or_the_target_has_it_and_is_recorded_with_
 }
 
 #[tokio::test]
-async fn both_images_are_kept_with_their_columns_in_order() {
+#[ignore = "needs MySQL"]
+async fn conflict_record_keeps_both_row_images_in_column_order() {
     let (fixture, mut target) = altered("images").await;
     target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Image));
     target
@@ -162,7 +165,8 @@ async fn both_images_are_kept_with_their_columns_in_order() {
 }
 
 #[tokio::test]
-async fn the_row_is_found_inside_a_group_of_a_thousand_transactions_and_those_before_it_are_there() {
+#[ignore = "needs MySQL"]
+async fn conflict_in_a_large_group_commits_the_earlier_transactions() {
     let (fixture, mut target) = altered("thousand").await;
     let tables = [fixture.table()];
     let mut transactions: Vec<Vec<Change>> = (100..1100).map(|id| vec![insert(id, 1)]).collect();
@@ -188,6 +192,7 @@ async fn the_row_is_found_inside_a_group_of_a_thousand_transactions_and_those_be
 }
 
 #[tokio::test]
+#[ignore = "needs MySQL"]
 async fn two_conflicts_of_one_transaction_are_both_recorded() {
     let (fixture, mut target) = altered("two").await;
     let changes = vec![insert(3, 9), update(1, 1, 5), delete(6, 6)];
@@ -217,7 +222,8 @@ async fn two_conflicts_of_one_transaction_are_both_recorded() {
 }
 
 #[tokio::test]
-async fn a_conflict_that_is_tried_again_is_recorded_once() {
+#[ignore = "needs MySQL"]
+async fn retried_conflict_is_recorded_once() {
     let (fixture, _) = altered("again").await;
     for owner in ["b", "c", "d"] {
         let mut target = fixture.acquire(owner).await;
@@ -229,7 +235,8 @@ async fn a_conflict_that_is_tried_again_is_recorded_once() {
 }
 
 #[tokio::test]
-async fn a_skipped_transaction_is_recorded_with_who_and_why() {
+#[ignore = "needs MySQL"]
+async fn skipped_transaction_is_recorded_with_user_and_reason() {
     let (fixture, mut target) = altered("skip").await;
     target
         .apply_group(&fixture.group(12, vec![delete(9, 9)]))
@@ -269,7 +276,8 @@ async fn a_skipped_transaction_is_recorded_with_who_and_why() {
 }
 
 #[tokio::test]
-async fn a_row_gives_way_on_every_unique_key_when_the_source_wins() {
+#[ignore = "needs MySQL"]
+async fn source_wins_replaces_rows_that_collide_on_any_unique_key() {
     let (fixture, target) = altered("unique").await;
     target.close().await;
     run(&fixture, "DELETE FROM S.t").await;
@@ -313,7 +321,8 @@ async fn submit_large(fixture: &TargetFixture, target: &mut Target) {
 }
 
 #[tokio::test]
-async fn a_large_transaction_that_does_not_fit_is_gone_as_a_whole_or_decided_as_a_whole() {
+#[ignore = "needs MySQL"]
+async fn conflicting_large_transaction_stays_atomic() {
     let (fixture, mut target) = altered("large").await;
     let before = fixture.rows().await;
     submit_large(&fixture, &mut target).await;
@@ -341,7 +350,8 @@ async fn a_large_transaction_that_does_not_fit_is_gone_as_a_whole_or_decided_as_
 }
 
 #[tokio::test]
-async fn a_row_that_is_in_the_way_of_the_copy_is_a_conflict_too() {
+#[ignore = "needs MySQL"]
+async fn existing_row_during_the_copy_is_a_conflict() {
     let fixture = TargetFixture::new("copy").await;
     let mut target = fixture.copying("a").await;
     run(&fixture, "INSERT INTO S.t VALUES (2, 9)").await;
@@ -364,7 +374,8 @@ async fn a_row_that_is_in_the_way_of_the_copy_is_a_conflict_too() {
 }
 
 #[tokio::test]
-async fn a_row_of_a_table_without_a_key_is_missing_when_none_is_like_it() {
+#[ignore = "needs MySQL"]
+async fn keyless_row_without_an_exact_match_counts_as_missing() {
     let fixture = TargetFixture::new("keyless").await;
     let table = TableSchema {
         key: None,
@@ -389,7 +400,8 @@ async fn a_row_of_a_table_without_a_key_is_missing_when_none_is_like_it() {
 }
 
 #[tokio::test]
-async fn a_missing_row_that_came_with_some_of_its_columns_pauses_even_when_the_source_wins() {
+#[ignore = "needs MySQL"]
+async fn missing_row_with_a_partial_image_pauses_despite_source_wins() {
     let (fixture, mut target) = altered("partial").await;
     target.tables().set_policy(policy(OnConflict::SourceWins, RowCheck::Key));
     let image = |id, v, present: u8| peer::core::row::image::PartialRow {
@@ -418,7 +430,8 @@ async fn a_missing_row_that_came_with_some_of_its_columns_pauses_even_when_the_s
 }
 
 #[tokio::test]
-async fn only_the_newest_records_are_kept_and_the_others_are_counted() {
+#[ignore = "needs MySQL"]
+async fn old_conflict_records_are_pruned_but_counted() {
     let (fixture, mut target) = altered("many").await;
     target.tables().set_policy(policy(OnConflict::TargetWins, RowCheck::Key));
     let changes = (1000..1250).map(|id| delete(id, 1)).collect();
@@ -436,7 +449,8 @@ async fn only_the_newest_records_are_kept_and_the_others_are_counted() {
 }
 
 #[tokio::test]
-async fn a_row_the_target_refuses_names_its_transaction() {
+#[ignore = "needs MySQL"]
+async fn rejected_row_error_names_its_transaction() {
     let (fixture, mut target) = altered("refused").await;
     run(&fixture, "ALTER TABLE S.t ADD CONSTRAINT small CHECK (v < 100)").await;
     let tables = [fixture.table()];

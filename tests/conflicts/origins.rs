@@ -64,7 +64,8 @@ async fn origins(reader: &mut BinlogReader, count: usize) -> Vec<Origin> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_say_in_which_databases_they_have_been() {
+#[ignore = "needs MySQL"]
+async fn replicated_rows_carry_their_origin_servers() {
     let fixture = TargetFixture::new("origins").await;
     let mut target = fixture.started("a").await;
     let mut reader = reader(&fixture).await;

@@ -11,7 +11,8 @@ use crate::support::sites::MANY_ROWS;
 use crate::support::wait::until;
 
 #[test]
-fn p1_a_row_without_a_key_is_on_each_site_once_whatever_its_transaction_and_across_a_kill() {
+#[ignore = "needs MySQL"]
+fn p1_keyless_rows_reach_each_site_once_despite_a_kill() {
     let mut sites = TestCluster::two_way("pair");
     sites.on_site(0, &["INSERT INTO {}.bag VALUES (0, 'one')"]);
     assert_eq!(sites.settled_row_count("bag"), 1);
@@ -34,7 +35,8 @@ fn p1_a_row_without_a_key_is_on_each_site_once_whatever_its_transaction_and_acro
 
 /// The first job of a pair starts before the second exists, and must still know that the second has a loop guard.
 #[test]
-fn tables_that_are_created_later_in_either_site_do_not_count_as_a_ring() {
+#[ignore = "needs MySQL"]
+fn new_tables_are_not_mistaken_for_a_replication_loop() {
     let sites = TestCluster::two_way("latertables");
     for number in 0..12 {
         sites.on_site(
@@ -46,7 +48,8 @@ fn tables_that_are_created_later_in_either_site_do_not_count_as_a_ring() {
 }
 
 #[test]
-fn the_check_warns_of_sites_that_generate_the_same_keys() {
+#[ignore = "needs MySQL"]
+fn check_warns_about_colliding_auto_increment_keys() {
     let sites = TestCluster::builder("pair_keys").site_tables().one_peer().build();
     let warns = || {
         sites
@@ -60,7 +63,8 @@ fn the_check_warns_of_sites_that_generate_the_same_keys() {
 }
 
 #[test]
-fn p1_schema_changes_of_either_site_are_made_once_although_they_come_back_late() {
+#[ignore = "needs MySQL"]
+fn p1_ddl_from_either_site_runs_once_despite_lag() {
     let sites = TestCluster::two_way("pair_ddl");
     sites.ask(&["pause", "1-0"]);
     for statements in [
@@ -93,7 +97,8 @@ fn p1_schema_changes_of_either_site_are_made_once_although_they_come_back_late()
 }
 
 #[test]
-fn schema_changes_of_one_table_that_cross_on_their_way_both_arrive() {
+#[ignore = "needs MySQL"]
+fn concurrent_ddl_on_one_table_reaches_both_sites() {
     let sites = TestCluster::two_way("pair_crossing");
     sites.ask(&["stop", "0-1", "--fence"]);
     sites.on_site(0, &["ALTER TABLE {}.t ADD INDEX crossing (id)"]);
@@ -106,7 +111,8 @@ fn schema_changes_of_one_table_that_cross_on_their_way_both_arrive() {
 }
 
 #[test]
-fn a_row_that_both_sites_change_pauses_both_jobs_and_a_repair_does_not_come_back() {
+#[ignore = "needs MySQL"]
+fn write_conflict_pauses_both_jobs_and_its_repair_does_not_loop() {
     let sites = TestCluster::two_way("pair_conflict");
     sites.on_site(
         0,
@@ -143,7 +149,8 @@ fn a_row_that_both_sites_change_pauses_both_jobs_and_a_repair_does_not_come_back
 }
 
 #[test]
-fn p1_in_a_ring_and_in_a_star_of_three_each_change_reaches_each_site_once() {
+#[ignore = "needs MySQL"]
+fn p1_ring_and_star_deliver_each_change_once() {
     let sites = TestCluster::builder("ring")
         .site_tables()
         .extra_server(servers::start("ring", &[]))
@@ -211,7 +218,8 @@ impl ProxiedSite {
 }
 
 #[test]
-fn e5_p1_a_pair_survives_a_failover_in_each_site_and_no_deleted_row_returns() {
+#[ignore = "needs MySQL"]
+fn p1_two_way_survives_failover_without_resurrecting_rows() {
     let mut cluster = TestCluster::builder("proxied").build();
     let sites = [ProxiedSite::start(&cluster, "a"), ProxiedSite::start(&cluster, "b")];
     cluster.run(

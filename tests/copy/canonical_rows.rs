@@ -33,7 +33,8 @@ async fn images_agree(word: &str, columns: &str, rows: &[&str]) {
 }
 
 #[tokio::test]
-async fn integers_bits_and_years_agree() {
+#[ignore = "needs MySQL"]
+async fn integers_bits_and_years_match_the_binlog() {
     let columns = "id INT PRIMARY KEY, a TINYINT, b SMALLINT UNSIGNED, c MEDIUMINT, d MEDIUMINT UNSIGNED, e BIGINT, f BIGINT UNSIGNED, \
                    g BIT(1), h BIT(17), i BIT(64), j YEAR";
     let rows = [
@@ -46,7 +47,8 @@ async fn integers_bits_and_years_agree() {
 }
 
 #[tokio::test]
-async fn decimals_and_floats_agree() {
+#[ignore = "needs MySQL"]
+async fn decimals_and_floats_match_the_binlog() {
     let columns =
         "id DECIMAL(20,4) PRIMARY KEY, a DECIMAL(65,30), b DECIMAL(5,0), c DECIMAL(9,9), d FLOAT, e DOUBLE, f DECIMAL(18,9)";
     let rows = [
@@ -59,7 +61,8 @@ async fn decimals_and_floats_agree() {
 }
 
 #[tokio::test]
-async fn moments_agree() {
+#[ignore = "needs MySQL"]
+async fn temporal_values_match_the_binlog() {
     let columns = "id DATETIME(3) PRIMARY KEY, a DATE, b TIME, c TIME(1), d TIME(2), e TIME(4), f TIME(6), g DATETIME, h DATETIME(1), \
                    i DATETIME(6), j TIMESTAMP NULL, k TIMESTAMP(2) NULL, l TIMESTAMP(6) NULL";
     let rows = [
@@ -75,7 +78,8 @@ async fn moments_agree() {
 }
 
 #[tokio::test]
-async fn text_and_bytes_agree() {
+#[ignore = "needs MySQL"]
+async fn text_and_binary_values_match_the_binlog() {
     let columns = "id VARCHAR(40) COLLATE utf8mb4_0900_ai_ci PRIMARY KEY, a CHAR(10) CHARACTER SET latin1, b CHAR(200) CHARACTER SET utf8mb4, \
                    c BINARY(8), d VARBINARY(300), e VARCHAR(300), f TINYTEXT, g TEXT, h MEDIUMTEXT, i LONGBLOB, j TINYBLOB, \
                    k CHAR(5) CHARACTER SET utf16, l VARCHAR(20) CHARACTER SET gbk, m BINARY(3)";
@@ -92,7 +96,8 @@ async fn text_and_bytes_agree() {
 }
 
 #[tokio::test]
-async fn sets_shapes_and_generated_columns_agree() {
+#[ignore = "needs MySQL"]
+async fn sets_geometry_and_generated_columns_match_the_binlog() {
     let many: Vec<String> = (0..300).map(|n| format!("'m{n}'")).collect();
     let wide: Vec<String> = (0..64).map(|n| format!("'s{n}'")).collect();
     let columns = format!(
@@ -129,7 +134,8 @@ async fn sets_shapes_and_generated_columns_agree() {
 }
 
 #[tokio::test]
-async fn a_generated_invisible_primary_key_is_a_key() {
+#[ignore = "needs MySQL"]
+async fn generated_invisible_primary_key_is_used_as_the_key() {
     let mut fixture = CopyFixture::new("gipk", "a INT", &[]).await;
     fixture.write("DROP TABLE {t}").await;
     fixture.write("SET sql_generate_invisible_primary_key = ON").await;
@@ -146,7 +152,8 @@ async fn a_generated_invisible_primary_key_is_a_key() {
 }
 
 #[tokio::test]
-async fn a_definition_is_written_the_same_way_whatever_the_mode_of_the_server() {
+#[ignore = "needs MySQL"]
+async fn table_definition_is_independent_of_sql_mode() {
     let fixture = CopyFixture::new("ansi", "id INT PRIMARY KEY, v TIMESTAMP NULL", &[]).await;
     let mut session = Session::connect(&fixture.source).await.expect("connects");
     session
@@ -183,7 +190,8 @@ async fn orders_agree(kind: &str, values: &[&str]) {
 }
 
 #[tokio::test]
-async fn rust_orders_numbers_as_the_server_does() {
+#[ignore = "needs MySQL"]
+async fn numeric_keys_sort_as_on_the_server() {
     orders_agree("TINYINT", &["-128", "-1", "0", "1", "127"]).await;
     orders_agree("MEDIUMINT", &["-8388608", "-256", "-1", "0", "255", "256", "8388607"]).await;
     orders_agree("MEDIUMINT UNSIGNED", &["0", "255", "256", "65536", "16777215"]).await;
@@ -218,7 +226,8 @@ async fn rust_orders_numbers_as_the_server_does() {
 }
 
 #[tokio::test]
-async fn rust_orders_moments_and_bytes_as_the_server_does() {
+#[ignore = "needs MySQL"]
+async fn temporal_and_binary_keys_sort_as_on_the_server() {
     for fsp in [0, 2, 4, 6] {
         let times = [
             "'-838:59:59'",
@@ -284,7 +293,8 @@ async fn rust_orders_moments_and_bytes_as_the_server_does() {
 }
 
 #[tokio::test]
-async fn json_agrees_with_the_types_within_it() {
+#[ignore = "needs MySQL"]
+async fn typed_json_values_match_the_binlog() {
     let rows = [
         r#"(1, '{"b": [1, null, -70000, 5000000000, 18446744073709551615, 1.5, 1e300, 1e15, 0.00001], "a": "ü\\n", "": {}}')"#,
         "(2, JSON_ARRAY(CAST(5 AS UNSIGNED), CAST(70000 AS UNSIGNED), TRUE, FALSE, DATE'2024-02-29', TIME'-12:34:56.7', \
@@ -306,7 +316,8 @@ async fn json_agrees_with_the_types_within_it() {
 }
 
 #[tokio::test]
-async fn decimals_in_json_agree_in_their_normal_form() {
+#[ignore = "needs MySQL"]
+async fn normalized_json_decimals_match_the_binlog() {
     let mut fixture = CopyFixture::new(
         "jsondec",
         "id INT PRIMARY KEY, j JSON, d DECIMAL(20,3)",

@@ -114,7 +114,8 @@ fn assert_said((code, text): (Option<i32>, String), expected: i32, words: &[&str
 }
 
 #[test]
-fn one_command_gives_an_equal_copy_with_its_stored_programs() {
+#[ignore = "needs MySQL"]
+fn copy_includes_tables_and_stored_programs() {
     let user = Newcomer::new("copied", &[]);
     let certificate = user.target.certificate();
     assert_said(
@@ -176,7 +177,8 @@ fn one_command_gives_an_equal_copy_with_its_stored_programs() {
 }
 
 #[test]
-fn a_killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
+#[ignore = "needs MySQL"]
+fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
     let user = Newcomer::new("resumed", &[]);
     let log = user.home.path().join("log");
     let mut following = user
@@ -238,7 +240,8 @@ fn a_killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
 }
 
 #[test]
-fn a_quiet_source_needs_no_binary_log_and_no_global_privilege() {
+#[ignore = "needs MySQL"]
+fn idle_source_needs_no_binlog_or_global_privilege() {
     let user = Newcomer::new("unlogged", &["--skip-log-bin"]);
     user.cluster
         .on_source(&["REVOKE ALL ON *.* FROM me", "GRANT SELECT ON {}.orders TO me"]);
@@ -267,7 +270,8 @@ fn a_quiet_source_needs_no_binary_log_and_no_global_privilege() {
 }
 
 #[test]
-fn the_first_job_takes_three_commands_and_prints_no_warning() {
+#[ignore = "needs MySQL"]
+fn first_job_takes_three_commands_and_prints_no_warning() {
     let mut cluster = TestCluster::builder("first").tables(&["t"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
     let (home, name) = (TempDir::new().unwrap(), format!("First{}", std::process::id()));
@@ -308,7 +312,8 @@ fn the_first_job_takes_three_commands_and_prints_no_warning() {
 }
 
 #[test]
-fn a_table_that_does_not_exist_yet_is_replicated_once_it_is_created() {
+#[ignore = "needs MySQL"]
+fn missing_table_is_replicated_once_it_is_created() {
     let mut cluster = TestCluster::builder("awaited").one_peer().build();
     cluster.on_source(&["DROP DATABASE {}"]);
     // A privilege on a missing table cannot be granted.

@@ -112,7 +112,8 @@ fn kill_sink(cluster: &mut TestCluster) {
 }
 
 #[test]
-fn only_a_large_table_with_several_indexes_gets_them_late_and_changes_go_on_beside_it() {
+#[ignore = "needs MySQL"]
+fn indexes_are_deferred_only_for_large_tables_with_several() {
     let cluster = copying(made_with("late", LARGE, LARGE), &["one"]);
     let reader = cluster.read_on_target("t");
     hurry(&cluster);
@@ -132,7 +133,8 @@ fn only_a_large_table_with_several_indexes_gets_them_late_and_changes_go_on_besi
 }
 
 #[test]
-fn p3_an_owner_that_dies_before_and_while_the_indexes_are_built_is_followed_by_one_that_builds_them() {
+#[ignore = "needs MySQL"]
+fn p3_new_owner_finishes_the_deferred_indexes() {
     let mut cluster = copying(made("latekill"), &["a", "b"]);
     kill_sink(&mut cluster);
     let reader = cluster.read_on_target("t");
@@ -147,7 +149,8 @@ fn p3_an_owner_that_dies_before_and_while_the_indexes_are_built_is_followed_by_o
 }
 
 #[test]
-fn indexes_that_wait_may_be_dropped_and_renamed_on_the_source() {
+#[ignore = "needs MySQL"]
+fn deferred_indexes_can_be_dropped_or_renamed_on_the_source() {
     let cluster = copying(made("lateddl"), &["one"]);
     cluster.on_source(&[
         "ALTER TABLE {}.t DROP KEY a, RENAME KEY hidden TO still_hidden",
@@ -158,7 +161,8 @@ fn indexes_that_wait_may_be_dropped_and_renamed_on_the_source() {
 }
 
 #[test]
-fn a_server_that_builds_no_index_beside_changes_builds_it_while_nothing_is_written() {
+#[ignore = "needs MySQL"]
+fn index_is_built_offline_when_online_ddl_is_unavailable() {
     let cluster = copying(made("latecopy"), &["one"]);
     cluster.on_target(&["SET GLOBAL old_alter_table = ON"]);
     cluster.on_source(&["UPDATE {}.t SET a = 9 WHERE id < 1000"]);
@@ -170,7 +174,8 @@ fn a_server_that_builds_no_index_beside_changes_builds_it_while_nothing_is_writt
 }
 
 #[test]
-fn a_job_of_its_copy_alone_may_be_paused_while_indexes_are_built_and_is_done_when_they_are_there() {
+#[ignore = "needs MySQL"]
+fn copy_only_job_is_done_only_after_its_indexes_are_built() {
     let mut cluster = made("lateonly");
     cluster.job.start = "snapshot-only";
     let cluster = copying(cluster, &["one"]);

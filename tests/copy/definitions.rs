@@ -13,7 +13,8 @@ use support::servers::{Role, start_as};
 
 /// SHOW BINLOG EVENTS refuses an event larger than max_allowed_packet, which is 64 MiB unless told otherwise.
 #[tokio::test(flavor = "multi_thread")]
-async fn events_too_large_to_be_shown_do_not_stop_the_reading() {
+#[ignore = "needs MySQL"]
+async fn oversized_binlog_events_do_not_break_reading_definitions() {
     // Every job on the shared source would have to read these events.
     let (source, schema) = (start_as(Role::Source, "large", &[]), TestSchema::new("large").await);
     let table = format!("{}.t", schema.base);

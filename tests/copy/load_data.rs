@@ -96,7 +96,8 @@ const KINDS: &str = "CREATE TABLE S.t (id BIGINT UNSIGNED NOT NULL PRIMARY KEY, 
 const NAMES: &str = "(id,i1,i2,i3,i4,i8,d1,d2,y,da,t0,t2,t6,dt0,dt3,dt6,ts0,ts1,ts6,c,cg,vu,vl,bi,vb,bl,tx,tt,hidden)";
 
 #[tokio::test]
-async fn rows_of_every_kind_that_is_loaded_arrive_byte_for_byte() {
+#[ignore = "needs MySQL"]
+async fn load_data_preserves_every_supported_type() {
     let insert = |row: &str| format!("INSERT INTO S.t {NAMES} VALUES ({row})");
     let all_bytes: String = (0..=255u8).map(|byte| format!("{byte:02x}")).collect();
     let greatest = insert(&format!(
@@ -117,7 +118,8 @@ async fn rows_of_every_kind_that_is_loaded_arrive_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn more_rows_than_one_statement_holds_arrive_too() {
+#[ignore = "needs MySQL"]
+async fn large_chunk_is_split_into_several_statements() {
     let fill = "INSERT INTO S.t WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 900) \
         SELECT i, REPEAT(i, 3000) FROM n";
     let make = "CREATE TABLE S.t (id INT PRIMARY KEY, v TEXT)";
@@ -126,14 +128,16 @@ async fn more_rows_than_one_statement_holds_arrive_too() {
 }
 
 #[tokio::test]
-async fn a_table_with_a_kind_that_is_not_loaded_goes_as_inserts() {
+#[ignore = "needs MySQL"]
+async fn unsupported_type_falls_back_to_insert() {
     let make = "CREATE TABLE S.t (id INT PRIMARY KEY, e ENUM('2', '1'), f FLOAT)";
     let mut copying = Copying::of("load_enum", &[make, "INSERT INTO S.t VALUES (1, '1', 0.1), (2, '2', NULL)"]).await;
     assert_eq!(copying.arrives().await, 0);
 }
 
 #[tokio::test]
-async fn a_row_that_is_there_already_is_not_skipped() {
+#[ignore = "needs MySQL"]
+async fn duplicate_row_is_not_silently_skipped() {
     let make = "CREATE TABLE S.t (id INT PRIMARY KEY, v INT)";
     let mut copying = Copying::of("load_there", &[make, "INSERT INTO S.t VALUES (1, 1), (2, 2)"]).await;
     let stray = format!("INSERT INTO {}.t VALUES (2, 200)", copying.fixture.schema.base);
@@ -143,7 +147,8 @@ async fn a_row_that_is_there_already_is_not_skipped() {
 }
 
 #[tokio::test]
-async fn a_value_that_load_would_change_goes_as_an_insert_of_what_it_is() {
+#[ignore = "needs MySQL"]
+async fn value_that_load_data_would_alter_falls_back_to_insert() {
     // 1062 on a key of the target's own: LOAD DATA LOCAL would leave the second row out with a warning.
     let make = "CREATE TABLE S.t (id INT PRIMARY KEY, v INT)";
     let mut copying = Copying::of("load_unique", &[make, "INSERT INTO S.t VALUES (1, 1), (2, 1)"]).await;

@@ -37,7 +37,8 @@ async fn holder(fixture: &TargetFixture, id: i32) -> Conn {
 }
 
 #[tokio::test]
-async fn chunks_executed_in_any_order_are_committed_in_theirs() {
+#[ignore = "needs MySQL"]
+async fn parallel_chunks_commit_in_order() {
     let fixture = TargetFixture::new("chunks").await;
     let mut target = fixture.copying("a").await;
     let mut blocked = holder(&fixture, 5).await;
@@ -64,7 +65,8 @@ async fn chunks_executed_in_any_order_are_committed_in_theirs() {
 }
 
 #[tokio::test]
-async fn a_chunk_whose_owner_was_replaced_is_never_committed() {
+#[ignore = "needs MySQL"]
+async fn chunk_of_a_replaced_owner_never_commits() {
     let fixture = TargetFixture::new("chunks_fence").await;
     let mut target = fixture.copying("a").await;
     submit(&mut target, Work::Chunk(chunk(0, 10), None)).await;
@@ -78,7 +80,8 @@ async fn a_chunk_whose_owner_was_replaced_is_never_committed() {
 }
 
 #[tokio::test]
-async fn a_new_owner_ends_the_chunks_of_the_one_before() {
+#[ignore = "needs MySQL"]
+async fn takeover_aborts_chunks_in_flight() {
     let fixture = TargetFixture::new("chunks_owner").await;
     let mut target = fixture.copying("a").await;
     let mut blocked = holder(&fixture, 11).await;
@@ -95,7 +98,8 @@ async fn a_new_owner_ends_the_chunks_of_the_one_before() {
 }
 
 #[tokio::test]
-async fn a_refused_chunk_leaves_nothing_and_is_a_conflict_when_it_goes_alone() {
+#[ignore = "needs MySQL"]
+async fn rejected_chunk_rolls_back_and_conflicts_on_serial_retry() {
     let fixture = TargetFixture::new("chunks_refused").await;
     let mut target = fixture.copying("a").await;
     let stray = format!("INSERT INTO {}.t VALUES (7, 700)", fixture.schema.base);
@@ -108,7 +112,8 @@ async fn a_refused_chunk_leaves_nothing_and_is_a_conflict_when_it_goes_alone() {
 }
 
 #[tokio::test]
-async fn connections_are_used_again_and_forgotten_when_they_are_idle() {
+#[ignore = "needs MySQL"]
+async fn connections_are_reused_and_closed_when_idle() {
     let fixture = TargetFixture::new("chunks_end").await;
     let mut target = fixture.copying("a").await;
     let before = fixture.sessions().await;

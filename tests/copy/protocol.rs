@@ -75,7 +75,8 @@ async fn move_key(word: &str, old: i32, new: i32) {
 }
 
 #[tokio::test]
-async fn a_key_moved_over_the_border_is_there_once_in_each_of_nine_combinations() {
+#[ignore = "needs MySQL"]
+async fn row_moved_across_chunk_boundaries_is_copied_once() {
     let (copied, open, unread) = ((5, 6), (15, 16), (30, 31));
     for (old, _) in [copied, open, unread] {
         for (_, new) in [copied, open, unread] {
@@ -85,13 +86,15 @@ async fn a_key_moved_over_the_border_is_there_once_in_each_of_nine_combinations(
 }
 
 #[tokio::test]
-async fn a_row_deleted_and_inserted_again_inside_the_window_is_there_once() {
+#[ignore = "needs MySQL"]
+async fn row_reinserted_during_a_chunk_read_is_copied_once() {
     write_and_finish("again", &["DELETE FROM {t} WHERE id = 15", "INSERT INTO {t} VALUES (15, 7)"]).await;
     write_and_finish("again", &["INSERT INTO {t} VALUES (16, 7)", "DELETE FROM {t} WHERE id = 16"]).await;
 }
 
 #[tokio::test]
-async fn a_commit_between_view_and_high_mark_is_folded_before_the_chunk_closes() {
+#[ignore = "needs MySQL"]
+async fn commit_before_the_high_mark_is_merged_into_the_chunk() {
     let mut fixture = three_ranges("stalled").await;
     fixture.follow().await;
     fixture
@@ -107,7 +110,8 @@ async fn a_commit_between_view_and_high_mark_is_folded_before_the_chunk_closes()
 }
 
 #[tokio::test]
-async fn a_transaction_that_was_dropped_before_the_chunk_opened_is_in_its_view() {
+#[ignore = "needs MySQL"]
+async fn chunk_sees_transactions_that_the_stream_discarded_earlier() {
     let mut fixture = CopyFixture::new("dropped", KEYED, &["(1,0),(2,0)"]).await;
     for n in 0..50 {
         fixture.write(&format!("INSERT INTO {{t}} VALUES ({}, 1)", 100 + n)).await;
@@ -120,7 +124,8 @@ async fn a_transaction_that_was_dropped_before_the_chunk_opened_is_in_its_view()
 }
 
 #[tokio::test]
-async fn a_voided_chunk_is_read_again() {
+#[ignore = "needs MySQL"]
+async fn discarded_chunk_is_read_again() {
     let mut fixture = three_ranges("void").await;
     fixture.read().await;
     fixture.write("UPDATE {t} SET v = 3 WHERE id = 15").await;
@@ -131,7 +136,8 @@ async fn a_voided_chunk_is_read_again() {
 }
 
 #[tokio::test]
-async fn an_idle_source_closes_a_chunk_by_the_position_of_its_heartbeat() {
+#[ignore = "needs MySQL"]
+async fn heartbeat_closes_a_chunk_on_an_idle_source() {
     let mut fixture = CopyFixture::new("idle", KEYED, &["(1,0),(2,0)"]).await;
     fixture.open(1000).await;
     fixture.read().await;
@@ -144,7 +150,8 @@ async fn an_idle_source_closes_a_chunk_by_the_position_of_its_heartbeat() {
 }
 
 #[tokio::test]
-async fn rows_of_another_server_are_refused_and_the_flow_tries_again() {
+#[ignore = "needs MySQL"]
+async fn chunk_from_a_different_server_is_a_retryable_error() {
     let mut fixture = three_ranges("switch").await;
     let other = ChunkReader::open(&database(servers().target)).await.expect("connects");
     let error = check_server(other.address(), other.server_uuid(), fixture.chunks.server_uuid()).expect_err("two servers");
@@ -154,7 +161,8 @@ async fn rows_of_another_server_are_refused_and_the_flow_tries_again() {
 }
 
 #[tokio::test]
-async fn a_definition_that_changed_under_the_view_voids_the_chunk() {
+#[ignore = "needs MySQL"]
+async fn ddl_during_a_read_discards_the_chunk() {
     let mut fixture = three_ranges("ddl").await;
     fixture.chunks.begin_view().await.expect("opens a view");
     fixture.write("ALTER TABLE {t} ADD COLUMN w INT, ALGORITHM = COPY").await;
@@ -169,7 +177,8 @@ async fn a_definition_that_changed_under_the_view_voids_the_chunk() {
 }
 
 #[tokio::test]
-async fn a_range_larger_than_its_budget_is_too_large_and_the_reader_goes_on() {
+#[ignore = "needs MySQL"]
+async fn reader_stays_usable_after_an_oversized_chunk() {
     let mut fixture = CopyFixture::new(
         "large",
         "id INT PRIMARY KEY, v LONGBLOB",
@@ -187,7 +196,8 @@ async fn a_range_larger_than_its_budget_is_too_large_and_the_reader_goes_on() {
 }
 
 #[tokio::test]
-async fn composite_keys_of_many_types_are_walked_in_the_order_of_their_index() {
+#[ignore = "needs MySQL"]
+async fn composite_keys_are_scanned_in_index_order() {
     let columns = "a VARCHAR(10) COLLATE utf8mb4_0900_ai_ci, b DATETIME(3), c DECIMAL(6,2), d INT, e ENUM('z','y','x'), f BINARY(4), v INT, \
                    PRIMARY KEY (a, b, c, d, e, f)";
     let mut values = Vec::new();
@@ -217,7 +227,8 @@ async fn composite_keys_of_many_types_are_walked_in_the_order_of_their_index() {
 }
 
 #[tokio::test]
-async fn every_kind_of_key_is_walked_with_its_index() {
+#[ignore = "needs MySQL"]
+async fn every_key_type_is_scanned_by_index() {
     // Its last member is the top bit of the number that it is compared by.
     let members: Vec<String> = (0..64).map(|at| format!("'m{at}'")).collect();
     let widest_set = format!("SET({})", members.join(", "));
@@ -271,7 +282,8 @@ async fn every_kind_of_key_is_walked_with_its_index() {
 }
 
 #[tokio::test]
-async fn a_small_chunk_is_read_from_its_index() {
+#[ignore = "needs MySQL"]
+async fn small_chunk_avoids_a_full_table_scan() {
     let mut fixture = CopyFixture::new("index", "a INT, b VARCHAR(10), v INT, PRIMARY KEY (a, b)", &[]).await;
     let rows: Vec<String> = (0..2000).map(|n| format!("({}, 'k{n}', 0)", n / 100)).collect();
     fixture.write(&format!("INSERT INTO {{t}} VALUES {}", rows.join(","))).await;
@@ -428,7 +440,8 @@ fn mix(n: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn integer_keys_are_copied_exactly_under_writers() {
+#[ignore = "needs MySQL"]
+async fn integer_keys_are_copied_under_concurrent_writes() {
     let mut fixture = CopyFixture::new("ints", "id INT PRIMARY KEY, v INT, w INT, UNIQUE (w)", &[]).await;
     fill(&mut fixture, |n| format!("({}, {n}, {n})", n * 10)).await;
     copy_under_writers(fixture, |n| {
@@ -445,7 +458,8 @@ async fn integer_keys_are_copied_exactly_under_writers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn string_keys_of_a_case_insensitive_collation_are_copied_exactly_under_writers() {
+#[ignore = "needs MySQL"]
+async fn case_insensitive_keys_are_copied_under_concurrent_writes() {
     let columns = "k VARCHAR(30) COLLATE utf8mb4_0900_ai_ci PRIMARY KEY, v INT";
     let mut fixture = CopyFixture::new("strings", columns, &[]).await;
     fill(&mut fixture, |n| {
@@ -467,7 +481,8 @@ async fn string_keys_of_a_case_insensitive_collation_are_copied_exactly_under_wr
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_without_a_key_is_copied_exactly_under_writers() {
+#[ignore = "needs MySQL"]
+async fn keyless_table_is_copied_under_concurrent_writes() {
     let mut fixture = CopyFixture::new("keyless", "a INT, b VARCHAR(20), KEY (a)", &[]).await;
     fill(&mut fixture, |n| format!("({}, 'x')", n % 500)).await;
     copy_under_writers(fixture, |n| {

@@ -62,7 +62,8 @@ async fn release(server: Server, tasks: &mut JoinSet<()>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn steps_that_need_a_server_of_their_own() {
+#[ignore = "needs MySQL"]
+async fn copy_handles_delayed_commits_and_unlogged_cascades() {
     let server = holding_server().await;
     a_held_commit_that_was_dropped_before_the_chunk_opened_is_waited_for(server).await;
     a_held_commit_between_view_and_high_mark_is_folded(server).await;
@@ -70,7 +71,7 @@ async fn steps_that_need_a_server_of_their_own() {
     cascades_that_are_not_logged_are_known(server).await;
 }
 
-/// T3: in the stream and not visible. The merger drops it, so the chunk must not be read before it is visible.
+/// In the stream and not visible. The merger drops it, so the chunk must not be read before it is visible.
 async fn a_held_commit_that_was_dropped_before_the_chunk_opened_is_waited_for(server: Server) {
     let mut fixture = CopyFixture::on(server, "t3", KEYED, &[ROWS]).await;
     let mut held = JoinSet::new();
@@ -100,7 +101,7 @@ async fn a_held_commit_that_was_dropped_before_the_chunk_opened_is_waited_for(se
     fixture.finish().await;
 }
 
-/// T1: in the binlog before the mark, committed in the engine after the view. The fold must carry it.
+/// In the binlog before the mark, committed in the engine after the view. The fold must carry it.
 async fn a_held_commit_between_view_and_high_mark_is_folded(server: Server) {
     let mut fixture = CopyFixture::on(server, "t1", KEYED, &[ROWS]).await;
     fixture.open(1000).await;
@@ -140,7 +141,8 @@ async fn a_held_commit_of_a_keyless_table_between_view_and_mark_makes_the_chunk_
 
 /// The mark is the head of a file in which nothing follows: only a heartbeat can reach it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_chunk_whose_mark_is_in_a_new_binlog_file_closes() {
+#[ignore = "needs MySQL"]
+async fn chunk_closes_across_a_binlog_rotation() {
     let mut fixture = CopyFixture::new("rotated", KEYED, &[ROWS]).await;
     fixture.open(2).await;
     fixture
@@ -242,7 +244,8 @@ fn is_of_another_server(error: &Error) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_switched_mid_chunk_never_answers_a_chunk_that_was_too_large() {
+#[ignore = "needs MySQL"]
+async fn server_change_is_detected_after_an_oversized_chunk() {
     let rows = ["(1, REPEAT('x', 100000))", "(2, REPEAT('y', 100000))"];
     let (mut fixture, _proxy) = switched_mid_chunk("wide", "id INT PRIMARY KEY, v LONGTEXT", &rows).await;
     let range = KeyRange { low: None, high: None };
@@ -256,7 +259,8 @@ async fn a_server_switched_mid_chunk_never_answers_a_chunk_that_was_too_large() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_switched_mid_chunk_is_not_locked_in_place_of_the_first() {
+#[ignore = "needs MySQL"]
+async fn server_change_is_detected_before_locking_a_table() {
     let (mut fixture, _proxy) = switched_mid_chunk("bagswitch", "id INT, v TEXT", &["(1, 'x')"]).await;
     let error = fixture.chunks.read_keyless(&fixture.table, 1 << 20, true).await;
     let error = error.expect_err("the lock would be on another server than the view");
@@ -264,7 +268,8 @@ async fn a_server_switched_mid_chunk_is_not_locked_in_place_of_the_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_switched_mid_chunk_is_not_read_over_a_new_connection() {
+#[ignore = "needs MySQL"]
+async fn server_change_is_detected_on_reconnect() {
     let (mut fixture, _proxy) = switched_mid_chunk("switch", "id INT PRIMARY KEY, v TEXT", &["(1, 'x')", "(2, 'y')"]).await;
     let first = fixture.chunks.server_uuid().to_owned();
     let mut tasks = ChunkTasks::new(fixture.source.clone(), first);

@@ -159,7 +159,8 @@ fn forget(cluster: &TestCluster) {
 }
 
 #[test]
-fn an_application_that_swaps_alters_truncates_and_writes_never_waits_for_a_job() {
+#[ignore = "needs MySQL"]
+fn p12_job_never_blocks_application_writes_or_ddl() {
     let altered: Vec<&'static str> = (0..ALTERED).map(|table| &*format!("a{table}").leak()).collect();
     let tables = [&["live", "emptied"], &altered[..]].concat();
     let mut cluster = TestCluster::builder("users").tables(&tables).one_peer().build();
@@ -239,19 +240,22 @@ async fn rename_while_read(columns: &str) -> ReadOutcome {
 }
 
 #[tokio::test]
-async fn a_chunk_that_takes_long_is_given_up_when_a_user_waits_for_its_table() {
+#[ignore = "needs MySQL"]
+async fn slow_chunk_read_yields_to_a_waiting_statement() {
     let outcome = rename_while_read("id INT PRIMARY KEY").await;
     assert_eq!(outcome, ReadOutcome::TooLarge, "fewer rows are read next time");
 }
 
 #[tokio::test]
-async fn a_table_without_a_key_is_read_again_when_a_user_waited_for_it() {
+#[ignore = "needs MySQL"]
+async fn keyless_table_read_yields_to_a_waiting_statement() {
     let outcome = rename_while_read("id INT").await;
     assert_eq!(outcome, ReadOutcome::Discarded);
 }
 
 #[tokio::test]
-async fn writers_do_not_queue_behind_a_lock_that_is_not_granted() {
+#[ignore = "needs MySQL"]
+async fn writers_do_not_queue_behind_a_pending_table_lock() {
     let schema = TestSchema::new("longwriter").await;
     let source = servers().source;
     let bag = keyless_table(&schema).await;
@@ -274,7 +278,8 @@ async fn writers_do_not_queue_behind_a_lock_that_is_not_granted() {
 }
 
 #[tokio::test]
-async fn a_peer_that_is_frozen_while_it_locks_a_table_lets_the_writers_go_on() {
+#[ignore = "needs MySQL"]
+async fn frozen_peer_loses_its_table_lock() {
     let schema = TestSchema::new("frozenlock").await;
     let source = servers().source;
     let bag = keyless_table(&schema).await;
@@ -298,7 +303,8 @@ async fn a_peer_that_is_frozen_while_it_locks_a_table_lets_the_writers_go_on() {
 }
 
 #[tokio::test]
-async fn a_peer_that_takes_no_answer_any_more_lets_the_table_go() {
+#[ignore = "needs MySQL"]
+async fn peer_that_stops_reading_results_releases_the_table() {
     let schema = TestSchema::new("frozen").await;
     let table = format!("{}.big", schema.base);
     let source = servers().source;
@@ -327,7 +333,8 @@ fn peak_mib() -> u64 {
 }
 
 #[tokio::test]
-async fn a_server_that_answers_a_small_question_with_900_mib_does_not_fill_the_memory() {
+#[ignore = "needs MySQL"]
+async fn oversized_server_response_does_not_exhaust_memory() {
     let source = servers().source;
     let before = peak_mib();
     let rows = "SELECT REPEAT('x', 1048576) FROM information_schema.COLUMNS LIMIT 900";

@@ -21,7 +21,8 @@ fn next_number(cluster: &TestCluster, server: &Server, table: &str) -> u64 {
 }
 
 #[test]
-fn the_target_gives_out_no_number_that_the_source_has_used_up() {
+#[ignore = "needs MySQL"]
+fn auto_increment_counter_is_carried_over() {
     const TABLES: [&str; 3] = ["before", "during", "after"];
     let mut cluster = TestCluster::builder("numbers").tables(&TABLES).build();
     for table in TABLES {
@@ -70,7 +71,8 @@ fn the_target_gives_out_no_number_that_the_source_has_used_up() {
 }
 
 #[test]
-fn an_index_that_came_with_a_foreign_key_goes_on_the_target_when_the_source_gives_it_up() {
+#[ignore = "needs MySQL"]
+fn implicit_foreign_key_index_is_dropped_as_on_the_source() {
     let mut cluster = TestCluster::builder("implicit").tables(&["p", "c", "d", "e"]).build();
     for table in ["c", "d", "e"] {
         cluster.on_source(&[
@@ -106,7 +108,8 @@ fn an_index_that_came_with_a_foreign_key_goes_on_the_target_when_the_source_give
 }
 
 #[test]
-fn doubles_in_documents_are_the_same_on_a_server_that_misreads_them_in_text() {
+#[ignore = "needs MySQL"]
+fn json_doubles_survive_a_target_that_misparses_them() {
     let mut cluster = TestCluster::builder("doubles").tables(&["t"]).build();
     let old = servers::start_series("8.0", "olddoubles", &[]);
     let rows = |from: u32| {
@@ -141,7 +144,8 @@ fn doubles_in_documents_are_the_same_on_a_server_that_misreads_them_in_text() {
 }
 
 #[test]
-fn the_copy_makes_what_a_server_takes_only_step_by_step() {
+#[ignore = "needs MySQL"]
+fn copy_creates_tables_that_need_several_statements() {
     let mut cluster = TestCluster::builder("stepwise")
         .tables(&["a", "b", "c", "e"])
         .one_peer()

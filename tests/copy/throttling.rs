@@ -25,7 +25,8 @@ async fn load(server: Server) -> JoinSet<()> {
 }
 
 #[tokio::test]
-async fn a_busy_target_gets_one_transaction_at_a_time() {
+#[ignore = "needs MySQL"]
+async fn busy_target_gets_one_transaction_at_a_time() {
     let fixture = TargetFixture::new("busy").await;
     let mut target = fixture.started("a").await;
     let apply = ApplySpec {
@@ -49,7 +50,8 @@ async fn a_busy_target_gets_one_transaction_at_a_time() {
 }
 
 #[tokio::test]
-async fn the_copy_pauses_for_a_busy_source() {
+#[ignore = "needs MySQL"]
+async fn copy_pauses_for_a_busy_source() {
     let mut reader = ChunkReader::open(&database(servers().source)).await.unwrap();
     let (_load, deadline) = (load(servers().source).await, Instant::now() + Duration::from_secs(30));
     while tokio::time::timeout(Duration::from_millis(900), reader.yield_to_load(LIMIT))

@@ -38,7 +38,8 @@ fn await_reason(cluster: &TestCluster, words: &str) {
 }
 
 #[test]
-fn p3_a_job_follows_a_switchover_waits_for_a_lagging_primary_and_a_split_brain_and_outlives_a_server() {
+#[ignore = "needs MySQL"]
+fn p3_job_survives_switchover_lagging_primary_split_brain_and_server_loss() {
     let mut cluster = TestCluster::builder("failover").tables(&["t"]).private_source(&[]).build();
     let (first, second) = (cluster.source, servers::start("standby", &[]));
     cluster.replicate(second, first);

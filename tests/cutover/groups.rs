@@ -38,7 +38,8 @@ impl Drop for WithReplica {
 }
 
 #[test]
-fn p3_jobs_that_read_and_write_a_group_follow_its_switch_once_the_new_primary_is_fit() {
+#[ignore = "needs MySQL"]
+fn p3_jobs_follow_a_database_group_to_its_new_primary() {
     let _restore = RestoreWritable;
     let sites = &WithReplica::new("group").0;
     let [first, other, second] = [0, 1, 2].map(|site| sites.servers[site]);
@@ -119,7 +120,8 @@ fn p3_jobs_that_read_and_write_a_group_follow_its_switch_once_the_new_primary_is
 }
 
 #[test]
-fn p1_a_native_replica_between_two_members_does_not_break_the_loop_guard() {
+#[ignore = "needs MySQL"]
+fn p1_loop_guard_works_through_a_native_replica() {
     let _restore = RestoreWritable;
     let sites = &WithReplica::new("native").0;
     for (from, to, start) in [(2, 1, "snapshot"), (1, 0, "now")] {

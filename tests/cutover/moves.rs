@@ -6,7 +6,8 @@ use crate::support::cluster::TestCluster;
 use crate::support::wait::until;
 
 #[test]
-fn a_task_moves_to_the_named_peer_and_still_outlives_it() {
+#[ignore = "needs MySQL"]
+fn moved_task_can_still_fail_over() {
     let mut cluster = TestCluster::streaming("move", &["t"]);
     cluster.peers.add("other", "dc1", &[]);
     cluster.peers.await_members(2);
@@ -34,7 +35,8 @@ fn a_task_moves_to_the_named_peer_and_still_outlives_it() {
 }
 
 #[test]
-fn shards_are_merged_and_the_switch_waits_until_they_are_quiet() {
+#[ignore = "needs MySQL"]
+fn switch_waits_until_merged_shards_are_idle() {
     let sites = TestCluster::builder("shards").site_tables().one_peer().build();
     sites.on_site(
         0,

@@ -131,26 +131,30 @@ fn await_switch(sites: &TestCluster, what: &str, is_wanted: impl Fn(&Value) -> b
 }
 
 #[test]
-fn p1_applications_move_to_a_newer_server_and_back_and_no_write_is_lost() {
+#[ignore = "needs MySQL"]
+fn p1_switch_and_failback_lose_no_writes() {
     let _restore = RestoreWritable;
     move_and_move_back();
 }
 
 /// docs/guides/tutorials.md, "From MySQL 5.7 to 8.4, with failback".
 #[test]
-fn p1_from_5_7_without_gtids_to_8_4_with_failback() {
+#[ignore = "needs MySQL"]
+fn p1_switch_and_failback_work_from_5_7_without_gtids() {
     servers::use_pair("5.7-nogtid", "8.4");
     move_and_move_back();
 }
 
 #[test]
-fn p1_from_5_7_to_8_4_without_gtids_with_failback() {
+#[ignore = "needs MySQL"]
+fn p1_switch_and_failback_work_to_8_4_without_gtids() {
     servers::use_pair("5.7", "8.4-nogtid");
     move_and_move_back();
 }
 
 #[test]
-fn a_trigger_of_5_7_moves_as_its_author_wrote_it() {
+#[ignore = "needs MySQL"]
+fn switch_migrates_a_mysql_5_7_trigger() {
     servers::use_pair("5.7", "8.4");
     let sites = TestCluster::builder("trigger").site_tables().peer_per_site().build();
     sites.on_site(
@@ -202,7 +206,8 @@ fn move_and_move_back() {
 }
 
 #[test]
-fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only() {
+#[ignore = "needs MySQL"]
+fn stored_objects_keep_their_definers_and_run_on_one_side_only() {
     let _restore = RestoreWritable;
     let sites = TestCluster::builder("objects").site_tables().one_peer().build();
     add_application(&sites, 0, "owner");
@@ -285,7 +290,8 @@ fn objects_are_listed_and_carried_with_their_definers_and_run_on_one_side_only()
 }
 
 #[test]
-fn p3_a_switch_gives_the_source_back_when_its_time_is_up_and_outlives_its_peer() {
+#[ignore = "needs MySQL"]
+fn p3_switch_rolls_back_on_timeout_and_survives_a_peer_crash() {
     let _restore = RestoreWritable;
     let mut sites = TestCluster::builder("switch_kill").site_tables().one_peer().build();
     ready(&sites, false);
@@ -314,7 +320,8 @@ fn p3_a_switch_gives_the_source_back_when_its_time_is_up_and_outlives_its_peer()
 }
 
 #[test]
-fn p3_a_switch_whose_peer_is_killed_after_the_decision_goes_forward() {
+#[ignore = "needs MySQL"]
+fn p3_committed_switch_completes_after_a_peer_crash() {
     let _restore = RestoreWritable;
     let mut sites = TestCluster::builder("switch_late").site_tables().one_peer().build();
     (0..2).for_each(|site| add_application(&sites, site, "owner"));
@@ -350,7 +357,8 @@ fn p3_a_switch_whose_peer_is_killed_after_the_decision_goes_forward() {
 }
 
 #[test]
-fn p1_a_peer_that_has_missed_the_switch_does_not_run_the_old_job() {
+#[ignore = "needs MySQL"]
+fn p1_peer_that_missed_the_switch_does_not_run_the_old_job() {
     let _restore = RestoreWritable;
     let mut sites = TestCluster::builder("switch_missed").site_tables().one_peer().build();
     ready(&sites, false);
@@ -371,7 +379,8 @@ fn p1_a_peer_that_has_missed_the_switch_does_not_run_the_old_job() {
 }
 
 #[test]
-fn w1_w2_w3_whatever_would_lose_a_write_is_refused_and_a_later_one_raises_an_alert() {
+#[ignore = "needs MySQL"]
+fn unsafe_switch_is_refused_and_late_writes_raise_an_alert() {
     let _restore = RestoreWritable;
     let sites = TestCluster::builder("fences").site_tables().one_peer().build();
     sites.on_site(0, &["ALTER TABLE {}.marks ADD n INT UNIQUE"]);
@@ -446,7 +455,8 @@ fn w1_w2_w3_whatever_would_lose_a_write_is_refused_and_a_later_one_raises_an_ale
 }
 
 #[test]
-fn w4_a_member_of_a_replication_group_is_read_but_not_switched() {
+#[ignore = "needs MySQL"]
+fn group_replication_member_can_be_read_but_not_switched() {
     let group = "--loose-group-replication-group-name=aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa";
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let address = format!("--loose-group-replication-local-address={free}");
@@ -475,7 +485,8 @@ fn w4_a_member_of_a_replication_group_is_read_but_not_switched() {
 }
 
 #[test]
-fn w5_switching_there_and_back_keeps_the_hosts_of_the_source() {
+#[ignore = "needs MySQL"]
+fn failback_keeps_the_source_host_list() {
     let _restore = RestoreWritable;
     let sites = TestCluster::builder("hosts").site_tables().one_peer().build();
     let (file, port) = (sites.site_job_file_with((0, ""), (1, ""), ""), sites.servers[0].port);
@@ -528,7 +539,8 @@ async fn ordering(servers: [Server; 2], schema: String, stop: Arc<AtomicBool>) -
 
 /// `SWITCH_ROUNDS` is the number of times there and back.
 #[test]
-fn w1_p1_no_acknowledged_call_of_a_procedure_is_lost_while_peers_are_killed() {
+#[ignore = "needs MySQL"]
+fn p1_switch_loses_no_acknowledged_procedure_call_despite_kills() {
     let _restore = RestoreWritable;
     let mut sites = TestCluster::builder("procedures").site_tables().one_peer().build();
     sites.on_site(0, &["ALTER TABLE {}.t MODIFY id INT AUTO_INCREMENT"]);

@@ -76,7 +76,8 @@ fn await_waiting(cluster: &TestCluster) {
 }
 
 #[test]
-fn p3_an_alter_that_is_under_way_when_the_sink_dies_is_carried_out_once() {
+#[ignore = "needs MySQL"]
+fn p3_alter_interrupted_by_a_crash_runs_once() {
     let mut cluster = set_up("ddlwhile");
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     cluster.await_equal(LIMIT);
@@ -109,7 +110,8 @@ fn await_texts(cluster: &TestCluster, on_source: &str, on_target: &str) {
 }
 
 #[test]
-fn p3_a_table_that_is_neither_as_before_nor_as_after_stops_the_job_with_both() {
+#[ignore = "needs MySQL"]
+fn p3_unexpected_definition_after_a_crash_stops_the_job() {
     let mut cluster = TestCluster::streaming("ddlneither", &["t"]);
     let lock = cluster.lock_on_target("t");
     cluster.on_source(&[
@@ -137,7 +139,8 @@ fn p3_a_table_that_is_neither_as_before_nor_as_after_stops_the_job_with_both() {
 }
 
 #[test]
-fn p3_a_table_that_two_become_changes_once_when_the_sink_dies() {
+#[ignore = "needs MySQL"]
+fn p3_merged_table_is_altered_once_after_a_crash() {
     let make = |table: &str| format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT)");
     let rules = "[[tables]]\nschema = \"{}\"\ntable = '/live|old/'\nto = { table = \"every\" }\nmerge = true\n";
     let rows = [
@@ -169,7 +172,8 @@ fn p3_a_table_that_two_become_changes_once_when_the_sink_dies() {
 }
 
 #[test]
-fn p3_skipped_changes_stay_away_when_the_sink_dies_between_them() {
+#[ignore = "needs MySQL"]
+fn p3_skipped_ddl_stays_skipped_after_a_crash() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\n[filter]\nskip = [\"ddl.alter-table\", \"ddl.create-index\"]\n";
     let mut cluster = set_up_with("ddlskipped", &["CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"], rules);
     for round in 1..4 {
@@ -189,7 +193,8 @@ fn p3_skipped_changes_stay_away_when_the_sink_dies_between_them() {
 }
 
 #[test]
-fn p3_a_copy_that_must_begin_anew_leaves_the_rows_of_others_in_a_table_of_several() {
+#[ignore = "needs MySQL"]
+fn p3_restarted_copy_keeps_other_shards_rows() {
     let mut cluster = TestCluster::builder("merging").build();
     cluster.on_source(&[
         "CREATE TABLE {}.live (id INT, v TEXT)",
@@ -237,7 +242,8 @@ fn p3_a_copy_that_must_begin_anew_leaves_the_rows_of_others_in_a_table_of_severa
 }
 
 #[test]
-fn p3_a_mapped_table_that_changes_when_the_sink_dies_changes_once() {
+#[ignore = "needs MySQL"]
+fn p3_mapped_table_is_altered_once_after_a_crash() {
     let mut cluster = set_up_with(
         "ddlmapped",
         &[
@@ -268,7 +274,8 @@ fn p3_a_mapped_table_that_changes_when_the_sink_dies_changes_once() {
 }
 
 #[test]
-fn p3_names_that_are_exchanged_when_the_sink_dies_are_exchanged_once() {
+#[ignore = "needs MySQL"]
+fn p3_table_swap_runs_once_after_a_crash() {
     let mut cluster = set_up("ddlswap");
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'of t')", "INSERT INTO {}.u VALUES (2, 'of u')"]);
     cluster.await_equal(LIMIT);
@@ -284,7 +291,8 @@ fn p3_names_that_are_exchanged_when_the_sink_dies_are_exchanged_once() {
 }
 
 #[test]
-fn p3_kills_at_random_moments_between_many_changes_lose_and_double_nothing() {
+#[ignore = "needs MySQL"]
+fn p3_random_kills_neither_lose_nor_repeat_ddl() {
     let mut cluster = set_up("ddlrandom");
     for round in 0..4u64 {
         cluster.on_source(&[

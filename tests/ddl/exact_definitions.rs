@@ -1,4 +1,4 @@
-//! Definitions that are read from a server keep every character (R5).
+//! Definitions that are read from a server keep every character.
 
 use crate::support;
 
@@ -14,7 +14,8 @@ use support::servers::servers;
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
-fn p1_the_first_copy_keeps_every_character_of_a_definition() {
+#[ignore = "needs MySQL"]
+fn p1_first_copy_keeps_every_character_of_a_definition() {
     let mut cluster = TestCluster::builder("exact").one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY AUTO_INCREMENT, n INT, mood VARCHAR(9) AS (IF(n > 0, '😀', '-')) STORED, \
@@ -36,7 +37,8 @@ fn p1_the_first_copy_keeps_every_character_of_a_definition() {
 }
 
 #[test]
-fn a_read_only_account_gets_the_real_labels_or_an_error() {
+#[ignore = "needs MySQL"]
+fn read_only_account_gets_the_real_labels_or_an_error() {
     let cluster = TestCluster::builder("labels").build();
     let (name, user) = (TableName::new(&cluster.schema.base, "t"), "label_reader");
     for server in [servers().source, servers().target] {

@@ -119,11 +119,13 @@ const OTHER_UTF8MB4_DEFAULT: &str = r"
 ";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_yield_the_definitions_that_the_server_has() {
+#[ignore = "needs MySQL"]
+async fn interpreted_definitions_match_the_server() {
     compare("sql_mode = ''", DdlSession::default(), DEFAULT_SESSION).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MySQL"]
 async fn session_variables_change_the_meaning_of_statements() {
     let session = DdlSession {
         sql_mode: 1 | (1 << 2) | (1 << 20),
@@ -159,7 +161,8 @@ async fn session_variables_change_the_meaning_of_statements() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_collation_of_the_servers_is_known() {
+#[ignore = "needs MySQL"]
+async fn every_server_collation_is_known() {
     for server in [servers().source, servers().target] {
         let mut conn = server.conn().await;
         let collations: Vec<(u16, String)> = conn

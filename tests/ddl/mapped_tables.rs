@@ -103,7 +103,8 @@ fn await_failed(cluster: &TestCluster, word: &str) -> Value {
 const TABLE: &str = "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20), n INT DEFAULT 5, KEY by_v (v))";
 
 #[test]
-fn p1_a_table_with_another_name_changes_as_on_the_source() {
+#[ignore = "needs MySQL"]
+fn p1_ddl_applies_to_a_table_mapped_to_another_name() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { schema = \"{}_dr\", table = \"other\" }\n";
     let cluster = streaming(
         "named",
@@ -156,7 +157,8 @@ fn p1_a_table_with_another_name_changes_as_on_the_source() {
 }
 
 #[test]
-fn p1_of_a_table_with_chosen_columns_only_those_change() {
+#[ignore = "needs MySQL"]
+fn p1_ddl_applies_only_to_selected_columns() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\ncolumns = [\"v\", \"id\"]\nto = { table = \"few\", columns = { v = \"w\" } }\n";
     let cluster = streaming(
         "chosen",
@@ -195,7 +197,8 @@ fn p1_of_a_table_with_chosen_columns_only_those_change() {
 }
 
 #[test]
-fn p1_a_table_with_a_filter_changes_and_keeps_it() {
+#[ignore = "needs MySQL"]
+fn p1_row_filter_survives_ddl() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nwhere = \"n < 10\"\n";
     let rows = "INSERT INTO {}.t VALUES (1, 'one', 1), (2, 'two', 20), (3, 'three', 3)";
     let cluster = streaming("filtered", &[TABLE, rows], rules);
@@ -214,7 +217,8 @@ fn p1_a_table_with_a_filter_changes_and_keeps_it() {
 }
 
 #[test]
-fn p1_partitions_of_a_mapped_table_come_and_go_with_their_rows() {
+#[ignore = "needs MySQL"]
+fn p1_partition_ddl_applies_to_a_mapped_table() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"p\"\nto = { table = \"q\", columns = { v = \"w\" } }\n";
     let table = "CREATE TABLE {}.p (id INT PRIMARY KEY, v TEXT) PARTITION BY RANGE (id) \
                  (PARTITION a VALUES LESS THAN (10), PARTITION b VALUES LESS THAN (20), PARTITION c VALUES LESS THAN (30))";
@@ -248,7 +252,8 @@ fn p1_partitions_of_a_mapped_table_come_and_go_with_their_rows() {
 }
 
 #[test]
-fn p1_mapped_tables_change_names_within_and_out_of_the_job() {
+#[ignore = "needs MySQL"]
+fn p1_mapped_tables_can_be_renamed_within_and_out_of_the_job() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = '/m_(.*)/'\nto = { schema = \"{}_dr\", table = \"o_$1\" }\n\
                  [[tables]]\nschema = \"{}\"\ntable = \"few\"\ncolumns = [\"id\"]\n";
     let make = |table: &str| format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT, CHECK (id > 0))");
@@ -287,7 +292,8 @@ fn p1_mapped_tables_change_names_within_and_out_of_the_job() {
 }
 
 #[test]
-fn p1_a_table_of_which_kinds_are_skipped_changes() {
+#[ignore = "needs MySQL"]
+fn p1_ddl_applies_to_a_table_with_skipped_operations() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\n[filter]\nskip = [\"dml.delete\"]\n";
     let cluster = streaming(
         "kept",
@@ -305,7 +311,8 @@ fn p1_a_table_of_which_kinds_are_skipped_changes() {
 }
 
 #[test]
-fn p1_skipped_changes_leave_the_target_and_rows_go_on_with_what_both_have() {
+#[ignore = "needs MySQL"]
+fn p1_common_columns_keep_replicating_after_skipped_ddl() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = '/t.*/'\n[filter]\nskip = [\"ddl.alter-table\", \"ddl.create-index\", \"ddl.create-table\"]\n";
     let cluster = streaming(
         "skipped",
@@ -341,7 +348,8 @@ fn p1_skipped_changes_leave_the_target_and_rows_go_on_with_what_both_have() {
 }
 
 #[test]
-fn p1_a_column_that_was_skipped_stays_away_when_the_next_change_is_carried_out() {
+#[ignore = "needs MySQL"]
+fn p1_later_ddl_does_not_add_a_skipped_column() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { table = \"u\" }\n";
     let mut cluster = TestCluster::builder("later").one_peer().build();
     cluster.on_source(&[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1)"]);
@@ -363,7 +371,8 @@ fn p1_a_column_that_was_skipped_stays_away_when_the_next_change_is_carried_out()
 }
 
 #[test]
-fn p1_tables_that_become_one_move_rows_between_them_and_change_together() {
+#[ignore = "needs MySQL"]
+fn p1_merged_tables_support_row_moves_and_shared_ddl() {
     let make = |table: &str| format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT)");
     let rules = "[[tables]]\nschema = \"{}\"\ntable = '/live|old/'\nto = { table = \"every\" }\nmerge = true\n";
     let rows = "INSERT INTO {}.live VALUES (1, 'one'), (2, 'two'), (3, 'three')";
@@ -393,7 +402,8 @@ fn p1_tables_that_become_one_move_rows_between_them_and_change_together() {
 }
 
 #[test]
-fn p1_a_second_job_goes_into_a_table_only_when_told_or_apart() {
+#[ignore = "needs MySQL"]
+fn p1_jobs_share_a_table_only_with_merge_or_disjoint_filters() {
     let mut cluster = TestCluster::builder("shared").build();
     let make = |table: &str| format!("CREATE TABLE {{}}.{table} (id INT PRIMARY KEY, v TEXT)");
     cluster.on_source(&[&make("a"), &make("b"), &make("c"), &make("d")]);
@@ -439,7 +449,8 @@ fn p1_a_second_job_goes_into_a_table_only_when_told_or_apart() {
 }
 
 #[test]
-fn p1_a_table_that_is_called_fence_on_the_target_changes_like_any_other() {
+#[ignore = "needs MySQL"]
+fn p1_ddl_applies_to_a_user_table_named_fence() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { table = \"fence\", columns = { v = \"w\" } }\n";
     let cluster = streaming("fence", &[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1)"], rules);
     cluster.on_source(&[
@@ -463,7 +474,8 @@ fn p1_a_table_that_is_called_fence_on_the_target_changes_like_any_other() {
 
 /// `$1` of a pattern stands for what somebody writes on the source: it must not lead into `mysql`, where it would change who may log in.
 #[test]
-fn no_name_on_the_source_leads_into_a_schema_of_the_server_or_of_peer() {
+#[ignore = "needs MySQL"]
+fn source_ddl_cannot_reach_system_or_meta_schemas() {
     let rules = "[[tables]]\nschema = \"/{}x_(.*)/\"\nto = { schema = \"$1\" }\n";
     let first = "CREATE SCHEMA `{}x_{}_dr`; CREATE TABLE `{}x_{}_dr`.t (id INT PRIMARY KEY)";
     for (word, schema, statement) in [
@@ -484,7 +496,8 @@ fn no_name_on_the_source_leads_into_a_schema_of_the_server_or_of_peer() {
 }
 
 #[test]
-fn p1_a_new_generated_column_that_the_target_cannot_compute_is_copied_as_a_plain_one() {
+#[ignore = "needs MySQL"]
+fn p1_unsupported_generated_column_is_copied_as_a_plain_column() {
     // MySQL 9.7 has no MD5().
     let mut cluster = TestCluster::builder("plainnew")
         .tables(&["t"])
@@ -504,7 +517,8 @@ fn p1_a_new_generated_column_that_the_target_cannot_compute_is_copied_as_a_plain
 }
 
 #[test]
-fn a_table_that_moves_to_a_foreign_schema_stays_in_its_own_on_the_target() {
+#[ignore = "needs MySQL"]
+fn table_renamed_to_an_outside_schema_keeps_its_target_schema() {
     let create = "CREATE TABLE {}.t (id INT PRIMARY KEY)";
     let cluster = streaming("departs", &[create], "[[tables]]\nschema = \"{}\"\n");
     cluster.on_source(&[

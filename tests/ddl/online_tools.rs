@@ -257,7 +257,8 @@ fn both_tools(cluster: &TestCluster) {
 }
 
 #[test]
-fn p1_the_online_tools_change_a_table_that_streams() {
+#[ignore = "needs MySQL"]
+fn p1_online_schema_change_works_while_streaming() {
     let cluster = TestCluster::streaming("online", &["t"]);
     fill(&cluster);
     both_tools(&cluster);
@@ -293,7 +294,8 @@ fn lowest_count(cluster: &TestCluster, condition: &str, work: impl FnOnce()) -> 
 }
 
 #[test]
-fn p2_a_new_unique_key_that_drops_rows_is_copied_next_to_the_live_table() {
+#[ignore = "needs MySQL"]
+fn p2_online_change_that_drops_rows_keeps_the_table_readable() {
     let mut cluster = TestCluster::builder("onlineunique").tables(&["t"]).build();
     fill(&cluster);
     cluster.on_source(&["ALTER TABLE {}.t ADD u INT", "UPDATE {}.t SET u = id DIV 2"]);
@@ -315,7 +317,8 @@ fn p2_a_new_unique_key_that_drops_rows_is_copied_next_to_the_live_table() {
 }
 
 #[test]
-fn p1_an_archive_keeps_its_rows_through_online_changes_and_a_resync() {
+#[ignore = "needs MySQL"]
+fn p1_archive_keeps_its_rows_through_online_changes_and_a_resync() {
     let mut cluster = TestCluster::builder("onlinearchive").tables(&["t"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
     cluster.job.extra = "[filter]\nskip = [\"dml.delete\"]\n".into();
@@ -366,7 +369,8 @@ async fn write_family(server: Server, schema: String, stable: u32, stop: Cancell
 }
 
 #[test]
-fn p2_the_real_pt_online_schema_change_alters_a_busy_parent_without_a_new_copy() {
+#[ignore = "needs Percona Toolkit"]
+fn p2_pt_online_schema_change_on_a_busy_parent_needs_no_recopy() {
     const PARENT_ROWS: u32 = 200_000;
     let program = tool(&["pt-online-schema-change"]);
     let mut cluster = TestCluster::builder("ptosc")
@@ -426,7 +430,8 @@ fn p2_the_real_pt_online_schema_change_alters_a_busy_parent_without_a_new_copy()
 }
 
 #[test]
-fn p1_the_online_tools_change_a_table_that_is_being_copied() {
+#[ignore = "needs MySQL"]
+fn p1_online_schema_change_works_during_the_copy() {
     let mut cluster = TestCluster::builder("onlinecopy").tables(&["t"]).one_peer().build();
     fill(&cluster);
     cluster.job.extra = "[link]\nrate = \"1 MB/s\"\n".into();
@@ -436,7 +441,8 @@ fn p1_the_online_tools_change_a_table_that_is_being_copied() {
 }
 
 #[test]
-fn p1_the_tables_of_online_tools_are_never_shipped_by_a_pattern() {
+#[ignore = "needs MySQL"]
+fn p1_patterns_never_match_shadow_tables_of_online_tools() {
     let mut cluster = TestCluster::builder("onlineall").tables(&["t"]).one_peer().build();
     fill(&cluster);
     cluster.on_source(&["CREATE TABLE {}._left_old (id INT PRIMARY KEY)"]);

@@ -23,7 +23,8 @@ fn streaming(word: &str, statements: &[&str]) -> TestCluster {
 }
 
 #[test]
-fn p1_moments_in_a_statement_are_those_of_the_sources_time_zone() {
+#[ignore = "needs MySQL"]
+fn p1_ddl_uses_the_source_time_zone() {
     let cluster = streaming(
         "zones",
         &[
@@ -48,7 +49,8 @@ fn p1_moments_in_a_statement_are_those_of_the_sources_time_zone() {
 
 /// Such a server copies a table to alter it; DROP PARTITION then keeps the rows of the partition.
 #[test]
-fn p1_a_partition_is_dropped_with_its_rows_where_the_targets_old_alter_table_is_on() {
+#[ignore = "needs MySQL"]
+fn p1_drop_partition_removes_rows_despite_old_alter_table() {
     let mut cluster = TestCluster::builder("by_copy").tables(&["t"]).one_peer().build();
     cluster.on_source(&[
         "DROP TABLE {}.t",
@@ -64,7 +66,8 @@ fn p1_a_partition_is_dropped_with_its_rows_where_the_targets_old_alter_table_is_
 }
 
 #[test]
-fn p1_a_timestamp_column_is_what_the_sources_session_made_of_it() {
+#[ignore = "needs MySQL"]
+fn p1_timestamp_defaults_follow_the_source_session() {
     let cluster = streaming(
         "stamps",
         &["CREATE TABLE {}.t (id INT PRIMARY KEY)", "INSERT INTO {}.t VALUES (1)"],
@@ -82,7 +85,8 @@ fn p1_a_timestamp_column_is_what_the_sources_session_made_of_it() {
 }
 
 #[test]
-fn p1_rows_without_a_key_get_the_numbers_that_the_source_gave_them() {
+#[ignore = "needs MySQL"]
+fn p1_new_auto_increment_column_gets_the_source_values() {
     let cluster = streaming(
         "numbers",
         &[
@@ -98,7 +102,8 @@ fn p1_rows_without_a_key_get_the_numbers_that_the_source_gave_them() {
 }
 
 #[test]
-fn p1_a_schema_has_the_default_collation_of_the_sources() {
+#[ignore = "needs MySQL"]
+fn p1_schema_keeps_the_source_default_collation() {
     let cluster = streaming(
         "defaults",
         &[
@@ -117,7 +122,8 @@ fn p1_a_schema_has_the_default_collation_of_the_sources() {
 }
 
 #[test]
-fn p1_a_comment_with_six_digits_is_read_as_the_source_read_it() {
+#[ignore = "needs MySQL"]
+fn p1_six_digit_version_comment_is_parsed_as_on_the_source() {
     let cluster = streaming(
         "digits",
         &["CREATE TABLE {}.t (id INT PRIMARY KEY)", "INSERT INTO {}.t VALUES (1)"],
@@ -131,7 +137,8 @@ fn p1_a_comment_with_six_digits_is_read_as_the_source_read_it() {
 }
 
 #[test]
-fn p1_a_name_that_only_the_target_reserves_is_a_name() {
+#[ignore = "needs MySQL"]
+fn p1_identifier_reserved_only_on_the_target_is_accepted() {
     let reserved = "SELECT CAST(JSON_ARRAYAGG(LOWER(word)) AS CHAR) FROM information_schema.keywords WHERE reserved";
     let cluster = streaming("words", &["CREATE TABLE {}.t (id INT PRIMARY KEY)"]);
     let words = |server| -> Vec<String> { serde_json::from_str(&cluster.text(server, reserved)).unwrap() };
@@ -151,7 +158,8 @@ fn p1_a_name_that_only_the_target_reserves_is_a_name() {
 }
 
 #[test]
-fn p1_definitions_that_only_a_lenient_session_takes_are_copied_and_streamed() {
+#[ignore = "needs MySQL"]
+fn p1_definitions_that_need_a_lenient_sql_mode_are_replicated() {
     // Servers older than the second variable make such foreign keys without being asked.
     let lenient = "SET SESSION innodb_strict_mode = OFF /*!80400 , SESSION restrict_fk_on_non_standard_key = OFF */;";
     let wide: String = (0..11)
@@ -174,7 +182,8 @@ fn p1_definitions_that_only_a_lenient_session_takes_are_copied_and_streamed() {
 }
 
 #[test]
-fn p1_a_table_is_found_whatever_the_case_in_which_a_folding_source_was_given_its_name() {
+#[ignore = "needs MySQL"]
+fn p1_table_names_match_on_a_case_insensitive_source() {
     let mut cluster = TestCluster::builder("folded").tables(&["t", "parent"]).one_peer().build();
     cluster.on_source(&[
         "DROP TABLE {}.t, {}.parent",
@@ -193,7 +202,8 @@ fn p1_a_table_is_found_whatever_the_case_in_which_a_folding_source_was_given_its
 }
 
 #[test]
-fn p11_a_check_that_depends_on_the_time_zone_is_enforced_until_it_rejects_a_row() {
+#[ignore = "needs MySQL"]
+fn p11_time_zone_dependent_check_is_enforced_until_it_rejects_a_row() {
     let mut cluster = TestCluster::builder("zonedcheck").tables(&["t"]).one_peer().build();
     cluster.on_source(&["ALTER TABLE {}.t ADD at TIMESTAMP NULL, ADD CONSTRAINT late CHECK (at >= '2020-01-01')"]);
     cluster.submit();

@@ -71,7 +71,8 @@ fn roll(cluster: &TestCluster) {
 }
 
 #[test]
-fn p1_columns_come_with_the_first_shard_and_go_with_the_last() {
+#[ignore = "needs MySQL"]
+fn p1_column_is_added_with_the_first_shard_and_dropped_with_the_last() {
     let cluster = merged("shards", &["/s[0-9]/"]);
     roll(&cluster);
     cluster.on_source(&["CREATE TABLE {}.s3 LIKE {}.s1", "INSERT INTO {}.s3 VALUES (9, 'h', 'z')"]);
@@ -79,11 +80,13 @@ fn p1_columns_come_with_the_first_shard_and_go_with_the_last() {
 }
 
 #[test]
-fn p1_a_change_rolls_over_the_shards_of_two_jobs() {
+#[ignore = "needs MySQL"]
+fn p1_rolling_ddl_works_across_shards_of_two_jobs() {
     roll(&merged("shardjobs", &SHARDS));
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn p9_contradictory_changes_pause_the_job_and_name_both_shards() {
     for (word, second) in [
         ("shardtype", "ALTER TABLE {}.s2 ADD c DATE"),
@@ -110,7 +113,8 @@ fn p9_contradictory_changes_pause_the_job_and_name_both_shards() {
 }
 
 #[test]
-fn jobs_of_the_same_name_with_different_meta_schemas_do_not_kill_each_others_schema_changes() {
+#[ignore = "needs MySQL"]
+fn same_named_jobs_do_not_kill_each_others_ddl() {
     let [blocked, free] = ["namesake1", "namesake2"].map(|word| {
         let mut cluster = TestCluster::builder(word).tables(&["t"]).build();
         cluster.job.name = "namesake".to_owned();

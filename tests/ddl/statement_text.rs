@@ -26,7 +26,8 @@ fn run_as(cluster: &TestCluster, charset: &str, statements: &[&[u8]]) {
 }
 
 #[test]
-fn p1_what_the_source_executed_in_a_comment_for_its_version_is_done() {
+#[ignore = "needs MySQL"]
+fn p1_version_comments_run_as_on_the_source() {
     let mut cluster = TestCluster::builder("versions").tables(&["t", "u"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')", "INSERT INTO {}.u VALUES (1, 'one')"]);
     cluster.start_job();
@@ -47,7 +48,8 @@ fn p1_what_the_source_executed_in_a_comment_for_its_version_is_done() {
 }
 
 #[test]
-fn p1_names_of_any_client_are_found() {
+#[ignore = "needs MySQL"]
+fn p1_identifiers_are_decoded_in_the_client_character_set() {
     let cluster = TestCluster::streaming("clients", &["客户", "café", "テーブル", "plain"]);
     cluster.on_source(&[
         "INSERT INTO {}.客户 VALUES (1, 'one')",
@@ -95,7 +97,8 @@ fn p1_names_of_any_client_are_found() {
 }
 
 #[test]
-fn p1_a_mapped_table_changes_as_a_client_of_another_character_set_wrote() {
+#[ignore = "needs MySQL"]
+fn p1_mapped_ddl_respects_the_client_character_set() {
     let mut cluster = TestCluster::builder("mappedgbk").one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.客户 (id INT PRIMARY KEY, 名 VARCHAR(20), x INT)",

@@ -53,6 +53,7 @@ fn await_same(cluster: &TestCluster, tables: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn p1_columns_and_indexes_change_while_rows_are_written() {
     let cluster = TestCluster::streaming("alter", &["t"]);
     cluster.on_source(&[
@@ -76,7 +77,8 @@ fn p1_columns_and_indexes_change_while_rows_are_written() {
 }
 
 #[test]
-fn p1_the_key_changes_and_rows_find_their_place_by_the_new_one() {
+#[ignore = "needs MySQL"]
+fn p1_rows_replicate_after_a_primary_key_change() {
     let cluster = TestCluster::streaming("rekey", &["t"]);
     cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')",
@@ -91,7 +93,8 @@ fn p1_the_key_changes_and_rows_find_their_place_by_the_new_one() {
 }
 
 #[test]
-fn p1_a_column_filled_with_the_present_has_the_present_of_the_source() {
+#[ignore = "needs MySQL"]
+fn p1_current_timestamp_default_uses_the_source_time() {
     let cluster = TestCluster::streaming("now", &["t"]);
     cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'one')",
@@ -107,7 +110,8 @@ fn p1_a_column_filled_with_the_present_has_the_present_of_the_source() {
 }
 
 #[test]
-fn p1_a_statement_is_read_as_its_session_wrote_it() {
+#[ignore = "needs MySQL"]
+fn p1_ddl_is_parsed_with_its_session_settings() {
     let cluster = TestCluster::streaming("modes", &["t", "u"]);
     cluster.on_source(&[
         "SET sql_mode = 'ANSI_QUOTES'; ALTER TABLE {}.\"t\" ADD COLUMN \"a\"\"b\" INT",
@@ -133,7 +137,8 @@ fn p1_a_statement_is_read_as_its_session_wrote_it() {
 }
 
 #[test]
-fn p1_tables_of_the_job_go_come_back_and_are_emptied() {
+#[ignore = "needs MySQL"]
+fn p1_tables_can_be_dropped_recreated_and_truncated() {
     let cluster = TestCluster::streaming("life", &["t", "u"]);
     cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'one')",
@@ -167,7 +172,8 @@ fn p1_tables_of_the_job_go_come_back_and_are_emptied() {
 }
 
 #[test]
-fn p1_names_are_exchanged_and_ghost_tables_take_a_table_over() {
+#[ignore = "needs MySQL"]
+fn p1_table_swaps_and_ghost_table_renames_are_replicated() {
     let cluster = TestCluster::streaming("rename", &["t", "u"]);
     cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'of t')",
@@ -196,7 +202,8 @@ fn p1_names_are_exchanged_and_ghost_tables_take_a_table_over() {
 }
 
 #[test]
-fn p1_definitions_change_while_the_tables_are_copied() {
+#[ignore = "needs MySQL"]
+fn p1_ddl_during_the_copy_is_replicated() {
     let mut cluster = TestCluster::builder("copying").tables(&["t", "u", "k"]).one_peer().build();
     for table in ["t", "u", "k"] {
         cluster.on_source(&[
@@ -228,7 +235,8 @@ fn p1_definitions_change_while_the_tables_are_copied() {
 }
 
 #[test]
-fn p1_what_the_target_refuses_stops_the_job_and_is_passed_over_once_done_by_hand() {
+#[ignore = "needs MySQL"]
+fn p1_rejected_ddl_is_skipped_once_applied_manually() {
     let cluster = TestCluster::streaming("refused", &["t"]);
     cluster.on_target(&["ALTER TABLE {}.t ADD COLUMN c INT"]);
     cluster.on_source(&[
@@ -246,7 +254,8 @@ fn p1_what_the_target_refuses_stops_the_job_and_is_passed_over_once_done_by_hand
 }
 
 #[test]
-fn p1_a_refused_statement_whose_way_was_only_cleared_is_run() {
+#[ignore = "needs MySQL"]
+fn p1_rejected_ddl_is_retried_once_the_cause_is_removed() {
     let cluster = TestCluster::streaming("cleared", &["t", "u"]);
     cluster.on_target(&[
         "CREATE INDEX by_v ON {}.t (v(9))",
@@ -279,7 +288,8 @@ fn p1_a_refused_statement_whose_way_was_only_cleared_is_run() {
 }
 
 #[test]
-fn p1_tables_by_pattern_come_and_go_beside_a_renamed_one() {
+#[ignore = "needs MySQL"]
+fn p1_patterns_track_created_and_dropped_tables() {
     let mut cluster = TestCluster::builder("patterns").build();
     cluster.on_source(&[
         "CREATE TABLE {}.p_1 (id INT PRIMARY KEY)",
@@ -312,7 +322,8 @@ fn p1_tables_by_pattern_come_and_go_beside_a_renamed_one() {
 }
 
 #[test]
-fn p1_a_change_waits_for_a_restart_and_a_skipped_one_leaves_the_target_alone() {
+#[ignore = "needs MySQL"]
+fn p1_ddl_policy_can_hold_or_skip_a_change() {
     let mut cluster = TestCluster::builder("asked").tables(&["t", "u"]).one_peer().build();
     cluster.job.sink = "on_ddl = { drop-column = \"pause\", truncate = \"skip\" }\n".into();
     cluster.start_job();

@@ -21,17 +21,20 @@ use script::Script;
 use trial::{Verdict, Worker};
 
 #[test]
-fn p11_a_mysql_target_equals_a_native_replica() {
+#[ignore = "needs MySQL"]
+fn p11_mysql_target_equals_a_native_replica() {
     run_seeds(false, 12);
 }
 
 #[test]
-fn p11_a_kafka_consumer_has_the_rows_of_the_source() {
+#[ignore = "needs Kafka"]
+fn p11_kafka_consumer_matches_the_source() {
     run_seeds(true, 4);
 }
 
 #[test]
-fn p11_recorded_cases() {
+#[ignore = "needs MySQL"]
+fn p11_recorded_cases_still_pass() {
     let path = std::env::var_os("DIFFERENTIAL_CASE");
     let path = path.map_or_else(
         || Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/differential/cases"),

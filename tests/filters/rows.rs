@@ -26,7 +26,8 @@ fn submit_with(cluster: &TestCluster, name: &str, target: Server, start: &str, f
 }
 
 #[test]
-fn one_source_is_split_over_two_targets_and_an_update_moves_a_row_across_the_border() {
+#[ignore = "needs MySQL"]
+fn update_moves_a_row_between_two_filtered_targets() {
     let mut cluster = TestCluster::builder("split").build();
     let (low, high) = (servers().target, servers::start("second-target", &[]));
     cluster.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))"]);
@@ -58,7 +59,8 @@ fn one_source_is_split_over_two_targets_and_an_update_moves_a_row_across_the_bor
 }
 
 #[test]
-fn copy_and_stream_agree_on_texts_that_only_the_server_can_compare() {
+#[ignore = "needs MySQL"]
+fn copy_and_stream_agree_on_collation_dependent_filters() {
     let mut cluster = TestCluster::builder("texts").one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))",
@@ -83,7 +85,8 @@ fn copy_and_stream_agree_on_texts_that_only_the_server_can_compare() {
 }
 
 #[test]
-fn a_filter_that_does_not_fit_the_table_is_refused_by_name() {
+#[ignore = "needs MySQL"]
+fn filter_that_does_not_match_the_columns_is_refused() {
     let mut cluster = TestCluster::builder("unfit").one_peer().build();
     cluster.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))"]);
     // The check of a submit says the same; here the task does.
@@ -453,7 +456,8 @@ async fn table(schema: &TestSchema, dice: &mut Dice, rows: usize) -> (TableSchem
 }
 
 #[tokio::test]
-async fn the_evaluator_and_the_server_agree_on_random_filters_and_rows() {
+#[ignore = "needs MySQL"]
+async fn evaluator_and_the_server_agree_on_random_filters_and_rows() {
     const FILTERS: u32 = 600;
     const ROW_COUNT: usize = 150;
     let seed = std::env::var("PEER_SEED")

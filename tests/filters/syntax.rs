@@ -65,7 +65,7 @@ fn examples(heading: &str) -> Vec<(&'static str, &'static str)> {
 }
 
 #[test]
-fn each_filter_that_the_page_says_is_taken_is_taken() {
+fn documented_valid_filters_are_accepted() {
     let table = table();
     let bad = examples("### Accepted conditions").into_iter().filter_map(|(filter, _)| {
         let refused = RowFilter::of(filter, &table).err()?;
@@ -76,7 +76,7 @@ fn each_filter_that_the_page_says_is_taken_is_taken() {
 }
 
 #[test]
-fn each_filter_that_the_page_says_is_refused_is_refused_and_the_page_says_why() {
+fn documented_invalid_filters_are_refused() {
     let table = table();
     let mut bad = Vec::new();
     for (filter, why) in examples("### Refused conditions") {
@@ -90,7 +90,7 @@ fn each_filter_that_the_page_says_is_refused_is_refused_and_the_page_says_why() 
 }
 
 #[test]
-fn the_page_names_each_function_and_a_word_that_looks_like_one_is_one() {
+fn documented_functions_match_the_parser() {
     let (_, rest) = PAGE.split_once("## Syntax").unwrap();
     let (section, _) = rest.split_once("\n## ").unwrap();
     let words: Vec<&str> = section

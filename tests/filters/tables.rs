@@ -53,7 +53,8 @@ fn set_up(word: &str, statements: &[&str], job: &str) -> TestCluster {
 }
 
 #[test]
-fn patterns_excludes_columns_and_names_hold_in_copy_stream_and_after_a_kill() {
+#[ignore = "needs MySQL"]
+fn table_rules_apply_in_copy_and_stream_and_after_a_kill() {
     let mut cluster = set_up(
         "mapped",
         &[
@@ -126,7 +127,8 @@ fn patterns_excludes_columns_and_names_hold_in_copy_stream_and_after_a_kill() {
 }
 
 #[test]
-fn a_keyless_table_keeps_its_multiset_through_a_choice_of_columns() {
+#[ignore = "needs MySQL"]
+fn column_selection_keeps_duplicate_rows_of_a_keyless_table() {
     let cluster = set_up(
         "bag",
         &[
@@ -148,7 +150,8 @@ fn a_keyless_table_keeps_its_multiset_through_a_choice_of_columns() {
 }
 
 #[test]
-fn skipped_kinds_do_not_reach_the_target() {
+#[ignore = "needs MySQL"]
+fn skipped_operations_do_not_reach_the_target() {
     let cluster = set_up(
         "skips",
         &[
@@ -170,7 +173,8 @@ fn skipped_kinds_do_not_reach_the_target() {
 }
 
 #[test]
-fn a_choice_that_cannot_be_is_refused_with_all_its_faults_and_leaves_nothing() {
+#[ignore = "needs MySQL"]
+fn invalid_selection_reports_all_errors_and_changes_nothing() {
     let cluster = set_up(
         "refused",
         &[
@@ -193,7 +197,8 @@ fn a_choice_that_cannot_be_is_refused_with_all_its_faults_and_leaves_nothing() {
 }
 
 #[test]
-fn two_sources_for_one_target_are_refused_by_name() {
+#[ignore = "needs MySQL"]
+fn mapping_two_tables_to_one_target_is_refused() {
     let cluster = set_up(
         "clash",
         &[
@@ -209,7 +214,8 @@ fn two_sources_for_one_target_are_refused_by_name() {
 }
 
 #[test]
-fn without_tables_every_table_is_carried_but_the_servers_and_peers_own() {
+#[ignore = "needs MySQL"]
+fn default_selection_excludes_system_and_meta_schemas() {
     let mut cluster = TestCluster::builder("whole").private_source(&[]).one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.a (id INT PRIMARY KEY, v TEXT)",
@@ -230,7 +236,8 @@ fn without_tables_every_table_is_carried_but_the_servers_and_peers_own() {
 }
 
 #[test]
-fn a_plan_shows_the_tables_of_the_source_with_their_way() {
+#[ignore = "needs MySQL"]
+fn plan_shows_how_each_table_is_mapped() {
     let cluster = set_up(
         "planned",
         &[
@@ -259,7 +266,8 @@ fn a_plan_shows_the_tables_of_the_source_with_their_way() {
 }
 
 #[test]
-fn p1_a_filter_converts_case_as_the_collation_does() {
+#[ignore = "needs MySQL"]
+fn p1_filter_converts_case_as_the_collation_does() {
     let cluster = set_up(
         "turkish",
         &[

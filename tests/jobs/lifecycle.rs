@@ -160,7 +160,7 @@ fn hold_of(effective: Effective) -> HoldKind {
 }
 
 #[test]
-fn stop_against_start_five_times_is_stopped_until_someone_who_knows_starts_it() {
+fn stop_wins_over_concurrent_starts() {
     let (mut a, mut b) = parted();
     a.stop();
     for _ in 0..5 {
@@ -172,7 +172,7 @@ fn stop_against_start_five_times_is_stopped_until_someone_who_knows_starts_it() 
 }
 
 #[test]
-fn stop_then_start_against_an_old_run_is_running() {
+fn stop_followed_by_start_merges_as_running() {
     let (mut a, mut b) = parted();
     b.own(1);
     a.stop().start();
@@ -180,7 +180,7 @@ fn stop_then_start_against_an_old_run_is_running() {
 }
 
 #[test]
-fn stop_against_edit_is_stopped_with_the_edit() {
+fn concurrent_stop_and_edit_both_apply() {
     let (mut a, mut b) = parted();
     a.stop();
     b.edit(spec("m2", 0));
@@ -190,7 +190,7 @@ fn stop_against_edit_is_stopped_with_the_edit() {
 }
 
 #[test]
-fn edited_tunables_on_both_sides_run_the_later_and_the_conflict_is_shown() {
+fn later_of_two_tuning_edits_wins_and_the_conflict_is_shown() {
     let (mut a, mut b) = parted();
     a.at(30).set(&["link.rate=9 MB/s"]).unwrap();
     // Two edits here make a larger version there; the later clock still decides, not the busier side.
@@ -214,7 +214,7 @@ fn edited_tunables_on_both_sides_run_the_later_and_the_conflict_is_shown() {
 }
 
 #[test]
-fn tunables_edited_in_the_same_second_are_chosen_by_dot() {
+fn simultaneous_tuning_edits_have_a_deterministic_winner() {
     let (mut a, mut b) = parted();
     a.at(10).set(&["link.rate=1 MB/s"]).unwrap();
     b.at(10).set(&["link.rate=2 MB/s"]).unwrap();
@@ -222,7 +222,7 @@ fn tunables_edited_in_the_same_second_are_chosen_by_dot() {
 }
 
 #[test]
-fn an_edited_target_on_both_sides_keeps_the_running_spec_and_flags_the_conflict() {
+fn conflicting_target_edits_keep_the_running_spec() {
     let (mut a, mut b) = parted();
     a.at(10).edit(spec("m2", 0)).own(2);
     b.at(20).edit(spec("m3", 0));
@@ -239,7 +239,7 @@ fn an_edited_target_on_both_sides_keeps_the_running_spec_and_flags_the_conflict(
 }
 
 #[test]
-fn an_edited_target_on_both_sides_is_held_when_neither_runs() {
+fn conflicting_target_edits_hold_a_job_that_is_not_running() {
     let (mut a, mut b) = parted();
     a.edit(spec("m2", 0));
     b.edit(spec("m3", 0));
@@ -250,7 +250,7 @@ fn an_edited_target_on_both_sides_is_held_when_neither_runs() {
 }
 
 #[test]
-fn a_new_rate_here_and_a_new_target_there_keep_the_target_that_runs() {
+fn concurrent_rate_and_target_edits_keep_the_running_target() {
     let (mut a, mut b) = parted();
     a.own(1);
     // The owner has not started the new version when the sides meet: its claim names the version before.
@@ -260,7 +260,7 @@ fn a_new_rate_here_and_a_new_target_there_keep_the_target_that_runs() {
 }
 
 #[test]
-fn different_submits_of_one_name_are_held_and_nothing_runs_twice() {
+fn conflicting_submits_of_one_name_hold_the_job() {
     let (mut a, mut b) = (Side::new("a"), Side::new("b"));
     a.submit(spec("m1", 0), "11");
     b.submit(spec("m2", 0), "22");
@@ -279,7 +279,7 @@ fn identical_submits_of_one_name_merge_silently() {
 }
 
 #[test]
-fn purge_against_edit_or_stop_is_purged_and_a_resubmit_is_a_fresh_incarnation() {
+fn purge_wins_over_concurrent_edit_or_stop() {
     for act in [|b: &mut Side| _ = b.edit(spec("m2", 0)), |b: &mut Side| _ = b.stop()] {
         let (mut a, mut b) = parted();
         a.purge();
@@ -296,7 +296,7 @@ fn purge_against_edit_or_stop_is_purged_and_a_resubmit_is_a_fresh_incarnation() 
 }
 
 #[test]
-fn purge_and_resubmit_on_both_sides_is_as_two_submits() {
+fn concurrent_resubmits_after_purge_merge_like_two_submits() {
     let (mut a, mut b) = parted();
     a.purge().submit(spec("m1", 0), "33");
     b.purge().submit(spec("m2", 0), "22");
@@ -309,7 +309,7 @@ fn purge_and_resubmit_on_both_sides_is_as_two_submits() {
 }
 
 #[test]
-fn a_task_placed_anew_on_the_side_that_reaches_the_target_has_that_sides_epoch() {
+fn takeover_during_a_partition_keeps_its_epoch_after_healing() {
     let (mut a, mut b) = parted();
     b.own(1);
     a.record = Some(merge(a.record(), b.record()));
@@ -321,7 +321,7 @@ fn a_task_placed_anew_on_the_side_that_reaches_the_target_has_that_sides_epoch()
 }
 
 #[test]
-fn a_task_placed_anew_on_both_sides_is_owned_by_the_higher_epoch() {
+fn higher_epoch_wins_after_concurrent_takeovers() {
     let (mut a, mut b) = parted();
     a.own(4);
     b.own(5);
@@ -331,7 +331,7 @@ fn a_task_placed_anew_on_both_sides_is_owned_by_the_higher_epoch() {
 }
 
 #[test]
-fn a_claim_written_anew_for_another_text_wins_on_both_sides_and_a_release_still_ends_it() {
+fn renewed_claim_wins_the_merge_and_can_be_released() {
     let (mut a, mut b) = parted();
     a.own(2);
     heal(&mut a, &mut b);
@@ -359,7 +359,7 @@ fn a_claim_written_anew_for_another_text_wins_on_both_sides_and_a_release_still_
 }
 
 #[test]
-fn set_makes_the_next_version_and_history_says_who_changed_what() {
+fn set_creates_a_version_and_records_its_author() {
     let (mut a, _) = parted();
     a.set(&["link.rate=10 MB/s", "apply.group_transactions=5"]).unwrap();
     let view = JobHistoryView::of(a.record());
@@ -388,7 +388,7 @@ fn revert_writes_an_earlier_spec_as_a_new_version() {
 }
 
 #[test]
-fn revert_to_a_version_with_two_texts_is_refused() {
+fn revert_to_an_ambiguous_version_is_refused() {
     let (mut a, mut b) = parted();
     a.edit(spec("m2", 0));
     b.edit(spec("m3", 0));
@@ -400,7 +400,7 @@ fn revert_to_a_version_with_two_texts_is_refused() {
 }
 
 #[test]
-fn the_last_six_replaced_versions_are_kept_on_every_side() {
+fn history_keeps_the_last_six_versions() {
     let (mut a, mut b) = parted();
     for rate in 1..=9 {
         a.edit(spec("m1", rate));
@@ -421,7 +421,7 @@ fn the_last_six_replaced_versions_are_kept_on_every_side() {
 }
 
 #[test]
-fn a_huge_text_is_not_kept_so_that_the_record_stays_small() {
+fn history_omits_oversized_job_files() {
     let (mut a, _) = parted();
     let mut huge = spec("m1", 0);
     huge["tables"] = json!("x".repeat(PAST_SPEC_BYTES_MAX));

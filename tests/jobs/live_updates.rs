@@ -54,7 +54,8 @@ fn total(status: &Value, name: &str) -> u64 {
 }
 
 #[test]
-fn a_running_job_takes_up_rate_limits_and_wishes_without_ending_its_tasks() {
+#[ignore = "needs MySQL"]
+fn rate_limit_and_affinity_updates_do_not_restart_tasks() {
     let mut cluster = streaming();
     insert(&cluster, 10, 10);
     cluster.await_caught_up(&["t"]);
@@ -110,7 +111,8 @@ fn a_running_job_takes_up_rate_limits_and_wishes_without_ending_its_tasks() {
 }
 
 #[test]
-fn an_edit_of_the_constraints_moves_only_the_task_whose_peer_no_longer_meets_them() {
+#[ignore = "needs MySQL"]
+fn constraint_update_moves_only_the_affected_task() {
     let mut cluster = streaming();
     let traffic = cluster.runtime.block_on(Traffic::start(&cluster.schema));
     cluster.runtime.block_on(traffic.await_new_row());
@@ -165,7 +167,8 @@ fn exchange(mut stream: BufReader<TcpStream>, input: &str) -> String {
 }
 
 #[test]
-fn an_update_that_the_progress_does_not_fit_is_refused_by_plan_and_at_every_listener() {
+#[ignore = "needs MySQL"]
+fn incompatible_update_is_refused_by_every_interface() {
     let cluster = streaming();
     let file = cluster.file();
     let original = std::fs::read_to_string(&file).unwrap();

@@ -28,7 +28,8 @@ fn assert_says(text: &str, words: &[&str]) {
 // --- P5: placement
 
 #[test]
-fn p5_a_job_that_fits_nowhere_says_why_for_each_peer_and_starts_when_a_peer_joins() {
+#[ignore = "needs MySQL"]
+fn p5_unplaceable_job_explains_why_and_starts_when_a_peer_joins() {
     let mut cluster = TestCluster::builder("nowhere").tables(&["t"]).build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     cluster.job.sink_site = Some("beijing");
@@ -54,6 +55,7 @@ fn p5_a_job_that_fits_nowhere_says_why_for_each_peer_and_starts_when_a_peer_join
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn p5_placement_obeys_datacenter_class_meta_and_name() {
     let tables = ["by_datacenter", "by_class", "by_meta", "by_name"];
     let mut cluster = TestCluster::builder("obeys").tables(&tables).build();
@@ -87,7 +89,8 @@ fn p5_placement_obeys_datacenter_class_meta_and_name() {
 // --- P6 and P3: holds and restarts
 
 #[test]
-fn p6_a_stop_that_an_idle_peer_accepted_outlives_all_peers_and_resume_goes_on() {
+#[ignore = "needs MySQL"]
+fn p6_acknowledged_stop_survives_a_restart_of_all_peers() {
     let mut cluster = TestCluster::builder("stop").tables(&["t"]).build();
     cluster.job.source_site = Some("work");
     cluster.job.sink_site = Some("work");
@@ -119,7 +122,8 @@ fn p6_a_stop_that_an_idle_peer_accepted_outlives_all_peers_and_resume_goes_on() 
 }
 
 #[test]
-fn p3_all_peers_restarted_at_once_resume_from_disk() {
+#[ignore = "needs MySQL"]
+fn p3_job_resumes_after_all_peers_restart() {
     let mut cluster = TestCluster::builder("allpeers").tables(&["t"]).two_sites(1, 1).build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'copied')"]);
     cluster.submit();
@@ -137,7 +141,8 @@ fn p3_all_peers_restarted_at_once_resume_from_disk() {
 }
 
 #[test]
-fn p6_a_paused_job_carries_nothing_and_a_resumed_or_restarted_one_goes_on() {
+#[ignore = "needs MySQL"]
+fn p6_paused_job_applies_nothing_until_resumed() {
     let cluster = TestCluster::streaming("pause", &["t"]);
     cluster.act("pause");
     cluster.await_status("the job is paused and nothing runs", |status| {
@@ -163,7 +168,8 @@ fn p6_a_paused_job_carries_nothing_and_a_resumed_or_restarted_one_goes_on() {
 }
 
 #[test]
-fn p10_a_purged_job_submitted_again_is_refused_while_rows_are_left_and_then_copies_anew() {
+#[ignore = "needs MySQL"]
+fn p10_resubmit_after_purge_requires_empty_target_tables() {
     let cluster = TestCluster::streaming("purge", &["t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')"]);
     cluster.await_equal(EQUAL_LIMIT);
@@ -188,7 +194,8 @@ fn p10_a_purged_job_submitted_again_is_refused_while_rows_are_left_and_then_copi
 }
 
 #[test]
-fn p6_an_update_of_the_rate_makes_version_2_and_the_job_goes_on() {
+#[ignore = "needs MySQL"]
+fn p6_rate_update_creates_a_version_and_keeps_streaming() {
     let mut cluster = TestCluster::streaming("update", &["t"]);
     cluster.job.extra = "[link]\nrate = \"3 MB/s\"\n".into();
     let updated = cluster.ask(&["submit", &cluster.file(), "--update"]);
@@ -203,7 +210,8 @@ fn p6_an_update_of_the_rate_makes_version_2_and_the_job_goes_on() {
 // --- P8: rate
 
 #[test]
-fn p8_the_link_carries_no_more_than_its_rate() {
+#[ignore = "needs MySQL"]
+fn p8_link_respects_its_rate_limit() {
     const RATE: f64 = 300_000.0;
     const WINDOW: Duration = Duration::from_secs(5);
     let mut cluster = TestCluster::builder("rate").tables(&["t"]).build();
@@ -241,7 +249,8 @@ fn p8_the_link_carries_no_more_than_its_rate() {
 // --- P9: lag
 
 #[test]
-fn p9_lag_is_zero_when_idle_grows_when_the_target_or_the_source_is_stuck_and_is_zero_again() {
+#[ignore = "needs MySQL"]
+fn p9_lag_grows_while_either_side_is_stuck_and_returns_to_zero() {
     let mut cluster = TestCluster::builder("lag").tables(&["t"]).build();
     cluster.job.source_site = Some("shanghai");
     cluster.job.sink_site = Some("beijing");
@@ -279,7 +288,8 @@ fn p9_lag_is_zero_when_idle_grows_when_the_target_or_the_source_is_stuck_and_is_
 // --- P1: errors that stop a job, and their fixes
 
 #[test]
-fn p1_a_duplicate_key_pauses_the_job_with_table_and_key_and_the_job_resumes_after_a_repair() {
+#[ignore = "needs MySQL"]
+fn p1_duplicate_key_pauses_the_job_until_repaired() {
     let cluster = TestCluster::streaming("planted", &["t"]);
     cluster.on_target(&["INSERT INTO {}.t VALUES (7, 'planted')"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (6, 'fits')", "INSERT INTO {}.t VALUES (7, 'real')"]);
@@ -298,7 +308,8 @@ fn p1_a_duplicate_key_pauses_the_job_with_table_and_key_and_the_job_resumes_afte
 }
 
 #[test]
-fn p1_a_transaction_that_fills_the_window_and_does_not_compress_arrives() {
+#[ignore = "needs MySQL"]
+fn p1_incompressible_transaction_that_fills_the_window_arrives() {
     let cluster = TestCluster::streaming("window", &["t"]);
     let value: Vec<String> = (1..80).map(|part| format!("SHA2(i * {part}, 512)")).collect();
     let value = format!("CONCAT({})", value.join(", "));
@@ -310,7 +321,8 @@ fn p1_a_transaction_that_fills_the_window_and_does_not_compress_arrives() {
 }
 
 #[test]
-fn p1_ddl_elsewhere_is_passed_over_and_one_that_cannot_be_carried_out_fails_the_job_with_gtid_and_text() {
+#[ignore = "needs MySQL"]
+fn p1_unrelated_ddl_is_skipped_and_failing_ddl_is_reported() {
     let cluster = TestCluster::streaming("ddl", &["t"]);
     cluster.on_source(&[
         "CREATE TABLE {}.other (id INT PRIMARY KEY)",
@@ -326,7 +338,8 @@ fn p1_ddl_elsewhere_is_passed_over_and_one_that_cannot_be_carried_out_fails_the_
 }
 
 #[test]
-fn p1_a_change_in_statement_format_fails_the_job_with_gtid_and_text() {
+#[ignore = "needs MySQL"]
+fn p1_statement_format_change_fails_the_job_with_its_gtid() {
     let cluster = TestCluster::streaming("odd", &["t"]);
     let uuid: String = cluster.source_text("SELECT @@server_uuid");
     cluster.on_source(&[

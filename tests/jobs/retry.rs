@@ -82,7 +82,8 @@ fn closed_port() -> u16 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_that_refuses_for_now_is_tried_again_and_every_peer_tells_when_and_why() {
+#[ignore = "needs MySQL"]
+async fn transient_error_is_retried_and_shown_on_every_peer() {
     let (schema, user) = prepared("retry").await;
     let target = servers().target;
     // Error 1226, which a retry may resolve.
@@ -140,7 +141,8 @@ async fn a_database_that_refuses_for_now_is_tried_again_and_every_peer_tells_whe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_with_one_allowed_move_fails_on_the_second_peer_and_runs_once_it_is_fixed() {
+#[ignore = "needs MySQL"]
+async fn job_fails_when_its_reschedule_attempts_are_exhausted() {
     let (schema, user) = prepared("moves").await;
     let peers = PeerGroup::in_two_sites("moves", 1, 2);
     let policies = "[reschedule]\nunlimited = false\nattempts = 1\ninterval = \"10 m\"\n";
@@ -224,7 +226,8 @@ async fn survives(change: &Change, server: Server, user: &str, schema: &TestSche
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_job_goes_on_by_itself_after_a_password_or_a_privilege_was_wrong_for_a_while() {
+#[ignore = "needs MySQL"]
+async fn job_recovers_from_temporary_access_errors() {
     let (schema, user) = prepared("access").await;
     let account = format!("'{user}'@'%'");
     let grant = format!("GRANT ALL ON *.* TO {account}");
@@ -269,7 +272,8 @@ async fn a_running_job_goes_on_by_itself_after_a_password_or_a_privilege_was_wro
 
 /// "I see none" is not "there is none": neither is the new table left out, nor the renamed one dropped.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_the_account_may_not_read_for_a_while_is_waited_for_and_not_taken_for_gone() {
+#[ignore = "needs MySQL"]
+async fn unreadable_table_is_not_mistaken_for_a_dropped_one() {
     let (schema, user) = prepared("unseen").await;
     let (source, target, base) = (servers().source, servers().target, &schema.base);
     let rights = format!("GRANT ALL ON *.* TO '{user}'@'%'");
@@ -311,7 +315,8 @@ async fn a_table_that_the_account_may_not_read_for_a_while_is_waited_for_and_not
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_password_fails_at_once_and_says_which_version_and_what_to_do() {
+#[ignore = "needs MySQL"]
+async fn wrong_password_fails_immediately_with_a_hint() {
     let (schema, user) = prepared("fatal").await;
     let target = servers().target;
     target.run(&[&format!("ALTER USER '{user}'@'%' IDENTIFIED BY 'other'")]).await;

@@ -51,6 +51,7 @@ fn purge(cluster: &TestCluster, name: &str) {
 const TABLE: &str = "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))";
 
 #[test]
+#[ignore = "needs MySQL"]
 fn two_sources_feed_one_table_from_given_gtid_sets() {
     let mut cluster = TestCluster::builder("two_into_one").build();
     let (one, two) = (servers().source, servers::start("second-source", &[]));
@@ -89,7 +90,8 @@ fn two_sources_feed_one_table_from_given_gtid_sets() {
 }
 
 #[test]
-fn a_job_begins_at_a_position_of_the_binlog() {
+#[ignore = "needs MySQL"]
+fn job_starts_at_a_binlog_position() {
     let mut cluster = TestCluster::builder("position").build();
     let source = servers().source;
     run(
@@ -145,7 +147,8 @@ fn a_job_begins_at_a_position_of_the_binlog() {
 }
 
 #[test]
-fn a_set_that_was_purged_or_never_executed_is_named() {
+#[ignore = "needs MySQL"]
+fn purged_or_unknown_start_gtids_are_reported() {
     let mut cluster = TestCluster::builder("purged").build();
     let source = servers::start("purged-source", &[]);
     run(&cluster, &source, &["CREATE DATABASE {}", TABLE]);
@@ -169,7 +172,8 @@ fn a_set_that_was_purged_or_never_executed_is_named() {
 }
 
 #[test]
-fn purge_and_submit_again_starts_clean() {
+#[ignore = "needs MySQL"]
+fn resubmit_after_purge_starts_from_scratch() {
     let mut cluster = TestCluster::builder("again").build();
     let source = servers().source;
     run(&cluster, &source, &[TABLE, "INSERT INTO {}.t VALUES (1, 'a')"]);
@@ -195,7 +199,8 @@ fn purge_and_submit_again_starts_clean() {
 }
 
 #[test]
-fn a_job_of_its_copy_alone_ends_as_done_and_stays_so() {
+#[ignore = "needs MySQL"]
+fn copy_only_job_finishes_and_stays_done() {
     let mut cluster = TestCluster::builder("only").build();
     let source = servers().source;
     run(&cluster, &source, &[TABLE, "INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);

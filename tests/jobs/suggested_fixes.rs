@@ -43,7 +43,8 @@ fn repair_target(word: &str, damage: &str, advice: &str, repair: &str) {
 }
 
 #[test]
-fn a_table_that_is_missing_on_the_target() {
+#[ignore = "needs MySQL"]
+fn suggested_fix_repairs_a_missing_target_table() {
     repair_target(
         "notable",
         "RENAME TABLE {}.t TO {}.away",
@@ -53,12 +54,14 @@ fn a_table_that_is_missing_on_the_target() {
 }
 
 #[test]
-fn a_column_that_is_missing_on_the_target() {
+#[ignore = "needs MySQL"]
+fn suggested_fix_repairs_a_missing_target_column() {
     repair_target("nocolumn", "ALTER TABLE {}.t DROP v", "`v`", "ALTER TABLE {}.t ADD v TEXT");
 }
 
 #[test]
-fn a_column_that_is_too_short_on_the_target() {
+#[ignore = "needs MySQL"]
+fn suggested_fix_repairs_a_short_target_column() {
     repair_target(
         "short",
         "ALTER TABLE {}.t MODIFY v VARCHAR(3)",
@@ -68,7 +71,8 @@ fn a_column_that_is_too_short_on_the_target() {
 }
 
 #[test]
-fn a_key_that_is_too_small_on_the_target() {
+#[ignore = "needs MySQL"]
+fn suggested_fix_repairs_a_narrow_target_key() {
     repair_target(
         "small",
         "ALTER TABLE {}.t MODIFY id TINYINT",
@@ -78,7 +82,8 @@ fn a_key_that_is_too_small_on_the_target() {
 }
 
 #[test]
-fn a_check_constraint_that_only_the_target_has() {
+#[ignore = "needs MySQL"]
+fn suggested_fix_repairs_a_target_only_check_constraint() {
     let (damage, repair) = (
         "ALTER TABLE {}.t ADD CONSTRAINT c CHECK (id < 9)",
         "ALTER TABLE {}.t ALTER CHECK c NOT ENFORCED",
@@ -87,7 +92,8 @@ fn a_check_constraint_that_only_the_target_has() {
 }
 
 #[test]
-fn a_change_in_statement_format() {
+#[ignore = "needs MySQL"]
+fn suggested_fix_recovers_from_a_statement_format_change() {
     let cluster = TestCluster::streaming("statement", &["t"]);
     cluster.on_source(&["SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (1, 'as a statement')"]);
     let (error, job) = (
@@ -103,7 +109,8 @@ fn a_change_in_statement_format() {
 }
 
 #[test]
-fn a_table_that_was_altered_without_logging() {
+#[ignore = "needs MySQL"]
+fn suggested_fix_recovers_from_unlogged_ddl() {
     let cluster = TestCluster::streaming("unlogged", &["t"]);
     cluster.on_source(&["SET sql_log_bin = 0", "ALTER TABLE {}.t MODIFY v BIGINT"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 1)"]);
@@ -111,7 +118,8 @@ fn a_table_that_was_altered_without_logging() {
 }
 
 #[test]
-fn a_binary_log_that_was_purged_during_a_pause() {
+#[ignore = "needs MySQL"]
+fn suggested_fix_recovers_from_a_purged_binlog() {
     let mut cluster = TestCluster::builder("expired")
         .tables(&["t"])
         .private_source(&[])

@@ -89,7 +89,8 @@ impl Writers {
 }
 
 #[test]
-fn a_table_comes_into_a_job_of_twenty_while_the_others_stream_on() {
+#[ignore = "needs MySQL"]
+fn adding_a_table_does_not_interrupt_the_others() {
     let names: Vec<String> = (1..20).map(|number| format!("t{number}")).collect();
     let mut tables = vec!["t"];
     tables.extend(names.iter().map(String::as_str));
@@ -134,7 +135,8 @@ fn a_table_comes_into_a_job_of_twenty_while_the_others_stream_on() {
 }
 
 #[test]
-fn a_table_that_comes_and_one_that_is_copied_again_are_whole_although_the_sinks_peer_is_killed() {
+#[ignore = "needs MySQL"]
+fn added_and_resynced_tables_survive_a_sink_crash() {
     let mut cluster = streaming(&["t", "added"], 1, "[link]\nrate = \"1 MB/s\"\n");
     fill(&cluster, "added", ROWS);
     let writers = cluster.runtime.block_on(Writers::on(&cluster, "added"));
@@ -177,7 +179,8 @@ fn kill_sink_in_copy(cluster: &mut TestCluster) {
 }
 
 #[test]
-fn tables_that_change_are_copied_again_and_what_is_there_of_those_that_leave_stays() {
+#[ignore = "needs MySQL"]
+fn remapped_tables_are_recopied_and_removed_tables_keep_their_rows() {
     let mut cluster = streaming(&["t", "gone", "filtered", "cut", "moved"], 5, "");
     for table in ["t", "gone", "filtered", "cut", "moved"] {
         fill(&cluster, table, 100);
@@ -231,7 +234,8 @@ fn tables_that_change_are_copied_again_and_what_is_there_of_those_that_leave_sta
 }
 
 #[test]
-fn rows_that_are_there_before_the_copy_go_or_stay_as_the_job_says() {
+#[ignore = "needs MySQL"]
+fn existing_rows_follow_the_existing_table_policy() {
     let mut cluster = TestCluster::builder("existing").tables(&["t"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
     cluster.on_target(&[
@@ -258,7 +262,8 @@ fn rows_that_are_there_before_the_copy_go_or_stay_as_the_job_says() {
 }
 
 #[test]
-fn a_wider_table_of_the_target_takes_copy_stream_and_schema_changes() {
+#[ignore = "needs MySQL"]
+fn target_table_may_have_extra_and_wider_columns() {
     let mut cluster = TestCluster::builder("wider").tables(&["t"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
     cluster.on_target(&[
@@ -283,7 +288,8 @@ fn a_wider_table_of_the_target_takes_copy_stream_and_schema_changes() {
 }
 
 #[test]
-fn a_shard_that_comes_takes_no_rows_of_those_that_are_there() {
+#[ignore = "needs MySQL"]
+fn adding_a_shard_keeps_the_other_shards_rows() {
     let mut cluster = TestCluster::builder("shards").one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.a (id INT PRIMARY KEY, v TEXT)",
@@ -326,6 +332,7 @@ fn a_shard_that_comes_takes_no_rows_of_those_that_are_there() {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn plan_and_submit_accept_a_self_referencing_cascade() {
     let cluster = TestCluster::streaming("deep", &["a"]);
     cluster.on_source(&[

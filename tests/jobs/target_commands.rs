@@ -76,7 +76,8 @@ fn newest(cluster: &TestCluster) -> u64 {
 }
 
 #[test]
-fn a_frozen_owner_that_was_fenced_from_another_peer_writes_nothing_when_it_wakes_and_stops_quietly() {
+#[ignore = "needs MySQL"]
+fn p4_fenced_owner_writes_nothing_after_it_unfreezes() {
     let cluster = with_tables(TestCluster::builder(JOB).two_sites(1, 2));
     cluster.submit_tables(&TABLES);
     await_state(cluster.peers.any(), "streaming");
@@ -127,7 +128,8 @@ fn a_frozen_owner_that_was_fenced_from_another_peer_writes_nothing_when_it_wakes
 }
 
 #[test]
-fn progress_of_another_cluster_is_named_and_goes_on_once_it_is_adopted_and_nothing_is_lost_or_twice() {
+#[ignore = "needs MySQL"]
+fn p4_adopting_another_clusters_progress_fences_its_owner() {
     let cluster = with_tables(TestCluster::builder(JOB).peer("their-1", "here"));
     let path = &cluster.file_of(&TABLES);
     let mut ours = PeerGroup::new("ours");
@@ -164,7 +166,8 @@ fn progress_of_another_cluster_is_named_and_goes_on_once_it_is_adopted_and_nothi
 }
 
 #[test]
-fn a_purge_of_the_target_forgets_the_job_there_keeps_the_rows_and_lets_the_next_start_clean() {
+#[ignore = "needs MySQL"]
+fn target_purge_removes_metadata_and_keeps_rows() {
     let cluster = with_tables(TestCluster::builder(JOB).one_peer());
     let path = &cluster.file_of(&TABLES);
     let peer = cluster.peers.any();

@@ -125,7 +125,8 @@ fn crash(cluster: &mut TestCluster, name: &str) {
 }
 
 #[test]
-fn kf07_kf08_killed_and_frozen_peers_lose_and_double_nothing() {
+#[ignore = "needs Kafka"]
+fn delivery_is_exactly_once_despite_killed_and_frozen_peers() {
     let mut cluster = TestCluster::builder("kills").kafka(Broker::shared()).build();
     cluster.peers.add("bj-1", "beijing", &[]);
     cluster.peers.add("bj-2", "beijing", &[]);
@@ -159,7 +160,8 @@ fn kf07_kf08_killed_and_frozen_peers_lose_and_double_nothing() {
 }
 
 #[test]
-fn kf06_kf16_a_broker_that_restarts_or_answers_late_loses_and_doubles_nothing() {
+#[ignore = "needs Kafka"]
+fn delivery_is_exactly_once_despite_broker_restarts_and_timeouts() {
     let mut cluster = TestCluster::builder("broker").kafka(Broker::own("broken")).build();
     cluster.start_kafka_job("transaction_timeout = \"3 s\"\ntopics.partitions = 2");
     under_load(&mut cluster, |cluster| {
@@ -184,7 +186,8 @@ fn kf06_kf16_a_broker_that_restarts_or_answers_late_loses_and_doubles_nothing() 
 
 /// Each broker leads one of the job's partitions at first. `scripts/test --long` kills all of them in turn, and so the coordinator too.
 #[test]
-fn a_job_goes_on_while_one_of_three_brokers_is_dead() {
+#[ignore = "needs Kafka"]
+fn job_survives_the_loss_of_one_of_three_brokers() {
     let brokers = Broker::three("three");
     let mut cluster = TestCluster::builder("three").kafka(brokers[0].clone()).build();
     cluster.job.sink = format!("brokers = {:?}", Vec::from_iter(brokers.iter().map(Broker::address)));
@@ -228,7 +231,8 @@ fn ended_transaction(word: &str, broker: &Broker, is_commit: bool) -> (TestClust
 }
 
 #[test]
-fn a_marker_that_the_broker_lost_is_written_again_or_stops_the_job() {
+#[ignore = "needs Kafka"]
+fn lost_transaction_marker_is_rewritten_or_stops_the_job() {
     const MARKER_BYTES: u64 = 78;
     let broker = Broker::own("markers");
     let (committed, _) = ended_transaction("committed", &broker, true);
@@ -266,7 +270,8 @@ fn a_marker_that_the_broker_lost_is_written_again_or_stops_the_job() {
 }
 
 #[test]
-fn kf12_a_copy_resumes_after_a_kill_while_rows_change() {
+#[ignore = "needs Kafka"]
+fn copy_resumes_after_a_kill_while_rows_change() {
     let mut cluster = TestCluster::builder("resume").kafka(Broker::shared()).build();
     cluster.insert_rows(1, 20_000);
     under_load(&mut cluster, |cluster| {
@@ -287,7 +292,8 @@ fn kf12_a_copy_resumes_after_a_kill_while_rows_change() {
 }
 
 #[test]
-fn kf15_a_transaction_longer_than_the_timeout_resumes_in_its_middle() {
+#[ignore = "needs Kafka"]
+fn transaction_longer_than_the_timeout_resumes_midway() {
     let mut cluster = TestCluster::builder("long").kafka(Broker::shared()).build();
     cluster.start_kafka_job(&format!(
         "transaction_timeout = \"3 s\"\ndebezium.transactions = true\n{SLOW_LINK}"
@@ -312,7 +318,8 @@ fn kf15_a_transaction_longer_than_the_timeout_resumes_in_its_middle() {
 }
 
 #[test]
-fn what_cannot_be_split_is_written_whole_or_not_at_all() {
+#[ignore = "needs Kafka"]
+fn unsplittable_transaction_is_atomic() {
     let cluster = TestCluster::builder("whole").kafka(Broker::shared()).build();
     cluster.start_kafka_job(&format!(
         "transaction_timeout = \"3 s\"\nlarge_transactions = \"whole\"\n{SLOW_LINK}"
@@ -333,7 +340,8 @@ fn what_cannot_be_split_is_written_whole_or_not_at_all() {
 }
 
 #[test]
-fn kf14_an_open_transaction_of_somebody_else_stops_consumers_but_not_the_job() {
+#[ignore = "needs Kafka"]
+fn other_producers_open_transaction_does_not_block_the_job() {
     let cluster = TestCluster::builder("foreign").kafka(Broker::shared()).build();
     cluster.start_kafka_job("");
     let mut other = open_transaction(&cluster, "other.{}");
@@ -344,7 +352,8 @@ fn kf14_an_open_transaction_of_somebody_else_stops_consumers_but_not_the_job() {
 }
 
 #[test]
-fn kf19_a_new_cluster_goes_on_from_the_meta_topic_only_when_told_to() {
+#[ignore = "needs Kafka"]
+fn new_cluster_resumes_from_the_meta_topic_only_with_adopt() {
     let mut cluster = TestCluster::builder("adopt").kafka(Broker::shared()).build();
     cluster.insert_rows(1, 10);
     cluster.start_kafka_job("");
@@ -366,7 +375,8 @@ fn kf19_a_new_cluster_goes_on_from_the_meta_topic_only_when_told_to() {
 }
 
 #[test]
-fn kf20_a_job_whose_meta_topic_was_deleted_does_not_begin_anew() {
+#[ignore = "needs Kafka"]
+fn deleted_meta_topic_stops_the_job() {
     let cluster = TestCluster::builder("deleted").kafka(Broker::shared()).build();
     cluster.insert_rows(1, 10);
     cluster.start_kafka_job("");
@@ -383,7 +393,8 @@ fn kf20_a_job_whose_meta_topic_was_deleted_does_not_begin_anew() {
 }
 
 #[test]
-fn a_table_that_is_copied_again_still_publishes_its_deletes() {
+#[ignore = "needs Kafka"]
+fn resynced_table_still_publishes_its_deletes() {
     let cluster = TestCluster::builder("resync").kafka(Broker::shared()).build();
     cluster.insert_rows(1, 3);
     cluster.start_kafka_job("debezium.tombstones = false");
@@ -400,7 +411,8 @@ fn a_table_that_is_copied_again_still_publishes_its_deletes() {
 }
 
 #[test]
-fn kf08_an_owner_with_an_open_transaction_cannot_commit_it_after_a_takeover() {
+#[ignore = "needs Kafka"]
+fn old_owner_cannot_commit_after_a_takeover() {
     let mut cluster = TestCluster::builder("zombie").kafka(Broker::shared()).build();
     cluster.start_kafka_job("");
     cluster.peers.kill_all();
@@ -414,7 +426,8 @@ fn kf08_an_owner_with_an_open_transaction_cannot_commit_it_after_a_takeover() {
 }
 
 #[test]
-fn another_filter_waits_for_the_end_of_a_split_transaction() {
+#[ignore = "needs Kafka"]
+fn filter_update_waits_for_a_split_transaction_to_finish() {
     let mut cluster = TestCluster::builder("refilter").kafka(Broker::shared()).build();
     cluster.job.table_rule = "table = \"t\"";
     cluster.start_kafka_job(SLOW_LINK);
@@ -431,7 +444,8 @@ fn another_filter_waits_for_the_end_of_a_split_transaction() {
 }
 
 #[test]
-fn a_deleted_topic_stops_the_job_until_its_table_leaves() {
+#[ignore = "needs Kafka"]
+fn deleted_topic_stops_the_job_until_its_table_is_removed() {
     let mut cluster = TestCluster::builder("gone").kafka(Broker::shared()).build();
     cluster.on_source(&["CREATE TABLE {}.u LIKE {}.t"]);
     cluster.start_kafka_job("");
@@ -446,7 +460,8 @@ fn a_deleted_topic_stops_the_job_until_its_table_leaves() {
 }
 
 #[test]
-fn a_new_table_does_not_bring_the_deleted_topic_of_another_back() {
+#[ignore = "needs Kafka"]
+fn new_table_does_not_recreate_an_unrelated_deleted_topic() {
     let cluster = TestCluster::builder("unrelated").kafka(Broker::shared()).build();
     cluster.start_kafka_job("");
     delete_topic(&cluster, "{}.{}.t");
@@ -455,7 +470,8 @@ fn a_new_table_does_not_bring_the_deleted_topic_of_another_back() {
 }
 
 #[test]
-fn a_purge_in_the_old_cluster_leaves_adopted_progress_alone() {
+#[ignore = "needs Kafka"]
+fn purge_in_the_old_cluster_leaves_adopted_progress_alone() {
     let mut cluster = TestCluster::builder("moved").kafka(Broker::shared()).build();
     cluster.start_kafka_job("");
     let old = std::mem::replace(&mut cluster.peers, PeerGroup::new("moved"));

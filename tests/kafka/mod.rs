@@ -1,4 +1,4 @@
-//! Jobs that write to Kafka, with real servers, peers and brokers. `kfNN` in a name is a case of docs/algorithms/kafka.md.
+//! Jobs that write to Kafka, with real servers, peers and brokers.
 
 mod exactly_once;
 mod golden;

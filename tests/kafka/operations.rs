@@ -21,7 +21,8 @@ fn refusal(cluster: &TestCluster, words: &[&str], code: &str) -> String {
 }
 
 #[test]
-fn kf10_check_prints_the_rights_and_topics_with_which_a_job_runs() {
+#[ignore = "needs Kafka"]
+fn check_prints_sufficient_acls_and_topics() {
     let mut cluster = TestCluster::builder("rights").kafka(Broker::shared()).build();
     let sink = "topics.create = false\ndebezium.schema_changes = false\ncompression = \"gzip\"";
     with_login(&mut cluster, "user = \"limited\"\npassword = \"wrong\"");
@@ -43,7 +44,8 @@ fn kf10_check_prints_the_rights_and_topics_with_which_a_job_runs() {
 }
 
 #[test]
-fn a_job_cannot_have_a_secret_sent_in_plain_to_brokers_of_its_choice() {
+#[ignore = "needs Kafka"]
+fn job_cannot_send_a_secret_in_plaintext_to_arbitrary_brokers() {
     let mut cluster = TestCluster::builder("plain").kafka(Broker::shared()).build();
     with_login(&mut cluster, "user = \"peer\"\nsasl = \"plain\"\npassword = \"secret\"");
     cluster.try_cli(&["check", &cluster.kafka_job_file("")]).unwrap();
@@ -70,7 +72,8 @@ fn a_job_cannot_have_a_secret_sent_in_plain_to_brokers_of_its_choice() {
 }
 
 #[test]
-fn what_would_harm_consumers_or_needs_mysql_is_refused() {
+#[ignore = "needs Kafka"]
+fn unsafe_and_mysql_only_operations_are_refused() {
     let cluster = TestCluster::builder("refusals").kafka(Broker::shared()).build();
     cluster.on_source(&["CREATE TABLE {}.bag (n INT)"]);
     refusal(
@@ -103,7 +106,8 @@ fn what_would_harm_consumers_or_needs_mysql_is_refused() {
 }
 
 #[test]
-fn a_job_is_planned_moved_shown_and_alerted_of_like_any_other() {
+#[ignore = "needs Kafka"]
+fn kafka_job_supports_plan_move_status_and_alerts() {
     let mut cluster = TestCluster::builder("usual").kafka(Broker::shared()).build();
     assert!(
         cluster
@@ -126,6 +130,7 @@ fn a_job_is_planned_moved_shown_and_alerted_of_like_any_other() {
 }
 
 #[test]
+#[ignore = "needs Kafka"]
 fn peer_copy_writes_a_schema_to_kafka_and_can_be_repeated() {
     let cluster = TestCluster::builder("copied").kafka(Broker::shared()).build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);

@@ -10,7 +10,8 @@ use crate::support::kafka::story;
 use crate::support::servers;
 
 #[test]
-fn p1_a_source_without_mysql_gtids_arrives_once_across_a_kill() {
+#[ignore = "needs Kafka"]
+fn p1_source_without_mysql_gtids_is_delivered_once_despite_a_kill() {
     for series in ["mariadb-11", "5.7-nogtid"] {
         let mut cluster = TestCluster::builder("flavor")
             .source(servers::start_series(series, series, &[]))
@@ -32,7 +33,8 @@ fn p1_a_source_without_mysql_gtids_arrives_once_across_a_kill() {
 }
 
 #[test]
-fn kf03_key_changes_and_filters_leave_tombstones_in_a_compacted_topic() {
+#[ignore = "needs Kafka"]
+fn key_changes_and_filters_leave_tombstones_in_a_compacted_topic() {
     let mut cluster = TestCluster::builder("keys").kafka(Broker::shared()).build();
     cluster.job.table_rule = "table = \"t\"\nwhere = \"v <> 'out'\"";
     cluster.start_kafka_job("topics.config = { \"cleanup.policy\" = \"compact\" }");
@@ -71,7 +73,8 @@ fn kf03_key_changes_and_filters_leave_tombstones_in_a_compacted_topic() {
 }
 
 #[test]
-fn kf04_kf05_rows_that_belong_together_stay_in_one_partition_in_order() {
+#[ignore = "needs Kafka"]
+fn related_rows_stay_ordered_in_one_partition() {
     let cluster = TestCluster::builder("order").kafka(Broker::shared()).build();
     cluster.on_source(&[
         "CREATE TABLE {}.bag (n INT)",
@@ -109,7 +112,8 @@ fn kf04_kf05_rows_that_belong_together_stay_in_one_partition_in_order() {
 }
 
 #[test]
-fn kf09_an_oversized_row_stops_its_whole_transaction_until_the_job_says_what_to_do() {
+#[ignore = "needs Kafka"]
+fn oversized_row_blocks_its_transaction_until_a_policy_is_set() {
     let cluster = TestCluster::builder("oversized").kafka(Broker::shared()).build();
     let small = "topics.config = { \"max.message.bytes\" = \"20000\" }\ncompression = \"none\"";
     cluster.start_kafka_job(small);
@@ -134,7 +138,8 @@ fn kf09_an_oversized_row_stops_its_whole_transaction_until_the_job_says_what_to_
 }
 
 #[test]
-fn kf11_canal_and_maxwell_records_arrive() {
+#[ignore = "needs Kafka"]
+fn canal_and_maxwell_records_arrive() {
     let last_of = |sink, count| {
         let mut cluster = TestCluster::builder("formats").kafka(Broker::shared()).build();
         cluster.job.start = "now";

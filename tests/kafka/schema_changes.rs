@@ -6,7 +6,8 @@ use crate::support::kafka::story;
 use crate::support::servers::servers;
 
 #[test]
-fn kf13_rows_have_the_definition_of_their_time() {
+#[ignore = "needs Kafka"]
+fn rows_use_the_definition_at_their_log_position() {
     for server in [servers().source, servers().target] {
         let cluster = TestCluster::builder("ddl").source(server).kafka(Broker::shared()).build();
         assert_eq!(cluster.source_text("SELECT @@binlog_row_metadata"), "MINIMAL");
@@ -90,7 +91,8 @@ fn an_unknown_definition_waits_for_an_operator(cluster: &TestCluster) {
 }
 
 #[test]
-fn a_table_that_takes_the_place_of_another_is_copied_and_none_of_its_changes_is_left_out() {
+#[ignore = "needs Kafka"]
+fn swapped_in_table_is_copied_without_missing_changes() {
     let cluster = TestCluster::builder("swap").kafka(Broker::shared()).build();
     cluster.start_kafka_job("debezium.tombstones = false");
     cluster.run_while_paused(&[

@@ -92,7 +92,8 @@ fn timed(web: &TestReceiver, title: &str, cause: impl FnOnce()) {
 }
 
 #[test]
-fn a_cluster_has_one_incident_and_goes_on_when_the_delivering_peer_is_killed() {
+#[ignore = "needs MySQL"]
+fn alert_is_deduplicated_and_survives_a_killed_sender() {
     let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::builder("alerts").tables(&["t"]).build());
     let web = TestReceiver::https(folder.tls(), Vec::new());
     let config = folder.webhook(&web, "ca = 'ca.pem'");
@@ -123,7 +124,8 @@ fn a_cluster_has_one_incident_and_goes_on_when_the_delivering_peer_is_killed() {
 }
 
 #[test]
-fn the_documented_receivers_get_their_messages_despite_refusals() {
+#[ignore = "starts real peers"]
+fn documented_receivers_get_alerts_after_retries() {
     let (folder, mut peers) = (ConfigFolder::new(), PeerGroup::new("receivers"));
     let web = TestReceiver::https(folder.tls(), vec![(503, SECRET), (200, r#"{"errcode":45009}"#)]);
     let (mail, output) = (TestReceiver::smtp(folder.tls()), folder.write("output", ""));
@@ -159,7 +161,8 @@ fn the_documented_receivers_get_their_messages_despite_refusals() {
 }
 
 #[test]
-fn a_webhook_goes_through_the_proxy_unless_its_host_is_exempt() {
+#[ignore = "starts real peers"]
+fn webhook_goes_through_the_proxy_unless_its_host_is_exempt() {
     let (folder, mut peers) = (ConfigFolder::new(), PeerGroup::new("proxy"));
     let [remote, local] = [(); 2].map(|()| TestReceiver::https(folder.tls(), Vec::new()));
     let proxy = TestReceiver::proxy(remote.address.clone());
@@ -191,7 +194,8 @@ fn a_webhook_goes_through_the_proxy_unless_its_host_is_exempt() {
 }
 
 #[test]
-fn a_test_fails_until_some_peer_has_a_receiver() {
+#[ignore = "starts real peers"]
+fn test_alert_fails_without_a_receiver() {
     let (folder, mut peers) = (ConfigFolder::new(), PeerGroup::new("no-receiver"));
     let refused = peers.add("a", "dc1", &[]).cli(&["alerts", "test"]);
     assert_eq!(refused.status.code(), Some(1));
@@ -205,7 +209,8 @@ fn a_test_fails_until_some_peer_has_a_receiver() {
 }
 
 #[test]
-fn another_peer_delivers_what_the_first_one_cannot() {
+#[ignore = "starts real peers"]
+fn another_peer_takes_over_a_failed_delivery() {
     let (folder, mut peers) = (ConfigFolder::new(), PeerGroup::new("fallback"));
     let web = TestReceiver::https(folder.tls(), Vec::new());
     let without_ca = folder.webhook(&web, "[access]\ncertificate = 'ca.pem'\nkey = 'key.pem'");
@@ -221,7 +226,8 @@ fn another_peer_delivers_what_the_first_one_cannot() {
 }
 
 #[test]
-fn a_token_sees_and_mutes_only_its_jobs() {
+#[ignore = "needs MySQL"]
+fn token_sees_and_mutes_only_its_jobs() {
     let (folder, mut cluster) = (ConfigFolder::new(), TestCluster::builder("muted").tables(&["t"]).build());
     let web = TestReceiver::https(folder.tls(), Vec::new());
     cluster
@@ -265,7 +271,8 @@ fn a_token_sees_and_mutes_only_its_jobs() {
 }
 
 #[test]
-fn each_peer_sends_a_test_and_a_terminated_one_is_missed_until_it_is_forgotten() {
+#[ignore = "starts real peers"]
+fn terminated_peer_raises_an_alert_until_it_is_forgotten() {
     let (folder, mut peers) = (ConfigFolder::new(), PeerGroup::new("missed"));
     let web = TestReceiver::https(folder.tls(), Vec::new());
     let config = folder.webhook(&web, "ca = 'ca.pem'");
@@ -294,7 +301,8 @@ fn each_peer_sends_a_test_and_a_terminated_one_is_missed_until_it_is_forgotten()
 }
 
 #[test]
-fn a_difference_that_an_operator_finds_is_an_incident_until_it_is_repaired() {
+#[ignore = "needs MySQL"]
+fn verify_difference_raises_an_alert_until_repaired() {
     let mut cluster = TestCluster::builder("verdict").tables(&["t"]).build();
     cluster.peers.add("a", "dc1", &[]);
     cluster.start_job();
@@ -310,7 +318,8 @@ fn a_difference_that_an_operator_finds_is_an_incident_until_it_is_repaired() {
 }
 
 #[test]
-fn an_account_learns_when_the_certificate_expires_and_with_a_grant_when_its_password_does() {
+#[ignore = "needs MySQL"]
+fn certificate_and_password_expiry_are_detected() {
     let cluster = TestCluster::builder("expiry").build();
     let user = format!("expiry_{}", std::process::id());
     let password = accounts::PASSWORD.replace('\'', "''");

@@ -84,7 +84,8 @@ fn log_of_failures(format: &str) -> String {
 }
 
 #[test]
-fn a_text_log_names_a_conflict_without_its_key() {
+#[ignore = "needs MySQL"]
+fn text_log_redacts_conflict_keys() {
     let log = log_of_failures("text");
     assert!(
         log.contains("row [redacted] of ") && log.contains("already exists on the target"),
@@ -93,7 +94,8 @@ fn a_text_log_names_a_conflict_without_its_key() {
 }
 
 #[test]
-fn a_json_log_stays_json_where_values_are_taken_out() {
+#[ignore = "needs MySQL"]
+fn redacted_json_log_is_valid_json() {
     for line in log_of_failures("json").lines() {
         let event: Value = serde_json::from_str(line).expect(line);
         assert!(event["job"].is_null() || event["job"] == "logjson", "{line}");
@@ -155,7 +157,7 @@ fn errors_with_values() -> Vec<Error> {
 }
 
 #[test]
-fn no_error_shows_a_value_however_it_is_worded() {
+fn errors_never_reveal_row_values() {
     for error in errors_with_values() {
         let fault = error.fault();
         let error = FlowError::from(error);
@@ -171,7 +173,7 @@ fn no_error_shows_a_value_however_it_is_worded() {
 }
 
 #[test]
-fn an_error_keeps_its_number_and_a_message_that_names_no_values() {
+fn redaction_keeps_error_numbers_and_safe_messages() {
     assert_eq!(
         server(1062, VALUE.into()).to_string(),
         "`db:3306` answered error 1062 to a write: [redacted]"

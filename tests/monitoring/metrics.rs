@@ -34,7 +34,8 @@ fn scrape(peer: &TestPeer) -> BTreeMap<String, f64> {
 }
 
 #[test]
-fn every_stage_of_a_small_job_has_moved_its_series() {
+#[ignore = "needs MySQL"]
+fn every_pipeline_stage_updates_its_metrics() {
     let cluster = TestCluster::builder("metrics").tables(&["t"]).build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two'), (3, 'three')"]);
     let mut cluster = cluster;
@@ -155,7 +156,8 @@ impl Prometheus {
 }
 
 #[test]
-fn prometheus_scrapes_with_the_documented_configurations_and_its_alert_names_the_job() {
+#[ignore = "needs Prometheus"]
+fn documented_prometheus_configuration_scrapes_and_alerts() {
     let mut cluster = TestCluster::builder("scraped").tables(&["t"]).build();
     cluster.peers.add("default", "dc1", &[]);
     cluster.peers.add("remote", "dc1", &["--http", "0.0.0.0:0"]);
@@ -201,7 +203,7 @@ fn prometheus_scrapes_with_the_documented_configurations_and_its_alert_names_the
 }
 
 #[test]
-fn rules_and_dashboard_name_the_series_of_the_catalogue() {
+fn rules_and_dashboard_use_only_existing_metrics() {
     let pattern = Regex::new("peer_[a-z_]+").unwrap();
     let named = |text: &'static str| BTreeSet::from_iter(pattern.find_iter(text).map(|name| name.as_str()));
     let counters = COUNTERS.iter().map(|series| series.name);

@@ -25,7 +25,8 @@ fn waits_for(session: u32) -> impl Fn(&Value) -> bool {
 }
 
 #[test]
-fn a_table_lock_is_reported_by_a_server_without_performance_schema() {
+#[ignore = "needs MySQL"]
+fn table_lock_is_reported_without_performance_schema() {
     let mut cluster = TestCluster::builder("tablelock").tables(&["t"]).one_peer().start();
     let mut holder: Conn = cluster.runtime.block_on(servers().target.conn());
     cluster
@@ -46,7 +47,8 @@ fn a_table_lock_is_reported_by_a_server_without_performance_schema() {
 }
 
 #[test]
-fn a_session_that_keeps_the_target_waiting_is_named() {
+#[ignore = "needs MySQL"]
+fn status_names_the_blocking_session() {
     // The shared servers keep no account of locks.
     let target = servers::start("locks", &["--performance-schema=ON"]);
     let mut cluster = TestCluster::builder("locks").tables(&["t"]).one_peer().build();
@@ -101,7 +103,8 @@ fn lag_metric(cluster: &TestCluster) -> Option<f64> {
 }
 
 #[test]
-fn a_job_that_stands_keeps_its_position_and_falls_behind() {
+#[ignore = "needs MySQL"]
+fn halted_job_shows_its_position_and_growing_lag() {
     let cluster = TestCluster::streaming("stands", &["t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     cluster.await_equal(LIMIT);
@@ -142,7 +145,8 @@ fn a_job_that_stands_keeps_its_position_and_falls_behind() {
 }
 
 #[test]
-fn a_purged_job_leaves_no_errors_to_the_next_one_of_its_name() {
+#[ignore = "needs MySQL"]
+fn resubmitted_job_does_not_inherit_old_errors() {
     let mut cluster = TestCluster::builder("anew").tables(&["t"]).one_peer().build();
     let file = cluster.file();
     let text = std::fs::read_to_string(&file).unwrap();
@@ -164,7 +168,8 @@ fn a_purged_job_leaves_no_errors_to_the_next_one_of_its_name() {
 }
 
 #[test]
-fn a_dead_peer_is_forgotten_by_all_and_is_back_when_it_lives() {
+#[ignore = "starts real peers"]
+fn forgotten_peer_can_rejoin() {
     let mut peers = PeerGroup::new("forget");
     for name in ["one", "two", "three"] {
         peers.add(name, "dc1", &[]);

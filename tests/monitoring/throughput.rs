@@ -10,7 +10,8 @@ use support::cluster::TestCluster;
 const WAITING: u64 = 150;
 
 #[test]
-fn behind_a_backlog_the_commits_are_told_to_be_large_and_a_table_without_a_key_is_named_with_the_reason() {
+#[ignore = "needs MySQL"]
+fn status_reports_commit_sizes_and_slow_keyless_tables() {
     // On a shared source, the transactions of other tests would count too.
     let mut cluster = TestCluster::builder("speedstatus")
         .tables(&["t", "log"])
@@ -87,7 +88,8 @@ fn end_in_a_hurry(cluster: &TestCluster) {
 }
 
 #[test]
-fn the_copy_is_held_while_changes_are_late_says_so_and_goes_on() {
+#[ignore = "needs MySQL"]
+fn copy_pauses_while_the_stream_lags() {
     let cluster = copying_over_a_slow_link("speedhold");
     // 8 MB of changes, 8 s of the link, behind what is on its way.
     cluster.on_source(&[

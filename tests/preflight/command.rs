@@ -28,7 +28,8 @@ fn check(cluster: &TestCluster) -> (i32, Value) {
 }
 
 #[test]
-fn each_side_is_inspected_through_a_peer_and_a_lone_peer_is_a_risk() {
+#[ignore = "needs MySQL"]
+fn check_inspects_both_servers_and_warns_about_a_single_peer() {
     let mut cluster = TestCluster::builder("looked").tables(&["t"]).one_peer().build();
     let (code, view) = check(&cluster);
     assert_eq!((code, &view["ok"]), (0, &true.into()), "{view:#}");
@@ -54,7 +55,8 @@ fn each_side_is_inspected_through_a_peer_and_a_lone_peer_is_a_risk() {
 }
 
 #[test]
-fn a_submit_refuses_what_fails_on_a_database_with_every_fault_and_takes_nothing() {
+#[ignore = "needs MySQL"]
+fn submit_reports_all_failed_checks_and_stores_nothing() {
     let mut cluster = TestCluster::builder("refuses").tables(&["t"]).one_peer().build();
     cluster.on_target(&[
         "CREATE DATABASE {}",
@@ -95,7 +97,8 @@ fn a_submit_refuses_what_fails_on_a_database_with_every_fault_and_takes_nothing(
 }
 
 #[test]
-fn a_submit_that_only_lacks_a_peer_is_taken_with_a_warning_and_its_own_job_is_no_fault_of_it() {
+#[ignore = "needs MySQL"]
+fn submit_without_an_eligible_peer_only_warns() {
     let mut cluster = TestCluster::builder("lacks").tables(&["t"]).build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     cluster.job.sink_site = Some("beijing");
@@ -141,7 +144,8 @@ fn refused(cluster: &TestCluster, args: &[&str]) -> String {
 }
 
 #[test]
-fn an_update_of_an_account_or_password_is_checked_and_one_of_the_rate_is_not() {
+#[ignore = "needs MySQL"]
+fn credential_updates_are_checked_but_rate_updates_are_not() {
     let mut cluster = TestCluster::streaming("updated", &["t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     cluster.await_equal(std::time::Duration::from_secs(60));
@@ -187,7 +191,8 @@ fn an_update_of_an_account_or_password_is_checked_and_one_of_the_rate_is_not() {
 }
 
 #[test]
-fn an_update_of_the_tables_of_a_job_that_never_ran_is_checked_like_a_new_one() {
+#[ignore = "needs MySQL"]
+fn table_update_of_an_unstarted_job_gets_a_full_check() {
     let mut cluster = TestCluster::builder("retabled").tables(&["t"]).one_peer().build();
     cluster.job.sink_site = Some("nowhere");
     cluster.submit();
@@ -229,7 +234,8 @@ fn an_update_of_the_tables_of_a_job_that_never_ran_is_checked_like_a_new_one() {
 }
 
 #[test]
-fn a_side_that_cannot_be_inspected_is_reported_and_the_other_one_is_inspected() {
+#[ignore = "needs MySQL"]
+fn check_continues_when_one_server_cannot_be_inspected() {
     let mut cluster = TestCluster::builder("unseen").tables(&["t"]).one_peer().build();
     cluster.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
     // Whoever reads the table waits: the look takes longer than a check may.
@@ -254,7 +260,8 @@ fn a_side_that_cannot_be_inspected_is_reported_and_the_other_one_is_inspected() 
 }
 
 #[test]
-fn a_database_that_nobody_reaches_fails_the_check_and_is_waited_for_by_a_job() {
+#[ignore = "needs MySQL"]
+fn unreachable_database_fails_the_check_but_a_job_waits() {
     let mut cluster = TestCluster::builder("unreached").tables(&["t"]).one_peer().build();
     let file = cluster.file();
     let text = std::fs::read_to_string(&file).unwrap();
@@ -312,7 +319,8 @@ fn failure_of(peer: &TestPeer, job: &str) -> String {
 }
 
 #[test]
-fn two_jobs_that_would_send_each_others_rows_round_are_refused_wherever_the_second_one_comes_from() {
+#[ignore = "needs MySQL"]
+fn replication_loop_is_refused_even_across_clusters() {
     let cluster = TestCluster::streaming("round", &["t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     let back = reverse_job(&cluster, "back");
@@ -353,7 +361,8 @@ fn two_jobs_that_would_send_each_others_rows_round_are_refused_wherever_the_seco
 }
 
 #[test]
-fn of_two_jobs_in_opposite_directions_that_are_submitted_at_once_one_runs() {
+#[ignore = "needs MySQL"]
+fn only_one_of_two_racing_opposite_jobs_runs() {
     let mut cluster = TestCluster::builder("race").tables(&["t"]).one_peer().build();
     cluster.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
     cluster.peers.add("two", "dc1", &[]);

@@ -65,7 +65,8 @@ async fn left_behind(fixture: &CheckFixture) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn checks_beside_each_other_try_the_same_tables_and_leave_nothing() {
+#[ignore = "needs MySQL"]
+async fn concurrent_dry_runs_leave_no_tables_behind() {
     let fixture = family("beside", 12).await;
     let source = facts(&fixture.spec).await;
     let inspections = (0..4).map(|_| inspect(&fixture.spec, source.clone()));
@@ -81,7 +82,8 @@ async fn checks_beside_each_other_try_the_same_tables_and_leave_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_peer_that_died_has_left_is_dropped_by_the_next_check() {
+#[ignore = "needs MySQL"]
+async fn next_check_drops_tables_left_by_a_crashed_peer() {
     let fixture = family("died", 60).await;
     let source = facts(&fixture.spec).await;
     let dying = tokio::spawn({
@@ -107,7 +109,8 @@ async fn what_a_peer_that_died_has_left_is_dropped_by_the_next_check() {
 }
 
 #[test]
-fn a_job_that_passed_its_check_makes_and_fills_the_tables_that_were_tried() {
+#[ignore = "needs MySQL"]
+fn job_replicates_tables_that_passed_the_dry_run() {
     // MySQL 8.0 allows MD5() in a generated column, and 9.7 does not.
     use_pair("8.0", "9.7");
     let mut cluster = TestCluster::builder("passed").one_peer().build();
@@ -159,7 +162,8 @@ fn a_job_that_passed_its_check_makes_and_fills_the_tables_that_were_tried() {
 }
 
 #[test]
-fn a_row_that_the_target_refuses_names_its_table_and_what_lets_it_in() {
+#[ignore = "needs MySQL"]
+fn rejected_row_error_names_the_table_and_a_fix() {
     let cluster = TestCluster::streaming("refusing", &["t"]);
     cluster.on_target(&["ALTER TABLE {}.t ADD CONSTRAINT few CHECK (id < 100)"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (100, 'x')"]);

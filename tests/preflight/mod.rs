@@ -25,7 +25,8 @@ use support::servers;
 const EXPECTED_WARNINGS: [&str; 3] = ["PEER1802", "PEER1814", "PEER1827"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_that_will_do_have_more_than_25_checks_and_none_that_is_bad() {
+#[ignore = "needs MySQL"]
+async fn well_configured_servers_pass_all_checks() {
     let fixture = CheckFixture::new("fine").await;
     let findings = fixture.check(&Seed::default()).await;
     let is_target_older = servers::servers().target.is_before_9().await && !servers::servers().source.is_before_9().await;
@@ -42,7 +43,8 @@ async fn servers_that_will_do_have_more_than_25_checks_and_none_that_is_bad() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_seeded_misconfiguration_is_found_and_its_statement_fixes_it() {
+#[ignore = "needs MySQL"]
+async fn each_misconfiguration_is_detected_and_its_fix_works() {
     let fixture = CheckFixture::new("seeds").await;
     let mut seeds = source_cases::seeds(&fixture);
     seeds.extend(target_cases::seeds(&fixture));
@@ -79,7 +81,8 @@ async fn each_seeded_misconfiguration_is_found_and_its_statement_fixes_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
+#[ignore = "needs MySQL"]
+async fn all_missing_source_startup_options_are_reported() {
     let folder = support::guard::folder().join("elsewhere");
     std::fs::create_dir_all(&folder).unwrap();
     let flags = [
@@ -152,7 +155,8 @@ async fn a_source_started_without_what_it_needs_is_told_all_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_is_off_is_told_with_who_is_ahead_of_whom() {
+#[ignore = "needs MySQL"]
+async fn clock_skew_is_reported_with_its_direction() {
     let fixture = CheckFixture::new("clock").await;
     let five_s_late = || fixture::now_us() - 5_000_000;
     let report = check_source(&CheckQuestion::of(Part::Source, &fixture.spec), &five_s_late)

@@ -24,7 +24,8 @@ fn tell(name: &str, finding: &Finding) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_of_the_binlog_that_has_the_jobs_uuid_or_number_is_told() {
+#[ignore = "needs MySQL"]
+async fn replica_with_the_same_uuid_or_server_id_is_reported() {
     // Every fixture has the same numbers.
     let fixture = CheckFixture::new("replicas").await;
     let other_uuid = "0f0f0f0f-0000-8000-a000-000000000001";
@@ -64,7 +65,8 @@ async fn a_reader_of_the_binlog_that_has_the_jobs_uuid_or_number_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
+#[ignore = "needs MySQL"]
+async fn missing_privilege_to_kill_other_sessions_is_reported() {
     let fixture = CheckFixture::new("sessions").await;
     let run = async |statements: &[&str]| {
         let statements: Vec<String> = statements.iter().map(|one| (*one).to_owned()).collect();
@@ -126,7 +128,8 @@ async fn a_session_of_another_account_is_told_and_can_be_ended_after_the_fix() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_history_list_is_read_from_the_server_and_grows_behind_an_open_view() {
+#[ignore = "needs MySQL"]
+async fn history_list_length_grows_with_an_open_snapshot() {
     let fixture = CheckFixture::new("history").await;
     let length = async || {
         let findings = fixture.check(&Seed::default()).await;

@@ -107,7 +107,8 @@ async fn fake_server(version: &'static str, has_uuid: bool) -> u16 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_is_not_supported_is_told_by_its_version_and_nothing_else() {
+#[ignore = "needs MySQL"]
+async fn unsupported_server_reports_only_its_version() {
     let fixture = CheckFixture::new("unsupported").await;
     for (version, has_uuid) in [("10.4.34-MariaDB", false), ("5.6.51-log", true)] {
         let port = fake_server(version, has_uuid).await;

@@ -121,7 +121,7 @@ fn every_code_is_used_and_none_is_written_as_a_string() {
 }
 
 #[test]
-fn a_page_has_its_title_and_its_parts_and_is_short() {
+fn every_page_is_short_and_has_the_required_sections() {
     let mut breaches = Vec::new();
     for (code, page) in pages() {
         if title(code, &page).is_none_or(str::is_empty) {
@@ -157,7 +157,7 @@ fn pages_name_only_codes_and_commands_that_exist() {
 }
 
 #[test]
-fn the_index_lists_every_page_once_in_order_with_its_title() {
+fn index_lists_every_page_once_in_order_with_its_title() {
     let index = fs::read_to_string(root().join("docs/errors/README.md")).unwrap();
     let found: Vec<&str> = index.lines().filter(|line| line.starts_with("| [")).collect();
     let expected: Vec<String> = pages()
@@ -181,7 +181,7 @@ fn the_index_lists_every_page_once_in_order_with_its_title() {
 const CHECKS: &[RangeInclusive<u16>] = &[1351..=1369, 1801..=1869];
 
 #[test]
-fn the_page_of_all_checks_has_each_of_them_once_in_order() {
+fn checks_page_lists_each_check_once_in_order() {
     let page = fs::read_to_string(root().join("docs/reference/checks.md")).unwrap();
     let of_line = |line: &str| line.strip_prefix("| [").map(|rest| codes_in(rest).next().unwrap_or_default());
     let found: Vec<u16> = page.lines().filter_map(of_line).collect();

@@ -1,6 +1,7 @@
 //! The repository itself: the structure of the code, the documentation and the test servers.
 
 mod error_pages;
+mod nextest_config;
 mod reference;
 mod test_servers;
 mod tidy;

@@ -69,7 +69,7 @@ Every peer reports the state of all jobs and peers, so aggregate those metrics w
 const CHANGES: [&str; 6] = ["live", "restart", "copy_tables", "new_copy", "refused", "new_job"];
 
 #[test]
-fn the_job_file_page_is_up_to_date() {
+fn job_file_page_is_up_to_date() {
     let schema = schema();
     let mut page = format!("{JOB_FILE_HEAD}\n## Top level\n\n{}", key_table(&schema, &schema));
     let sections = strings(&schema["x-sections"]);
@@ -89,7 +89,7 @@ fn the_job_file_page_is_up_to_date() {
 }
 
 #[test]
-fn the_commands_page_is_up_to_date() {
+fn commands_page_is_up_to_date() {
     let mut page = COMMANDS_HEAD.to_owned();
     page.push_str(&help_section("peer", &definition()));
     let options = without_env_values(Cli::command()).help_template("{options}");
@@ -101,7 +101,7 @@ fn the_commands_page_is_up_to_date() {
 }
 
 #[test]
-fn the_metrics_page_is_up_to_date() {
+fn metrics_page_is_up_to_date() {
     let row = |name: &str, kind: &str, labels: &[&str], help: &str| {
         format!("| `{name}` | {kind} | `{}` | {help} |\n", labels.join("`, `"))
     };
@@ -114,7 +114,7 @@ fn the_metrics_page_is_up_to_date() {
 }
 
 #[test]
-fn the_schema_has_the_keys_and_choices_of_the_parser() {
+fn json_schema_matches_the_job_parser() {
     let schema = schema();
     let mut probed = BTreeSet::new();
     compare_with_parser(&schema, &schema, "@", &mut probed);

@@ -9,7 +9,8 @@ use crate::support::servers::{self, servers};
 /// At startup, MySQL and MariaDB delete every `#sql*` file in their `tmpdir`. If that directory is shared, the queries of a running
 /// MariaDB fail with error 6, or the server crashes.
 #[tokio::test]
-async fn a_starting_server_keeps_the_temporary_files_of_a_running_server() {
+#[ignore = "needs MySQL"]
+async fn starting_server_keeps_the_temporary_files_of_a_running_server() {
     let mut conn = servers().source.conn().await;
     let tmpdir: String = conn.query_first("SELECT @@tmpdir").await.unwrap().unwrap();
     let file = Path::new(&tmpdir).join(format!("#sql-isolation-{}", std::process::id()));

@@ -178,7 +178,7 @@ fn names_crate(line: &str, krate: &str) -> bool {
 }
 
 #[test]
-fn no_layer_reaches_up() {
+fn layers_import_only_lower_layers() {
     let breaches = breaches_in(&sources(), |source, line| {
         let is_inside = |folder: &str| source.path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
         let layers = LAYERS.iter().filter(|(folder, _)| is_inside(folder));
@@ -207,7 +207,7 @@ fn core_is_pure() {
 }
 
 #[test]
-fn one_folder_names_a_crate() {
+fn client_crates_are_confined_to_their_folders() {
     let breaches = breaches_in(&sources(), |source, line| {
         let foreign = OWNED_CRATES
             .iter()
@@ -221,7 +221,7 @@ fn one_folder_names_a_crate() {
 
 /// `println!` and `eprintln!` panic when their reader has gone or the disk is full: a peer would end for a line that nobody reads.
 #[test]
-fn one_file_prints() {
+fn only_the_output_module_prints() {
     let breaches = breaches_in(&sources(), |_, line| named(line, &["println!(", "eprint!(", "print!("]));
     assert_clean(
         "what cannot be written ends nothing: print through `telemetry::terminal`",
@@ -230,7 +230,7 @@ fn one_file_prints() {
 }
 
 #[test]
-fn a_session_on_a_source_holds_nothing_for_long() {
+fn source_sessions_are_opened_with_timeouts() {
     let breaches = breaches_in(&sources(), |source, line| {
         let is_of_source = source.path.starts_with("mysql/source/") || line.contains("source.endpoint");
         let is_plain = is_of_source && source.path != "mysql/source/session.rs" && line.contains("Session::connect");
@@ -240,7 +240,7 @@ fn a_session_on_a_source_holds_nothing_for_long() {
 }
 
 #[test]
-fn nothing_is_left_open() {
+fn code_has_no_todos_or_banned_calls() {
     let mut breaches = Vec::new();
     for source in sources() {
         for (at, line) in source.text.lines().enumerate() {
@@ -253,20 +253,20 @@ fn nothing_is_left_open() {
 }
 
 #[test]
-fn every_file_opens_with_what_it_is() {
+fn every_file_has_a_module_comment() {
     let breaches = files_that(|source| !source.text.starts_with("//! "));
     assert_clean("each file opens with a //! header", &breaches);
 }
 
 #[test]
-fn no_file_is_a_drawer_for_odds_and_ends() {
+fn no_file_has_a_catch_all_name() {
     let drawers = ["util.rs", "utils.rs", "helper.rs", "helpers.rs", "common.rs", "misc.rs"];
     let breaches = files_that(|source| drawers.contains(&source.path.rsplit('/').next().unwrap()));
     assert_clean("a file is named after its concept", &breaches);
 }
 
 #[test]
-fn an_import_that_reaches_up_is_seen() {
+fn import_scanner_finds_crate_paths() {
     assert_eq!(imports("use crate::flow::merger;"), ["flow"]);
     assert_eq!(imports("fn f(a: crate::actors::X, b: crate::core::Y)"), ["actors", "core"]);
     assert!(names_crate("use redb::Database;", "redb::"));
@@ -314,7 +314,7 @@ fn has_anchor(document: &str, anchor: &str) -> bool {
 }
 
 #[test]
-fn what_the_documents_cite_exists() {
+fn paths_cited_in_documentation_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut documents = vec![root.join("README.md")];
     for folder in [
@@ -364,7 +364,7 @@ fn what_the_documents_cite_exists() {
 }
 
 #[test]
-fn public_types_have_names_of_their_own() {
+fn public_type_names_are_unique() {
     let mut homes = BTreeMap::<String, Vec<String>>::new();
     for source in sources() {
         for line in &source.code {
@@ -485,7 +485,7 @@ fn defines_private(line: &str, name: &str) -> bool {
 }
 
 #[test]
-fn the_methods_of_a_type_are_in_two_files_at_most() {
+fn methods_of_a_type_span_at_most_two_files() {
     let sources = sources();
     let mut files = BTreeMap::<(&str, &str), BTreeSet<&str>>::new();
     for source in &sources {

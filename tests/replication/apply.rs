@@ -234,6 +234,7 @@ const ZEROS: &str = "INSERT INTO S.v (id,i1,f,d,b1,y,da,t0,dt0,dt3,ts0,ts6,c,bi,
     '0000-00-00',0,'0000-00-00 00:00:00','2020-02-31 00:00:00','0000-00-00 00:00:00','0000-00-00 00:00:00','','','','','','null',1,'')";
 
 #[tokio::test]
+#[ignore = "needs MySQL"]
 async fn every_type_arrives_byte_for_byte_by_copy_and_by_stream() {
     let (one, two) = (all_types(1), all_types(2));
     let mut mirror = Mirror::new("types", &["v"], &[ALL_TYPES, &one, "INSERT INTO S.v (id) VALUES (0)", ZEROS]).await;
@@ -254,7 +255,8 @@ async fn every_type_arrives_byte_for_byte_by_copy_and_by_stream() {
 }
 
 #[tokio::test]
-async fn a_table_without_key_holds_the_same_rows_byte_for_byte() {
+#[ignore = "needs MySQL"]
+async fn keyless_table_is_replicated_byte_for_byte() {
     let create = ALL_TYPES.replace("S.v", "S.k").replace(" PRIMARY KEY", "");
     let one = all_types(1).replace("S.v", "S.k");
     let zeros = ZEROS.replace("S.v", "S.k");
@@ -284,7 +286,8 @@ async fn a_table_without_key_holds_the_same_rows_byte_for_byte() {
 }
 
 #[tokio::test]
-async fn values_of_a_unique_key_may_swap_places_in_one_group() {
+#[ignore = "needs MySQL"]
+async fn unique_values_can_be_swapped_within_a_group() {
     let setup = [
         "CREATE TABLE S.u (id INT PRIMARY KEY, a VARCHAR(20) UNIQUE, v INT)",
         "INSERT INTO S.u VALUES (1,'x',1),(2,'y',1),(3,'z',1)",
@@ -306,7 +309,8 @@ async fn values_of_a_unique_key_may_swap_places_in_one_group() {
 }
 
 #[tokio::test]
-async fn an_alias_of_ours_never_meets_the_name_of_a_table() {
+#[ignore = "needs MySQL"]
+async fn generated_aliases_never_collide_with_table_names() {
     let setup = [
         "CREATE TABLE S.n (n INT PRIMARY KEY, v INT)",
         "INSERT INTO S.n VALUES (1,1),(2,1)",
@@ -316,7 +320,8 @@ async fn an_alias_of_ours_never_meets_the_name_of_a_table() {
 }
 
 #[tokio::test]
-async fn json_values_that_are_equal_to_the_server_are_told_apart() {
+#[ignore = "needs MySQL"]
+async fn json_values_that_compare_equal_are_distinguished() {
     let setup = [
         "CREATE TABLE S.j (id INT PRIMARY KEY, j JSON, v INT)",
         "CREATE TABLE S.k (id INT, j JSON, v INT)",
@@ -338,7 +343,8 @@ async fn json_values_that_are_equal_to_the_server_are_told_apart() {
 }
 
 #[tokio::test]
-async fn the_empty_value_of_an_enum_arrives() {
+#[ignore = "needs MySQL"]
+async fn empty_enum_value_is_replicated() {
     let setup = [
         "CREATE TABLE S.e (id INT PRIMARY KEY, e ENUM('a','b'), k INT)",
         "INSERT IGNORE INTO S.e VALUES (1, 'none of them', 1), (2, 'a', 1)",
@@ -355,7 +361,8 @@ async fn the_empty_value_of_an_enum_arrives() {
 }
 
 #[tokio::test]
-async fn keys_of_every_kind_find_their_rows() {
+#[ignore = "needs MySQL"]
+async fn rows_are_matched_by_every_key_type() {
     let setup = [
         "CREATE TABLE S.a (d DATETIME(3), n DECIMAL(10,3), s VARCHAR(20), b BINARY(4), e ENUM('p','q'), v INT, PRIMARY KEY (d,n,s,b,e))",
         "CREATE TABLE S.b (t TIMESTAMP(2) NOT NULL DEFAULT '2020-01-01', v INT, UNIQUE KEY by_t (t))",
@@ -389,7 +396,8 @@ async fn keys_of_every_kind_find_their_rows() {
 }
 
 #[tokio::test]
-async fn a_group_of_thousands_of_rows_goes_in_several_packets() {
+#[ignore = "needs MySQL"]
+async fn large_group_is_split_into_packets() {
     let fill = "INSERT INTO S.big WITH RECURSIVE n AS (SELECT 1 i UNION ALL SELECT i + 1 FROM n WHERE i < 900) SELECT i, REPEAT('x', 2000) FROM n";
     let mut mirror = Mirror::new("big", &["big"], &["CREATE TABLE S.big (id INT PRIMARY KEY, t TEXT)"]).await;
     mirror.follow(&[fill]).await;
@@ -403,7 +411,8 @@ async fn a_group_of_thousands_of_rows_goes_in_several_packets() {
 }
 
 #[tokio::test]
-async fn a_large_transaction_is_there_whole_or_not_at_all() {
+#[ignore = "needs MySQL"]
+async fn large_transaction_is_atomic() {
     let fixture = TargetFixture::new("large").await;
     let mut target = fixture.started("a").await;
     target.large().begin().await.expect("begun");
@@ -443,7 +452,8 @@ async fn a_large_transaction_is_there_whole_or_not_at_all() {
 }
 
 #[tokio::test]
-async fn every_type_of_a_large_transaction_arrives_byte_for_byte_as_row_events() {
+#[ignore = "needs MySQL"]
+async fn row_events_preserve_every_type_in_a_large_transaction() {
     let create = event_types();
     let (one, two) = (
         all_types(1),
@@ -477,7 +487,8 @@ const NUMBERS: &str = "WITH RECURSIVE n (n) AS (SELECT 1 UNION ALL SELECT n + 1 
 
 /// The key and the columns that changed are enough for the target, whatever the types.
 #[tokio::test]
-async fn a_group_of_minimal_images_goes_as_row_events_and_ends_where_the_source_is() {
+#[ignore = "needs MySQL"]
+async fn minimal_images_are_applied_as_row_events() {
     let create = event_types();
     let few =
         "CREATE TABLE S.w (a INT, b VARCHAR(9) COLLATE utf8mb4_0900_ai_ci, c INT, d JSON, PRIMARY KEY (b, a), KEY ((c + 1)))";
@@ -536,7 +547,8 @@ async fn a_group_of_minimal_images_goes_as_row_events_and_ends_where_the_source_
 }
 
 #[tokio::test]
-async fn keys_that_only_the_server_finds_equal_go_before_they_come() {
+#[ignore = "needs MySQL"]
+async fn collation_equal_keys_are_deleted_before_they_are_inserted() {
     let table = "CREATE TABLE S.k (id VARCHAR(9) COLLATE utf8mb4_0900_ai_ci PRIMARY KEY, v INT)";
     let mut mirror = Mirror::new("equal", &["k"], &[table]).await;
     mirror.follow_cut(&["INSERT INTO S.k VALUES ('a', 1), ('b', 1)"]).await;
@@ -552,7 +564,8 @@ async fn keys_that_only_the_server_finds_equal_go_before_they_come() {
 
 /// A server that passes over errors would pass over the rows behind the first that is missing.
 #[tokio::test]
-async fn a_target_that_skips_errors_of_its_appliers_gets_no_row_events() {
+#[ignore = "needs MySQL"]
+async fn target_with_replica_skip_errors_gets_no_row_events() {
     let careless = support::servers::start("careless", &["--replica-skip-errors=1032,1062"]);
     for (server, is_taken) in [(servers().target, true), (careless, false)] {
         let mut session = ApplySession::connect(&database(server)).await.expect("a session");
@@ -561,7 +574,8 @@ async fn a_target_that_skips_errors_of_its_appliers_gets_no_row_events() {
 }
 
 #[tokio::test]
-async fn a_row_that_a_minimal_image_misses_is_a_conflict_and_nothing_of_its_transaction_stays() {
+#[ignore = "needs MySQL"]
+async fn missing_row_with_a_minimal_image_rolls_back_as_a_conflict() {
     let mut mirror = Mirror::new("misses", &["t"], &["CREATE TABLE S.t (id INT PRIMARY KEY, v INT, w INT)"]).await;
     let insert = format!("INSERT INTO S.t {NUMBERS} SELECT n, 0, 0 FROM n");
     mirror.follow_cut(&[&insert]).await;
@@ -583,7 +597,8 @@ async fn a_row_that_a_minimal_image_misses_is_a_conflict_and_nothing_of_its_tran
 }
 
 #[tokio::test]
-async fn row_events_that_the_target_refuses_while_their_rows_fit_go_as_sql() {
+#[ignore = "needs MySQL"]
+async fn rejected_row_events_fall_back_to_sql() {
     let mut mirror = Mirror::new("refuses", &["t"], &["CREATE TABLE S.t (id INT PRIMARY KEY, v INT)"]).await;
     let insert = format!("INSERT INTO S.t {NUMBERS} SELECT n, 0 FROM n");
     mirror.follow_cut(&[&insert]).await;
@@ -606,7 +621,8 @@ async fn row_events_that_the_target_refuses_while_their_rows_fit_go_as_sql() {
 
 /// Those who restore to a point in time, and those who read the target's binlog, go by it.
 #[tokio::test]
-async fn row_events_of_a_large_transaction_have_a_time_and_leave_the_session_its_own_clock() {
+#[ignore = "needs MySQL"]
+async fn row_events_have_timestamps_and_keep_the_session_clock() {
     let mut mirror = Mirror::new("clock", &["t"], &["CREATE TABLE S.t (id INT PRIMARY KEY)"]).await;
     let begun = unix_now();
     let (file, from) = binlog_end().await;
@@ -665,7 +681,8 @@ fn event_times(mut events: &[u8]) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn a_large_transaction_finds_its_columns_by_name_where_the_target_has_them_in_another_order() {
+#[ignore = "needs MySQL"]
+async fn large_transaction_maps_reordered_columns_by_name() {
     let table = "CREATE TABLE S.o (id INT PRIMARY KEY, a INT, b INT)";
     let mut mirror = Mirror::new("other", &["o"], &[table]).await;
     let swapped = format!("ALTER TABLE {}.o MODIFY b INT AFTER id", mirror.fixture.schema.base);
@@ -680,7 +697,8 @@ async fn a_large_transaction_finds_its_columns_by_name_where_the_target_has_them
 }
 
 #[tokio::test]
-async fn an_account_without_the_privilege_for_row_events_applies_a_large_transaction_all_the_same() {
+#[ignore = "needs MySQL"]
+async fn large_transaction_applies_without_the_row_event_privilege() {
     let mut fixture = TargetFixture::new("plain").await;
     let account = format!("'{}'@'%'", fixture.schema.base);
     servers()
@@ -715,7 +733,8 @@ async fn an_account_without_the_privilege_for_row_events_applies_a_large_transac
 }
 
 #[tokio::test]
-async fn a_copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
+#[ignore = "needs MySQL"]
+async fn copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
     let fixture = TargetFixture::new("copy").await;
     let mut target = fixture.copying("a").await;
     let high = peer::core::row::change::Key(vec![2i32.to_le_bytes().to_vec()]);
@@ -750,7 +769,8 @@ async fn a_copy_resumes_at_its_cursor_and_a_reset_empties_the_table() {
 }
 
 #[tokio::test]
-async fn a_target_table_with_rows_or_other_columns_is_refused_before_the_first_row() {
+#[ignore = "needs MySQL"]
+async fn nonempty_or_mismatched_target_table_is_refused() {
     let fixture = TargetFixture::new("exists").await;
     let table = format!("{}.t", fixture.schema.base);
     let server = servers().target;
@@ -804,7 +824,8 @@ async fn a_target_table_with_rows_or_other_columns_is_refused_before_the_first_r
 }
 
 #[tokio::test]
-async fn a_group_waits_for_a_lock_of_somebody_else_and_is_tried_again() {
+#[ignore = "needs MySQL"]
+async fn group_is_retried_after_a_lock_wait_timeout() {
     let fixture = TargetFixture::new("locks").await;
     let mut target = fixture.started("a").await;
     target

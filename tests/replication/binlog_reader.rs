@@ -407,7 +407,8 @@ fn after(change: &Change) -> &Row {
 }
 
 #[tokio::test]
-async fn every_type_reads_as_the_server_prints_it() {
+#[ignore = "needs MySQL"]
+async fn decoded_values_match_the_server_for_every_type() {
     let schema = TestSchema::new("matrix").await;
     let from = matrix_table(&schema).await;
     let table = table_of(&schema, "t").await;
@@ -466,7 +467,8 @@ fn peak_memory_kb() -> u64 {
 }
 
 #[tokio::test]
-async fn a_huge_transaction_comes_in_parts() {
+#[ignore = "needs MySQL"]
+async fn huge_transaction_is_read_in_parts() {
     let schema = TestSchema::new("huge").await;
     let table = small_table(&schema).await;
     let from = executed().await;
@@ -502,7 +504,8 @@ async fn a_huge_transaction_comes_in_parts() {
 }
 
 #[tokio::test]
-async fn gtids_are_complete_and_a_new_reader_goes_on_in_the_middle() {
+#[ignore = "needs MySQL"]
+async fn reader_reports_every_gtid_and_resumes_midway() {
     let schema = TestSchema::new("middle").await;
     let table = small_table(&schema).await;
     let from = executed().await;
@@ -567,7 +570,8 @@ async fn gtids_are_complete_and_a_new_reader_goes_on_in_the_middle() {
 }
 
 #[tokio::test]
-async fn a_change_in_statement_format_is_refused_with_its_text() {
+#[ignore = "needs MySQL"]
+async fn change_in_statement_format_is_refused_with_its_text() {
     let schema = TestSchema::new("statement").await;
     let table = small_table(&schema).await;
     let from = executed().await;
@@ -582,7 +586,8 @@ async fn a_change_in_statement_format_is_refused_with_its_text() {
 }
 
 #[tokio::test]
-async fn rows_in_statement_format_are_refused_however_they_hide_and_passed_over_where_they_cannot_concern_the_table() {
+#[ignore = "needs MySQL"]
+async fn statement_format_writes_are_refused_unless_provably_unrelated() {
     let schema = TestSchema::new("hidden").await;
     let table = small_table(&schema).await;
     let (base, out) = (&schema.base, format!("{}_out", schema.base));
@@ -628,7 +633,8 @@ async fn rows_in_statement_format_are_refused_however_they_hide_and_passed_over_
 }
 
 #[tokio::test]
-async fn a_definition_change_of_the_table_is_an_event_and_one_elsewhere_is_passed_over() {
+#[ignore = "needs MySQL"]
+async fn only_ddl_on_selected_tables_is_emitted() {
     let schema = TestSchema::new("ddl").await;
     let table = small_table(&schema).await;
     let from = executed().await;
@@ -674,7 +680,8 @@ async fn a_definition_change_of_the_table_is_an_event_and_one_elsewhere_is_passe
 }
 
 #[tokio::test]
-async fn a_compressed_transaction_reads_as_any_other() {
+#[ignore = "needs MySQL"]
+async fn compressed_transaction_is_decoded() {
     let schema = TestSchema::new("compressed").await;
     let table = small_table(&schema).await;
     let from = executed().await;
@@ -702,7 +709,8 @@ async fn a_compressed_transaction_reads_as_any_other() {
 }
 
 #[tokio::test]
-async fn an_idle_source_says_where_it_is() {
+#[ignore = "needs MySQL"]
+async fn idle_source_reports_its_position() {
     let schema = TestSchema::new("idle").await;
     let table = small_table(&schema).await;
     let mut reader = open(executed().await, table, 7).await;
@@ -736,7 +744,8 @@ async fn an_idle_source_says_where_it_is() {
 }
 
 #[tokio::test]
-async fn a_new_reader_with_the_same_id_evicts_the_old_one_which_may_try_again() {
+#[ignore = "needs MySQL"]
+async fn eviction_by_a_duplicate_replica_id_is_retryable() {
     let schema = TestSchema::new("evict").await;
     let table = small_table(&schema).await;
     let from = executed().await;
@@ -756,7 +765,8 @@ async fn a_new_reader_with_the_same_id_evicts_the_old_one_which_may_try_again() 
 }
 
 #[tokio::test]
-async fn a_set_of_another_server_is_refused_by_the_source() {
+#[ignore = "needs MySQL"]
+async fn gtid_set_of_another_server_is_refused() {
     let schema = TestSchema::new("alien").await;
     let table = small_table(&schema).await;
     let mut session = Session::connect(&database()).await.unwrap();
@@ -772,7 +782,8 @@ async fn a_set_of_another_server_is_refused_by_the_source() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_dump_is_read_with_a_password_with_tls_and_without() {
+#[ignore = "needs MySQL"]
+async fn password_login_works_with_and_without_tls() {
     let schema = TestSchema::new("dumpauth").await;
     let table = small_table(&schema).await;
     let user = format!("dump_{}", std::process::id());
@@ -820,7 +831,8 @@ async fn the_dump_is_read_with_a_password_with_tls_and_without() {
 
 /// A line that needs longer for one event than the server may be silent.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_event_on_a_slow_line_arrives_though_it_takes_longer_than_any_silence() {
+#[ignore = "needs MySQL"]
+async fn large_event_on_a_slow_link_does_not_time_out() {
     let schema = TestSchema::new("slowline").await;
     let base = &schema.base;
     run(&[format!("CREATE TABLE {base}.t (id INT PRIMARY KEY, b LONGBLOB)")]).await;

@@ -34,7 +34,8 @@ fn set_up(word: &str) -> TestCluster {
 }
 
 #[test]
-fn rows_that_the_engine_cascades_to_during_the_copy_do_not_come_back() {
+#[ignore = "needs MySQL"]
+fn rows_deleted_by_a_cascade_during_the_copy_stay_deleted() {
     let mut cluster = set_up("cascopy");
     cluster.job.extra = "[link]\nrate = \"2 MB/s\"\n".into();
     cluster.peers.add("one", "dc1", &[]);
@@ -59,7 +60,8 @@ fn rows_that_the_engine_cascades_to_during_the_copy_do_not_come_back() {
 }
 
 #[test]
-fn a_child_that_is_not_carried_as_it_is_or_without_its_parent_is_refused_by_name() {
+#[ignore = "needs MySQL"]
+fn cascading_child_is_refused_if_mapped_or_without_its_parent() {
     let mut cluster = set_up("casrefuse");
     cluster.peers.add("one", "dc1", &[]);
     let alone = cluster.peers.any().json(&["submit", &cluster.file_of(&["a"])]).unwrap_err();
@@ -92,7 +94,8 @@ fn a_child_that_is_not_carried_as_it_is_or_without_its_parent_is_refused_by_name
 }
 
 #[test]
-fn two_steps_and_a_table_that_empties_its_own_references_arrive_on_a_server_that_cascades_above_its_engine() {
+#[ignore = "needs MySQL"]
+fn unlogged_cascades_apply_on_a_target_with_sql_layer_foreign_keys() {
     let mut cluster = TestCluster::builder("twosteps")
         .tables(&["p", "c", "g", "tree"])
         .private_source(&["--innodb_native_foreign_keys=ON"])
@@ -143,7 +146,8 @@ fn await_same(cluster: &TestCluster, target: &Server, tables: &[&str]) {
 }
 
 #[test]
-fn between_two_engines_that_cascade_chains_and_trees_arrive_and_a_tree_that_moves_while_it_is_copied_is_complete() {
+#[ignore = "needs MySQL"]
+fn chains_and_trees_replicate_between_servers_with_innodb_cascades() {
     const NATIVE: &[&str] = &["--innodb_native_foreign_keys=ON"];
     let mut cluster = TestCluster::builder("nativesource").private_source(NATIVE).build();
     let target = servers::start("nativesink", NATIVE);

@@ -41,7 +41,8 @@ async fn second_ran_first(fixture: &TargetFixture) -> (Target, Conn) {
 }
 
 #[tokio::test]
-async fn p2_a_group_that_ran_beside_an_earlier_one_commits_behind_it() {
+#[ignore = "needs MySQL"]
+async fn p2_parallel_groups_commit_in_source_order() {
     let fixture = TargetFixture::new("beside").await;
     let (mut target, mut blocked) = second_ran_first(&fixture).await;
     assert_eq!(
@@ -58,7 +59,8 @@ async fn p2_a_group_that_ran_beside_an_earlier_one_commits_behind_it() {
 }
 
 #[tokio::test]
-async fn groups_that_depend_on_each_other_end_as_on_the_source() {
+#[ignore = "needs MySQL"]
+async fn dependent_groups_produce_the_source_state() {
     let fixture = TargetFixture::new("chain").await;
     let mut target = fixture.started("a").await;
     target
@@ -84,7 +86,8 @@ async fn groups_that_depend_on_each_other_end_as_on_the_source() {
 }
 
 #[tokio::test]
-async fn p1_a_row_that_is_missing_stops_its_group_and_all_behind_it() {
+#[ignore = "needs MySQL"]
+async fn p1_missing_row_aborts_its_group_and_all_later_ones() {
     let fixture = TargetFixture::new("missing").await;
     let mut target = fixture.started("a").await;
     submit(&mut target, group(&fixture, 11, vec![insert(1, 1)])).await;
@@ -97,7 +100,8 @@ async fn p1_a_row_that_is_missing_stops_its_group_and_all_behind_it() {
 }
 
 #[tokio::test]
-async fn p1_a_group_writes_its_independent_rows_early_and_the_others_after_its_predecessor() {
+#[ignore = "needs MySQL"]
+async fn p1_only_dependent_rows_wait_for_the_previous_group() {
     let fixture = TargetFixture::new("early").await;
     let mut target = fixture.started("a").await;
     target.apply_group(&fixture.group(11, vec![insert(1, 0)])).await.unwrap();
@@ -113,7 +117,8 @@ async fn p1_a_group_writes_its_independent_rows_early_and_the_others_after_its_p
 }
 
 #[tokio::test]
-async fn p4_a_new_owner_ends_groups_in_flight() {
+#[ignore = "needs MySQL"]
+async fn p4_takeover_aborts_groups_in_flight() {
     let fixture = TargetFixture::new("fenced").await;
     let (mut target, mut blocked) = second_ran_first(&fixture).await;
     let newer = fixture.acquire("b").await;
@@ -125,7 +130,8 @@ async fn p4_a_new_owner_ends_groups_in_flight() {
 }
 
 #[tokio::test]
-async fn idle_connections_are_closed_and_forgotten() {
+#[ignore = "needs MySQL"]
+async fn idle_connections_are_closed() {
     let fixture = TargetFixture::new("idle").await;
     let mut target = fixture.started("a").await;
     submit(&mut target, group(&fixture, 11, vec![insert(1, 1)])).await;

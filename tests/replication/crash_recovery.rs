@@ -384,35 +384,40 @@ async fn kills_between(source: &str, target: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p1_mysql_5_7_into_8_4() {
+#[ignore = "needs MySQL"]
+async fn p1_mysql_5_7_to_8_4_survives_kills() {
     kills_between("5.7", "8.4").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p1_mysql_without_gtids_into_5_7() {
+#[ignore = "needs MySQL"]
+async fn p1_mysql_without_gtids_to_5_7_survives_kills() {
     kills_between("8.4-nogtid", "5.7-nogtid").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p1_mariadb_10_into_11() {
+#[ignore = "needs MariaDB"]
+async fn p1_mariadb_10_to_11_survives_kills() {
     kills_between("mariadb-10.11", "mariadb-11").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p1_mariadb_11_into_mysql() {
+#[ignore = "needs MariaDB"]
+async fn p1_mariadb_11_to_mysql_survives_kills() {
     kills_between("mariadb-11", "8.4").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "scripts/matrix runs it for each pair"]
-async fn p1_the_pair_of_the_environment() {
+async fn p1_configured_server_pair_survives_kills() {
     let pair = std::env::var("PEER_TEST_SERVERS").expect("PEER_TEST_SERVERS names two series");
     let (source, target) = pair.split_once(' ').expect("two series");
     kills_between(source, target).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p1_p2_p3_ten_tables_are_equal_after_sink_and_source_peers_were_killed_in_copy_and_stream() {
+#[ignore = "needs MySQL"]
+async fn p1_p2_p3_tables_match_after_kills_during_copy_and_stream() {
     let runs = std::env::var("PEER_TEST_RUNS").ok().and_then(|s| s.parse().ok()).unwrap_or(1);
     for run in 1..=runs {
         one_run(run).await;

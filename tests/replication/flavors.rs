@@ -1,4 +1,4 @@
-//! Sources and targets other than MySQL 8 with GTIDs (docs/reference/servers.md). `kills.rs` has the kill test of each.
+//! Sources and targets other than MySQL 8 with GTIDs (docs/reference/servers.md). `crash_recovery.rs` has the kill test of each.
 
 use std::time::Duration;
 
@@ -74,7 +74,8 @@ fn insert_orders(rows: u32) -> String {
 
 /// docs/guides/tutorials.md, "From MariaDB to MySQL".
 #[test]
-fn from_mariadb_to_mysql() {
+#[ignore = "needs MariaDB"]
+fn mariadb_migrates_to_mysql() {
     let cluster = between_with("mariadb-11", &["--log-bin-compress", "--log-bin-compress-min-len=10"], "8.4");
     cluster.on_source(&[
         MARIADB_TABLE,
@@ -134,6 +135,7 @@ fn from_mariadb_to_mysql() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
 fn mariadb_keeps_its_own_types_and_several_domains() {
     let mut cluster = between_with("mariadb-10.11", &["--binlog-alter-two-phase"], "mariadb-11");
     cluster.on_source(&[
@@ -170,7 +172,8 @@ fn mariadb_keeps_its_own_types_and_several_domains() {
 
 /// The job stops between two transactions of server 1, with a later, empty one of that server in its position.
 #[test]
-fn mariadb_resumes_between_the_servers_of_a_domain_and_refuses_a_reused_gtid() {
+#[ignore = "needs MariaDB"]
+fn mariadb_resumes_a_multi_server_domain_and_refuses_reused_gtids() {
     let cluster = between("mariadb-11", "8.4");
     let write = |server_id: u32, sql: &str| cluster.on_source(&[&format!("SET server_id = {server_id}"), sql]);
     cluster.on_source(&["CREATE DATABASE other", "CREATE TABLE other.t (id INT)"]);
@@ -214,7 +217,8 @@ fn mariadb_resumes_between_the_servers_of_a_domain_and_refuses_a_reused_gtid() {
 
 /// The copy removes each changed row from the rows that it has read, by their bytes.
 #[test]
-fn a_table_without_a_key_is_copied_under_continuous_writes() {
+#[ignore = "needs MariaDB"]
+fn table_without_a_key_is_copied_under_continuous_writes() {
     let cluster = between("mariadb-11", "8.4");
     cluster.on_source(&["CREATE TABLE {}.bag (n INT)", "INSERT INTO {}.bag VALUES (0)"]);
     let (source, update) = (cluster.source, cluster.filled("UPDATE {}.bag SET n = n + 1; DO SLEEP(0.001)"));
@@ -229,7 +233,8 @@ fn a_table_without_a_key_is_copied_under_continuous_writes() {
 }
 
 #[test]
-fn a_start_from_before_gtids_were_enabled_skips_nothing() {
+#[ignore = "needs MySQL"]
+fn start_from_before_gtids_were_enabled_skips_nothing() {
     let cluster = between("8.4-nogtid", "8.4");
     let (file, offset) = cluster.runtime.block_on(cluster.source.log_end());
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')", "SET GLOBAL enforce_gtid_consistency = ON"]);
@@ -250,7 +255,8 @@ fn a_start_from_before_gtids_were_enabled_skips_nothing() {
 }
 
 #[test]
-fn mysql_5_7_keeps_json_types_collations_and_names_that_are_reserved_later() {
+#[ignore = "needs MySQL"]
+fn mysql_5_7_keeps_json_types_collations_and_newly_reserved_names() {
     let cluster = between("5.7", "8.4");
     let insert = |id: u32| {
         format!(
@@ -284,7 +290,8 @@ fn mysql_5_7_keeps_json_types_collations_and_names_that_are_reserved_later() {
 }
 
 #[test]
-fn a_job_continues_without_a_new_copy_when_gtids_are_enabled() {
+#[ignore = "needs MySQL"]
+fn job_continues_without_a_new_copy_when_gtids_are_enabled() {
     let mut cluster = between("8.4-nogtid", "8.4");
     stream(&cluster);
     // A new copy would remove it.
@@ -342,7 +349,8 @@ fn a_copy_waits_for_a_logged_commit(source: &str, plugin: &str) {
 }
 
 #[test]
-fn without_gtids_a_copy_waits_for_a_logged_commit() {
+#[ignore = "needs MySQL"]
+fn copy_waits_for_a_logged_commit_without_gtids() {
     a_copy_waits_for_a_logged_commit(
         "5.7-nogtid",
         "INSTALL PLUGIN rpl_semi_sync_master SONAME 'semisync_master.so'",
@@ -350,7 +358,8 @@ fn without_gtids_a_copy_waits_for_a_logged_commit() {
 }
 
 #[test]
-fn on_mariadb_a_copy_waits_for_a_logged_commit() {
+#[ignore = "needs MariaDB"]
+fn copy_waits_for_a_logged_commit_on_mariadb() {
     a_copy_waits_for_a_logged_commit("mariadb-10.11", "DO 0");
 }
 
@@ -435,22 +444,26 @@ fn positions_serve_every_command(source: &str) {
 }
 
 #[test]
-fn a_file_position_serves_every_command() {
+#[ignore = "needs MySQL"]
+fn every_command_accepts_a_file_position() {
     positions_serve_every_command("8.4-nogtid");
 }
 
 #[test]
-fn a_mariadb_position_serves_every_command() {
+#[ignore = "needs MariaDB"]
+fn every_command_accepts_a_mariadb_position() {
     positions_serve_every_command("mariadb-11");
 }
 
 #[test]
-fn a_gtid_set_of_5_7_serves_every_command() {
+#[ignore = "needs MySQL"]
+fn every_command_accepts_a_mysql_5_7_gtid_set() {
     positions_serve_every_command("5.7");
 }
 
 #[test]
-fn a_missing_feature_is_refused_by_name() {
+#[ignore = "needs MariaDB"]
+fn unsupported_feature_is_named_in_the_error() {
     let cluster = between("8.4-nogtid", "mariadb-10.11");
     let check = |edits: &[(&str, &str)]| cluster.refusal(&["check", &schema_file(&cluster, edits)]);
     assert_mentions(&check(&[("meta_schema", "loop = \"guard\"\nmeta_schema")]), &["GTID"]);
@@ -460,7 +473,8 @@ fn a_missing_feature_is_refused_by_name() {
 
 /// A local server with the directory, the procedures and the heartbeat table of Amazon RDS, and an account that needs a certificate.
 #[test]
-fn a_server_like_amazon_rds() {
+#[ignore = "needs MySQL"]
+fn job_runs_under_amazon_rds_restrictions() {
     let basedir = guard::folder().join("rdsdbbin/mysql");
     std::fs::create_dir_all(&basedir).unwrap();
     let mut cluster = between_with("8.0-nogtid", &[&format!("--basedir={}", basedir.display())], "8.4");

@@ -390,7 +390,7 @@ fn beginning() -> [Item; 3] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_kind_of_sink_copies_follows_and_resumes_behind_the_same_flow() {
+async fn custom_sink_copies_streams_and_resumes() {
     let folder = tempfile::tempdir().unwrap();
     let mut harness = start(&folder);
     let mut source = harness.subscribed().await;
@@ -411,7 +411,7 @@ async fn another_kind_of_sink_copies_follows_and_resumes_behind_the_same_flow() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_kind_of_sink_ends_when_it_is_fenced_out() {
+async fn custom_sink_stops_when_fenced() {
     let folder = tempfile::tempdir().unwrap();
     let mut harness = start(&folder);
     let mut source = harness.subscribed().await;

@@ -117,7 +117,8 @@ fn arrived(cluster: &TestCluster, what: &str, units: u64) {
 }
 
 #[test]
-fn memory_is_bounded_whatever_the_rows_of_a_transaction() {
+#[ignore = "needs MySQL"]
+fn memory_is_bounded_for_a_transaction_with_many_rows() {
     let cluster = streaming("bigrows");
     let rows = size("PEER_TEST_BIG_ROWS", 150_000);
     transaction(&cluster, "DO 0", &[insert(1, rows, 32)]);
@@ -125,7 +126,8 @@ fn memory_is_bounded_whatever_the_rows_of_a_transaction() {
 }
 
 #[test]
-fn memory_is_bounded_whatever_the_bytes_of_a_transaction() {
+#[ignore = "needs MySQL"]
+fn memory_is_bounded_for_a_transaction_with_large_rows() {
     let cluster = streaming("bigbytes");
     let mib = size("PEER_TEST_BIG_MIB", 220);
     transaction(&cluster, "DO 0", &[insert(1, mib * 16, 64 << 10)]);
@@ -133,7 +135,8 @@ fn memory_is_bounded_whatever_the_bytes_of_a_transaction() {
 }
 
 #[test]
-fn memory_is_bounded_whatever_a_compressed_transaction_holds_once_inflated() {
+#[ignore = "needs MySQL"]
+fn memory_is_bounded_for_a_compressed_transaction() {
     let cluster = streaming("bigpacked");
     let mib = size("PEER_TEST_BIG_MIB", 220);
     let session = "SET SESSION binlog_transaction_compression = ON";
@@ -142,7 +145,8 @@ fn memory_is_bounded_whatever_a_compressed_transaction_holds_once_inflated() {
 }
 
 #[test]
-fn p7_memory_stays_bounded_with_a_transaction_of_300_mb_and_a_stalled_target() {
+#[ignore = "needs MySQL"]
+fn p7_memory_is_bounded_while_the_target_stalls() {
     const ROWS: u64 = 30_000;
     let mut cluster = TestCluster::builder("memory").tables(&["t"]).two_sites(1, 1).start();
     let stalled = cluster.lock_on_target("t");

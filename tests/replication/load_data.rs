@@ -28,7 +28,8 @@ fn load(cluster: &TestCluster, settings: &str, text: &str, sql: &str) {
 }
 
 #[test]
-fn loaded_rows_arrive_and_in_statement_format_stop_the_job_with_the_statement() {
+#[ignore = "needs MySQL"]
+fn load_data_replicates_in_row_format_and_fails_in_statement_format() {
     let cluster = TestCluster::streaming("load", &["t"]);
     cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'there'), (2, 'there')",

@@ -32,7 +32,8 @@ fn statement(random: &mut Random) -> String {
 }
 
 #[test]
-fn p2_a_backlog_of_dependent_transactions_ends_as_on_the_source() {
+#[ignore = "needs MySQL"]
+fn p2_backlog_of_dependent_transactions_is_applied_correctly() {
     let mut cluster = TestCluster::builder("parallel").tables(&["t"]).one_peer().build();
     cluster.job.extra = "[link]\ncompression = \"zstd\"\n[apply]\ngroup_transactions = 3\n".into();
     cluster.on_source(&TABLES);

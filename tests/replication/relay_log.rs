@@ -49,7 +49,8 @@ fn await_recorded(sites: &TestCluster) -> PathBuf {
 }
 
 #[test]
-fn p3_a_stopped_job_goes_on_from_its_encrypted_relay_log_which_stays_within_its_limit() {
+#[ignore = "needs MySQL"]
+fn p3_job_resumes_from_its_encrypted_size_limited_relay_log() {
     let _restore = RestoreWritable;
     let mut sites = TestCluster::builder("relay").site_tables().one_peer().build();
     sites.start_job_from(&sites.site_job_file_with((0, "relay = \"5 MiB\""), (1, ""), ""));

@@ -25,7 +25,8 @@ fn await_same(cluster: &TestCluster, sql: &str) {
 }
 
 #[test]
-fn a_blob_of_60_mib_arrives_in_copy_and_in_stream() {
+#[ignore = "needs MySQL"]
+fn blob_of_60_mib_arrives_in_copy_and_in_stream() {
     let mut cluster = TestCluster::builder("large").one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, b LONGBLOB, u LONGTEXT, v INT)",
@@ -47,7 +48,8 @@ fn a_blob_of_60_mib_arrives_in_copy_and_in_stream() {
 }
 
 #[test]
-fn a_json_document_of_10_mb_arrives_in_copy_and_in_stream() {
+#[ignore = "needs MySQL"]
+fn json_document_of_10_mb_arrives_in_copy_and_in_stream() {
     let mut cluster = TestCluster::builder("documents").one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, j JSON)",
@@ -65,7 +67,8 @@ fn a_json_document_of_10_mb_arrives_in_copy_and_in_stream() {
 }
 
 #[test]
-fn a_transaction_of_many_rows_arrives_whole_in_bounded_memory() {
+#[ignore = "needs MySQL"]
+fn transaction_of_many_rows_arrives_whole_in_bounded_memory() {
     let rows = std::env::var("IMAGES_ROWS").unwrap_or_else(|_| ROWS.into());
     let cluster = TestCluster::streaming("many", &["t"]);
     let insert = format!(
@@ -83,7 +86,8 @@ fn a_transaction_of_many_rows_arrives_whole_in_bounded_memory() {
 
 /// A filter on `v`, a source that logs no more than it must.
 #[test]
-fn a_filter_that_misses_its_column_in_a_row_image_stops_the_job_with_what_to_do() {
+#[ignore = "needs MySQL"]
+fn row_image_without_the_filter_column_stops_the_job() {
     let mut cluster = TestCluster::builder("lacking").one_peer().build();
     cluster.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))"]);
     cluster.job.extra = cluster.filled("[[tables]]\nschema = \"{}\"\ntable = \"t\"\nwhere = \"v <> 'secret'\"\n");
@@ -102,7 +106,8 @@ fn a_filter_that_misses_its_column_in_a_row_image_stops_the_job_with_what_to_do(
 }
 
 #[test]
-fn a_trigger_on_the_target_is_refused_and_those_of_the_source_are_not_carried() {
+#[ignore = "needs MySQL"]
+fn target_triggers_are_refused_and_source_triggers_are_not_copied() {
     let mut cluster = TestCluster::builder("triggers").tables(&["t", "log"]).one_peer().build();
     cluster.on_source(&["CREATE TRIGGER {}.logged AFTER INSERT ON {}.t FOR EACH ROW INSERT INTO log VALUES (NEW.id, 'added')"]);
     cluster.on_target(&[
@@ -129,7 +134,8 @@ fn a_trigger_on_the_target_is_refused_and_those_of_the_source_are_not_carried() 
 }
 
 #[test]
-fn triggers_of_the_target_are_dropped_when_the_job_says_so_and_their_texts_are_kept() {
+#[ignore = "needs MySQL"]
+fn target_triggers_are_saved_and_dropped_on_request() {
     let mut cluster = TestCluster::builder("droptriggers").tables(&["t"]).build();
     cluster.job.sink = "drop_triggers = true\n".into();
     let trigger = |name: &str| format!("CREATE TRIGGER {{}}.{name} AFTER INSERT ON {{}}.t FOR EACH ROW SET @n = NEW.id");

@@ -69,6 +69,7 @@ fn family(word: &str) -> TestCluster {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn deep_cascades_are_complete_on_every_path() {
     let mut cluster = family("deepall");
     cluster.job.sink = "on_conflict = \"source-wins\"\n".into();
@@ -102,6 +103,7 @@ fn deep_cascades_are_complete_on_every_path() {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn deep_cascades_are_complete_in_a_wider_table() {
     let mut cluster = TestCluster::builder("deepwide")
         .tables(&["tree"])
@@ -124,7 +126,8 @@ fn deep_cascades_are_complete_in_a_wider_table() {
 }
 
 #[test]
-fn a_target_that_takes_no_row_events_refuses_deep_cascades() {
+#[ignore = "needs MySQL"]
+fn deep_cascades_are_refused_without_row_event_support() {
     let mut cluster = family("deepsql");
     let target = servers::start("deepsqlsink", &["--replica-skip-errors=1062"]);
     cluster.peers.add("one", "dc1", &[]);
@@ -142,6 +145,7 @@ fn a_target_that_takes_no_row_events_refuses_deep_cascades() {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn stored_generated_columns_hold_the_values_of_any_source_time_zone() {
     let mut cluster = TestCluster::builder("zones").tables(&["t", "keyed"]).build();
     let insert = |table: &str, from: u32| {
@@ -172,7 +176,8 @@ fn stored_generated_columns_hold_the_values_of_any_source_time_zone() {
 }
 
 #[test]
-fn a_value_that_only_warned_in_a_functional_index_is_replicated() {
+#[ignore = "needs MySQL"]
+fn value_that_causes_a_functional_index_warning_is_replicated() {
     let mut cluster = TestCluster::builder("warned").tables(&["t"]).build();
     cluster.on_source(&[
         "SET sql_mode = ''",
@@ -190,7 +195,8 @@ fn a_value_that_only_warned_in_a_functional_index_is_replicated() {
 }
 
 #[test]
-fn a_virtual_column_that_is_not_replicated_is_not_read() {
+#[ignore = "needs MySQL"]
+fn excluded_virtual_column_is_not_read() {
     let mut cluster = TestCluster::builder("unread").tables(&["t"]).one_peer().build();
     cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'a')",
@@ -205,7 +211,8 @@ fn a_virtual_column_that_is_not_replicated_is_not_read() {
 }
 
 #[test]
-fn json_decimals_beyond_the_decimal_type_keep_their_digits() {
+#[ignore = "needs MySQL"]
+fn oversized_json_decimals_keep_their_digits() {
     let mut cluster = TestCluster::builder("decimals").tables(&["t"]).build();
     let digits = "123456789".repeat(9);
     let values = [
@@ -276,7 +283,8 @@ fn update_in_every_way(cluster: &TestCluster) {
 }
 
 #[test]
-fn an_update_stays_an_update_in_the_binlog_of_the_target() {
+#[ignore = "needs MySQL"]
+fn target_logs_updates_as_updates() {
     for (word, extra) in [("updkey", ""), ("updimage", IMAGE_CHECK)] {
         let mut cluster = TestCluster::builder(word).tables(&["t"]).build();
         cluster.job.extra = extra.into();
@@ -292,7 +300,8 @@ fn an_update_stays_an_update_in_the_binlog_of_the_target() {
 }
 
 #[test]
-fn an_update_of_a_missing_row_does_not_overwrite_the_row_with_its_unique_value() {
+#[ignore = "needs MySQL"]
+fn update_of_a_missing_row_does_not_overwrite_a_unique_key_match() {
     let mut cluster = TestCluster::builder("updother").tables(&["t"]).build();
     add_unique_key_and_json(&cluster);
     start(&mut cluster);
@@ -307,7 +316,8 @@ fn savepoints(cluster: &TestCluster) -> u64 {
 }
 
 #[test]
-fn a_pair_keeps_updates_and_isolates_a_concurrent_change() {
+#[ignore = "needs MySQL"]
+fn two_way_keeps_updates_and_isolates_a_concurrent_change() {
     const ROWS: usize = 12_000;
     let sites = TestCluster::builder("updpair").site_tables().one_peer().build();
     let cluster = &sites;
@@ -342,7 +352,8 @@ fn a_pair_keeps_updates_and_isolates_a_concurrent_change() {
 }
 
 #[test]
-fn a_large_transaction_with_conflicts_finishes_without_a_takeover() {
+#[ignore = "needs MySQL"]
+fn large_transaction_with_conflicts_finishes_without_a_takeover() {
     const ROWS: usize = 25_000;
     let mut cluster = TestCluster::builder("largeconflict").tables(&["t"]).build();
     cluster.job.sink = "on_conflict = \"source-wins\"\n".into();

@@ -131,7 +131,8 @@ fn rows(ids: &[i32]) -> HashMap<i32, i32> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_cut_in_a_transaction_is_resumed_and_each_row_is_there_once() {
+#[ignore = "needs MySQL"]
+async fn stream_interrupted_mid_transaction_resumes_exactly_once() {
     let (fixture, mut harness) = start(GROUP_BYTES).await;
     let mut source = harness.subscribed().await;
     assert!(source.progress.is_fresh());
@@ -186,7 +187,8 @@ async fn a_stream_cut_in_a_transaction_is_resumed_and_each_row_is_there_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_is_held_when_two_peers_ended_right_after_they_took_it() {
+#[ignore = "needs MySQL"]
+async fn job_start_is_delayed_after_two_consecutive_crashes() {
     let (fixture, mut harness) = start(GROUP_BYTES).await;
     for generation in 2..=3 {
         drop(harness.subscribed().await);
@@ -226,7 +228,8 @@ async fn a_job_is_held_when_two_peers_ended_right_after_they_took_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_transaction_becomes_visible_as_one() {
+#[ignore = "needs MySQL"]
+async fn large_transaction_becomes_visible_atomically() {
     let (fixture, mut harness) = start(10_000).await;
     let mut source = harness.subscribed().await;
     source.send(&beginning(&fixture)).await;
@@ -245,7 +248,8 @@ async fn a_large_transaction_becomes_visible_as_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn p1_a_stream_cut_in_a_large_transaction_leaves_nothing_of_it() {
+#[ignore = "needs MySQL"]
+async fn p1_interrupted_large_transaction_is_rolled_back() {
     let (fixture, mut harness) = start(10_000).await;
     let mut source = harness.subscribed().await;
     source.send(&beginning(&fixture)).await;
@@ -267,7 +271,8 @@ async fn p1_a_stream_cut_in_a_large_transaction_leaves_nothing_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backlog_is_applied_in_few_groups_and_a_quiet_job_one_by_one() {
+#[ignore = "needs MySQL"]
+async fn transactions_are_grouped_only_under_backlog() {
     let (fixture, mut harness) = start(GROUP_BYTES).await;
     let mut source = harness.subscribed().await;
     source.send(&beginning(&fixture)).await;
@@ -286,7 +291,8 @@ async fn a_backlog_is_applied_in_few_groups_and_a_quiet_job_one_by_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fatal_report_of_the_source_ends_the_job_and_a_passing_one_does_not() {
+#[ignore = "needs MySQL"]
+async fn only_fatal_source_errors_stop_the_job() {
     let (_bed, mut harness) = start(GROUP_BYTES).await;
     let report = |class, code: &str| ErrorReport {
         at: String::new(),
@@ -334,7 +340,8 @@ async fn a_fatal_report_of_the_source_ends_the_job_and_a_passing_one_does_not() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_newer_owner_ends_the_older_one_quietly() {
+#[ignore = "needs MySQL"]
+async fn replaced_owner_stops_without_an_error() {
     let (fixture, mut harness) = start(GROUP_BYTES).await;
     let mut source = streaming(&fixture, &mut harness).await;
     let (newer_stop, (status, _watching)) = (CancellationToken::new(), watch::channel(SinkStatus::default()));
@@ -361,7 +368,8 @@ async fn a_newer_owner_ends_the_older_one_quietly() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_target_that_falls_silent_is_left_to_another_peer_within_seconds() {
+#[ignore = "needs MySQL"]
+async fn unresponsive_target_is_handed_to_another_peer() {
     let line = Line::to(servers().target.port).await;
     let fixture = TargetFixture::new("silent").await;
     let mut spec = spec(&fixture, GROUP_BYTES);
@@ -376,7 +384,8 @@ async fn a_target_that_falls_silent_is_left_to_another_peer_within_seconds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_statement_that_takes_long_on_a_living_target_is_waited_for() {
+#[ignore = "needs MySQL"]
+async fn slow_statement_on_a_healthy_target_does_not_time_out() {
     let (fixture, mut harness) = start(GROUP_BYTES).await;
     let mut source = streaming(&fixture, &mut harness).await;
     let slow = format!(
@@ -395,7 +404,8 @@ async fn a_statement_that_takes_long_on_a_living_target_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sink_that_reaches_no_source_relocates_to_a_peer_that_does() {
+#[ignore = "needs MySQL"]
+async fn sink_relocates_when_it_cannot_reach_a_source() {
     let fixture = TargetFixture::new("relocate").await;
     let mut harness = SinkHarness::start_beside::<Target>(spec(&fixture, GROUP_BYTES), mysql_sink, Some("bj-1"));
     let _source = streaming(&fixture, &mut harness).await;

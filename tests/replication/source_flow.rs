@@ -179,7 +179,8 @@ fn copied(table: TableName) -> CopyRow {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_without_progress_gets_tables_then_the_start_then_rows_then_changes() {
+#[ignore = "needs MySQL"]
+async fn new_job_receives_tables_position_rows_and_changes_in_order() {
     let tables = [
         "CREATE TABLE {s}.a (id INT PRIMARY KEY)",
         "CREATE TABLE {s}.b (id INT PRIMARY KEY)",
@@ -219,7 +220,8 @@ async fn a_job_without_progress_gets_tables_then_the_start_then_rows_then_change
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_resumed_copy_goes_on_behind_its_cursor_and_a_keyless_one_starts_anew() {
+#[ignore = "needs MySQL"]
+async fn copy_resumes_at_its_cursor_but_restarts_keyless_tables() {
     let tables = [
         "CREATE TABLE {s}.a (id INT PRIMARY KEY)",
         "CREATE TABLE {s}.b (v INT)",
@@ -251,7 +253,8 @@ async fn a_resumed_copy_goes_on_behind_its_cursor_and_a_keyless_one_starts_anew(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_source_that_lost_transactions_of_the_target_is_refused() {
+#[ignore = "needs MySQL"]
+async fn source_missing_applied_transactions_is_refused() {
     let schema = schema_with("lost", &["CREATE TABLE {s}.a (id INT PRIMARY KEY)"]).await;
     let spec = job_spec(&schema, &["a"]);
     let mut progress = progress_now(&spec, copied).await;
@@ -268,7 +271,8 @@ async fn a_source_that_lost_transactions_of_the_target_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_is_the_source_again_may_catch_up_with_what_the_other_one_did() {
+#[ignore = "needs MySQL"]
+async fn source_may_catch_up_after_failback() {
     use_pair("8.0", "9.7");
     servers().source.log_queries().await;
     let schema = schema_with("failback", &["CREATE TABLE {s}.a (id INT PRIMARY KEY)"]).await;
@@ -288,7 +292,8 @@ async fn a_server_that_is_the_source_again_may_catch_up_with_what_the_other_one_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_definition_change_is_the_last_item_behind_everything_before_it() {
+#[ignore = "needs MySQL"]
+async fn ddl_is_sent_after_all_preceding_changes() {
     let schema = schema_with("ddl", &["CREATE TABLE {s}.a (id INT PRIMARY KEY)"]).await;
     let spec = job_spec(&schema, &["a"]);
     let progress = progress_now(&spec, copied).await;
@@ -315,7 +320,8 @@ async fn a_definition_change_is_the_last_item_behind_everything_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_missing_table_is_named() {
+#[ignore = "needs MySQL"]
+async fn missing_table_is_reported() {
     let schema = schema_with("missing", &[]).await;
     let mut subscription = subscribe(job_spec(&schema, &["nowhere"]), Progress::default()).await;
     let report = subscription.failure().await;
@@ -324,7 +330,8 @@ async fn a_missing_table_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_is_made_while_other_tables_are_looked_up_is_one_of_them() {
+#[ignore = "needs MySQL"]
+async fn table_created_during_discovery_is_included() {
     let schema = schema_with("lookup", &["CREATE TABLE {s}.a (id INT PRIMARY KEY)"]).await;
     let spec = job_spec(&schema, &["a"]);
     let progress = progress_now(&spec, copied).await;

@@ -1,4 +1,4 @@
-//! A change in statement format that only reads the job's tables is skipped (R9); one that may hide a write stops the job.
+//! A change in statement format that only reads the job's tables is skipped; one that may hide a write stops the job.
 
 use crate::support;
 
@@ -39,6 +39,7 @@ fn grant(cluster: &TestCluster) {
 }
 
 #[test]
+#[ignore = "needs Percona Toolkit"]
 fn p11_pt_table_checksum_does_not_stop_a_job() {
     let mut cluster = TestCluster::builder("checksum")
         .source(start_as(Role::Source, "checksum", &[]))
@@ -82,7 +83,8 @@ fn p11_pt_table_checksum_does_not_stop_a_job() {
 }
 
 #[test]
-fn a_statement_that_reads_the_jobs_table_is_skipped_once_triggers_can_be_ruled_out() {
+#[ignore = "needs MySQL"]
+fn statement_that_only_reads_replicated_tables_is_skipped() {
     let cluster = with_other_table("reads");
     as_statement(&cluster, "INSERT INTO {}_out.x SELECT id, UPPER(v) FROM {}.t");
     await_failure(&cluster, "GRANT SELECT, TRIGGER ON");
@@ -102,7 +104,8 @@ fn a_statement_that_reads_the_jobs_table_is_skipped_once_triggers_can_be_ruled_o
 }
 
 #[test]
-fn p1_a_view_that_calls_a_function_cannot_hide_a_write() {
+#[ignore = "needs MySQL"]
+fn p1_view_that_calls_a_function_cannot_hide_a_write() {
     let cluster = with_other_table("viewcall");
     grant(&cluster);
     cluster.on_source(&[

@@ -1,4 +1,4 @@
-//! Tables of other engines, in a general tablespace, or with names that differ only in case (R13).
+//! Tables of other engines, in a general tablespace, or with names that differ only in case.
 
 use crate::support;
 
@@ -11,6 +11,7 @@ use support::servers::servers;
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
+#[ignore = "needs MySQL"]
 fn p11_tables_of_other_engines_arrive_as_innodb() {
     let mut cluster = TestCluster::builder("engines")
         .tables(&["fixed", "heap", "archive", "csv", "spaced", "plain"])
@@ -51,6 +52,7 @@ fn p11_tables_of_other_engines_arrive_as_innodb() {
 }
 
 #[test]
+#[ignore = "needs MySQL"]
 fn p1_myisam_tables_are_copied_while_they_are_written() {
     let mut cluster = TestCluster::builder("busyisam")
         .tables(&["keyed", "keyless"])
@@ -86,7 +88,8 @@ fn p1_myisam_tables_are_copied_while_they_are_written() {
 }
 
 #[test]
-fn a_table_without_rows_of_its_own_and_a_myisam_target_are_refused() {
+#[ignore = "needs MySQL"]
+fn blackhole_source_and_myisam_target_tables_are_refused() {
     let mut cluster = TestCluster::builder("norows").tables(&["hole", "t"]).one_peer().build();
     cluster.on_source(&["ALTER TABLE {}.hole ENGINE = BLACKHOLE"]);
     cluster.on_target(&[
@@ -101,7 +104,8 @@ fn a_table_without_rows_of_its_own_and_a_myisam_target_are_refused() {
 }
 
 #[test]
-fn p11_tables_whose_names_differ_in_case_are_two_tables() {
+#[ignore = "needs MySQL"]
+fn p11_table_names_differing_in_case_stay_distinct() {
     let cluster = TestCluster::streaming("case", &["Stock", "stock"]);
     cluster.on_source(&[
         "INSERT INTO {}.Stock VALUES (1, 'upper')",

@@ -91,7 +91,8 @@ fn rows(cluster: &TestCluster, table: &str, ids: &str) -> u64 {
 }
 
 #[test]
-fn rows_arrive_at_their_xa_commit_and_what_is_rolled_back_never() {
+#[ignore = "needs MySQL"]
+fn xa_rows_arrive_on_commit_and_never_on_rollback() {
     let cluster = TestCluster::streaming("xaorder", &["t", "u"]);
     let _ends = EndAll(cluster.source);
     cluster.on_source(&[
@@ -141,7 +142,8 @@ fn rows_arrive_at_their_xa_commit_and_what_is_rolled_back_never() {
 }
 
 #[test]
-fn many_names_are_told_apart_and_definitions_may_change_between() {
+#[ignore = "needs MySQL"]
+fn interleaved_xids_and_ddl_are_replicated() {
     let cluster = TestCluster::streaming("xanames", &["t", "u"]);
     let _ends = EndAll(cluster.source);
     let names = [
@@ -187,7 +189,8 @@ fn own_server(bed_name: &str, verb: &str) {
 }
 
 #[test]
-fn a_source_that_restarts_and_peers_that_die_between_prepare_and_commit_lose_and_double_nothing() {
+#[ignore = "needs MySQL"]
+fn prepared_transaction_survives_source_and_peer_restarts() {
     let mut cluster = TestCluster::builder("xakill").tables(&["t"]).private_source(&[]).build();
     let _ends = EndAll(cluster.source);
     for name in ["a", "b"] {
@@ -251,7 +254,8 @@ fn a_source_that_restarts_and_peers_that_die_between_prepare_and_commit_lose_and
 }
 
 #[test]
-fn a_job_begins_beside_transactions_that_stay_prepared_and_gets_their_rows_at_their_commit() {
+#[ignore = "needs MySQL"]
+fn transactions_prepared_before_the_job_starts_arrive_on_commit() {
     let mut cluster = TestCluster::builder("xabefore").tables(&["t", "u"]).build();
     let _ends = EndAll(cluster.source);
     cluster.peers.add("one", "dc1", &[]);
@@ -283,7 +287,8 @@ fn a_job_begins_beside_transactions_that_stay_prepared_and_gets_their_rows_at_th
 }
 
 #[test]
-fn a_job_waits_for_a_prepared_transaction_that_the_binlog_no_longer_holds_and_says_its_name() {
+#[ignore = "needs MySQL"]
+fn job_waits_for_a_prepared_transaction_purged_from_the_binlog() {
     let mut cluster = TestCluster::builder("xapurged").tables(&["t"]).private_source(&[]).build();
     let _ends = EndAll(cluster.source);
     cluster.peers.add("one", "dc1", &[]);
@@ -307,7 +312,8 @@ fn a_job_waits_for_a_prepared_transaction_that_the_binlog_no_longer_holds_and_sa
 }
 
 #[test]
-fn a_table_that_comes_into_the_job_while_its_rows_are_prepared_gets_them_at_their_commit() {
+#[ignore = "needs MySQL"]
+fn added_table_receives_previously_prepared_rows() {
     let mut cluster = TestCluster::streaming("xalate", &["t", "u"]);
     let _ends = EndAll(cluster.source);
     cluster.peers.kill_all();
@@ -337,7 +343,8 @@ fn a_table_that_comes_into_the_job_while_its_rows_are_prepared_gets_them_at_thei
 }
 
 #[test]
-fn a_start_between_prepare_and_commit_is_refused_by_name_when_both_are_over() {
+#[ignore = "needs MySQL"]
+fn start_position_between_prepare_and_commit_is_refused() {
     let mut cluster = TestCluster::builder("xastart").tables(&["t"]).build();
     let _ends = EndAll(cluster.source);
     cluster.peers.add("one", "dc1", &[]);
@@ -359,7 +366,8 @@ fn a_start_between_prepare_and_commit_is_refused_by_name_when_both_are_over() {
 }
 
 #[test]
-fn a_copy_beside_xa_transactions_loses_and_doubles_nothing() {
+#[ignore = "needs MySQL"]
+fn copy_is_exact_under_concurrent_xa_transactions() {
     let mut cluster = TestCluster::builder("xacopy").tables(&["t"]).build();
     let _ends = EndAll(cluster.source);
     cluster.peers.add("one", "dc1", &[]);
@@ -435,7 +443,8 @@ fn sum_of(cluster: &TestCluster, server: &Server) -> String {
 }
 
 #[test]
-fn an_xa_transaction_larger_than_memory_arrives_whole_at_its_end_whatever_dies_in_between() {
+#[ignore = "needs MySQL"]
+fn xa_transaction_larger_than_memory_survives_crashes() {
     let mut cluster = TestCluster::streaming("xalarge", &["t"]);
     let _ends = EndAll(cluster.source);
     // 115 MB of rows.

@@ -25,7 +25,8 @@ fn with_token(address: &str, token: &str, args: &[&str]) -> Output {
 }
 
 #[test]
-fn tokens_and_the_audit_are_the_same_on_all_peers_and_tls_is_spoken_off_loopback() {
+#[ignore = "starts real peers"]
+fn tokens_and_audit_are_cluster_wide_and_remote_access_uses_tls() {
     let mut peers = PeerGroup::new("access");
     peers.add("sh-1", "shanghai", &[]);
     peers.add("bj-1", "beijing", &["--http", "0.0.0.0:0"]);
@@ -117,7 +118,8 @@ fn tokens_and_the_audit_are_the_same_on_all_peers_and_tls_is_spoken_off_loopback
 }
 
 #[test]
-fn an_operator_submits_for_databases_and_tables_that_are_his() {
+#[ignore = "starts real peers"]
+fn operator_can_submit_only_for_permitted_databases_and_tables() {
     let mut peers = PeerGroup::new("operators");
     peers.add("sh-1", "shanghai", &[]);
     let peer = peers.any();
@@ -172,7 +174,8 @@ fn an_operator_submits_for_databases_and_tables_that_are_his() {
 }
 
 #[test]
-fn the_command_line_and_the_shell_find_the_socket_and_the_peer_knows_who_is_there() {
+#[ignore = "starts real peers"]
+fn unix_socket_identifies_the_caller() {
     let mut peers = PeerGroup::new("socket");
     peers.add("sh-1", "shanghai", &[]);
     let peer = peers.peer("sh-1");
@@ -233,7 +236,8 @@ fn as_nobody(address: &str, request: &str) -> String {
 }
 
 #[test]
-fn another_user_of_the_machine_needs_a_token() {
+#[ignore = "needs root or passwordless sudo"]
+fn other_local_user_needs_a_token() {
     let mut peers = PeerGroup::new("nobody");
     peers.add("sh-1", "shanghai", &[]);
     let http = peers.any().run_field("http");

@@ -32,7 +32,8 @@ async fn assert_refused(thief: &Endpoint, address: SocketAddr) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p8_a_revoked_key_is_refused_on_open_and_new_connections_by_every_peer_and_after_restarts() {
+#[ignore = "starts real peers"]
+async fn p8_revoked_key_is_refused_everywhere_even_after_restarts() {
     let mut peers = PeerGroup::new("revoked");
     let (own, stolen) = (peers.peer_key("one"), peers.peer_key("lost"));
     peers.add("one", "dc1", &["--key-file", &own]);
@@ -69,7 +70,8 @@ async fn p8_a_revoked_key_is_refused_on_open_and_new_connections_by_every_peer_a
 }
 
 #[test]
-fn a_revoked_peer_ends_and_its_job_moves() {
+#[ignore = "needs MySQL"]
+fn revoked_peer_exits_and_its_job_moves() {
     let mut cluster = TestCluster::streaming("revoke_job", &["t"]);
     let key = cluster.peers.peer_key("two");
     cluster.peers.add("two", "dc1", &["--key-file", &key]);

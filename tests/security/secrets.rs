@@ -21,7 +21,8 @@ use support::servers::servers;
 use support::wait::{has_all, until};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn p8_a_capture_of_the_peers_port_shows_no_row_text_in_plain() {
+#[ignore = "needs MySQL"]
+async fn p8_packet_capture_contains_no_plaintext_rows() {
     const WORD: &str = "SECRETROWTEXTSECRETROWTEXT";
     let schema = TestSchema::new("secrecy").await;
     let base = &schema.base;
@@ -95,7 +96,7 @@ fn endpoint(port: u16, tls: TlsMode) -> DatabaseSpec {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_false_server_that_asks_for_the_password_itself_does_not_get_it() {
+async fn unverified_server_does_not_get_the_password() {
     for (has_tls, tls) in [
         (true, TlsMode::Preferred),
         (true, TlsMode::Required),
@@ -119,7 +120,7 @@ async fn a_false_server_that_asks_for_the_password_itself_does_not_get_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_offered_tls_once_is_not_talked_to_without_it() {
+async fn tls_downgrade_is_refused() {
     let server = FalseServer::start(true);
     let database = endpoint(server.port, TlsMode::Preferred);
     let refused = Session::connect(&database).await.expect_err("nobody is let in");
@@ -137,7 +138,8 @@ async fn a_server_that_offered_tls_once_is_not_talked_to_without_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_proves_itself_by_its_certificate_or_its_ca_and_then_gets_the_password() {
+#[ignore = "needs MySQL"]
+async fn server_verified_by_certificate_or_ca_gets_the_password() {
     let server = servers().source;
     let user = format!("proven_{}", std::process::id());
     let create = format!("CREATE USER {user} IDENTIFIED WITH caching_sha2_password BY '{PASSWORD}'");
@@ -210,7 +212,8 @@ fn secret(data: &str, arguments: &[&str]) -> String {
 
 /// Whoever writes a job names a server and what proves it; neither makes a secret go there as it is.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_secret_is_told_to_the_server_that_it_knows_whatever_the_job_calls_a_proof() {
+#[ignore = "needs MySQL"]
+async fn job_cannot_override_the_certificate_pinned_by_a_secret() {
     let mut peers = PeerGroup::new("known");
     let peer = peers.add("one", "anywhere", &[]);
     let data = peer.run_file().parent().expect("a folder").display().to_string();
@@ -259,7 +262,8 @@ async fn a_secret_is_told_to_the_server_that_it_knows_whatever_the_job_calls_a_p
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_secret_goes_to_its_endpoint_and_no_job_makes_a_peer_read_anything_else() {
+#[ignore = "starts real peers"]
+async fn p13_secret_is_sent_only_to_its_own_endpoint() {
     let mut peers = PeerGroup::new("named");
     let peer = peers.add("one", "anywhere", &[]);
     let data = peer.run_file().parent().expect("a folder").display().to_string();
@@ -301,7 +305,8 @@ async fn a_secret_goes_to_its_endpoint_and_no_job_makes_a_peer_read_anything_els
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn text_of_the_source_runs_on_the_target_as_one_statement() {
+#[ignore = "needs MySQL"]
+async fn source_text_cannot_inject_a_second_statement() {
     let pwned = format!("pwned_{}", std::process::id());
     let talk = submit_with_false_options("injected", &format!("; CREATE DATABASE {pwned}")).await;
     let made = format!("SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name = '{pwned}'");
@@ -317,7 +322,8 @@ async fn text_of_the_source_runs_on_the_target_as_one_statement() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn x9_a_source_runs_no_query_on_the_target() {
+#[ignore = "needs MySQL"]
+async fn source_cannot_run_queries_on_the_target() {
     let talk = submit_with_false_options("queried", " SELECT 1 AS id, user FROM mysql.user LIMIT 1").await;
     assert!(talk.contains("PEER1325"), "{talk}");
 }

@@ -60,7 +60,8 @@ fn two_sites(word: &str) -> (TestCluster, String) {
 }
 
 #[test]
-fn x1_forged_requests_neither_write_to_the_source_nor_read_another_schema() {
+#[ignore = "needs MySQL"]
+fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
     let (cluster, text) = two_sites("forged");
     let (job, victim) = (
         JobName(cluster.job.name.clone()),
@@ -134,7 +135,8 @@ fn x1_forged_requests_neither_write_to_the_source_nor_read_another_schema() {
 }
 
 #[test]
-fn x1_a_forged_job_neither_writes_to_the_source_nor_reads_another_schema() {
+#[ignore = "needs MySQL"]
+fn p13_forged_job_cannot_write_to_the_source_or_read_other_schemas() {
     let (cluster, text) = two_sites("turned");
     cluster.on_source(&["CREATE DATABASE {}_hr", "CREATE TABLE {}_hr.t (id INT PRIMARY KEY)"]);
     let base = cluster.filled("schema = \"{}\"");
@@ -184,7 +186,8 @@ fn x1_a_forged_job_neither_writes_to_the_source_nor_reads_another_schema() {
 }
 
 #[test]
-fn a_target_whose_secret_allows_only_reading_is_refused_with_the_command_that_allows_writing() {
+#[ignore = "needs MySQL"]
+fn p13_read_only_secret_is_refused_for_a_target() {
     let mut cluster = TestCluster::builder("readonly").tables(&["t"]).build();
     let target = servers().target;
     let (endpoint, certificate) = (
@@ -207,7 +210,8 @@ fn a_target_whose_secret_allows_only_reading_is_refused_with_the_command_that_al
 }
 
 #[test]
-fn x5_a_pinned_secret_is_not_used_without_tls() {
+#[ignore = "needs MySQL"]
+fn pinned_secret_is_not_used_without_tls() {
     let mut cluster = TestCluster::builder("stripped").tables(&["t"]).build();
     let relay = WordRelay::slow(cluster.source.port, Duration::ZERO);
     let (endpoint, certificate) = (format!("127.0.0.1:{}", relay.port), format!("sha256:{}", "0".repeat(64)));
@@ -234,7 +238,8 @@ fn x5_a_pinned_secret_is_not_used_without_tls() {
 }
 
 #[test]
-fn x4_x10_a_hostile_job_file_bloats_no_peer_and_injects_no_sql() {
+#[ignore = "needs MySQL"]
+fn hostile_job_file_cannot_exhaust_memory_or_inject_sql() {
     let mut cluster = TestCluster::builder("hostile").tables(&["t"]).one_peer().build();
     let (before, schema) = (cluster.peers.any().peak_mib(), cluster.filled("schema = \"{}\""));
     for (name, words) in [
@@ -256,7 +261,8 @@ fn x4_x10_a_hostile_job_file_bloats_no_peer_and_injects_no_sql() {
 }
 
 #[test]
-fn x7_only_peer_itself_can_mark_a_write_as_replicated() {
+#[ignore = "needs MySQL"]
+fn only_peer_itself_can_mark_a_write_as_replicated() {
     let sites = TestCluster::two_way("marks");
     let (other, meta) = (sites.site_text(1, "SELECT @@server_uuid"), &sites.schema.meta);
     sites.on_site(

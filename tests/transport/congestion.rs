@@ -200,7 +200,7 @@ fn alone(path: Path) -> Outcome {
 }
 
 #[test]
-fn a_long_line_is_filled_in_spite_of_random_loss_and_its_queue_stays_short() {
+fn lossy_long_link_is_saturated_with_a_short_queue() {
     for (loss, jitter_ms, share) in [(0, 0, 0.95), (10, 0, 0.9), (100, 0, 0.85), (100, 3, 0.8)] {
         let outcome = alone(Path { loss, jitter_ms, ..LONG });
         assert!(
@@ -211,7 +211,7 @@ fn a_long_line_is_filled_in_spite_of_random_loss_and_its_queue_stays_short() {
 }
 
 #[test]
-fn a_loss_based_flow_and_this_one_share_the_line_whichever_starts_first() {
+fn link_is_shared_fairly_with_a_loss_based_flow() {
     let (cubic, adaptive) = (Congestion::Cubic, Congestion::Adaptive);
     for (first, second, buffer_ms) in [(adaptive, cubic, 30), (cubic, adaptive, 30), (adaptive, cubic, 120)] {
         let rate = 20 * MBIT;
@@ -230,7 +230,7 @@ fn a_loss_based_flow_and_this_one_share_the_line_whichever_starts_first() {
 }
 
 #[test]
-fn the_window_follows_a_line_that_narrows_widens_and_gets_longer() {
+fn window_adapts_to_bandwidth_and_delay_changes() {
     let (rate, buffer_ms, loss) = (20 * MBIT, 200, 50);
     let mut network = Network::new(Path {
         rate,

@@ -64,7 +64,7 @@ async fn soon<T>(what: impl Future<Output = T>) -> T {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_peers_of_one_key_talk_and_know_each_other() {
+async fn peers_with_the_same_key_authenticate_each_other() {
     let key = new_key();
     let (a, _a_incoming) = bind(config(&key, "a"));
     let (b, mut b_incoming) = bind(config(&key, "b"));
@@ -85,7 +85,7 @@ async fn two_peers_of_one_key_talk_and_know_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_in_the_wrong_place_is_named() {
+async fn unexpected_message_is_reported() {
     let key = new_key();
     let (a, _a_incoming) = bind(config(&key, "a"));
     let (b, mut b_incoming) = bind(config(&key, "b"));
@@ -105,7 +105,7 @@ async fn a_message_in_the_wrong_place_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_with_another_key_is_refused_on_both_sides() {
+async fn peer_with_another_key_is_refused_on_both_sides() {
     for direction in [("a", "b"), ("b", "a")] {
         let error = refused(config(&new_key(), direction.0), config(&new_key(), direction.1)).await;
         assert!(matches!(error, TransportError::KeyMismatch { .. }), "{error:?}");
@@ -123,7 +123,7 @@ fn text_of(key: &ClusterKey) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_only_the_server_does_not_trust_learns_why() {
+async fn untrusted_client_learns_why_it_was_refused() {
     // The client trusts both keys but can only show a certificate of the new one, which the server does not have yet.
     let (old, new) = (new_key(), new_key());
     let old_text = text_of(&old);
@@ -134,7 +134,7 @@ async fn a_peer_that_only_the_server_does_not_trust_learns_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn peers_one_rotation_apart_trust_each_other_and_two_apart_do_not() {
+async fn keys_are_trusted_across_one_rotation_but_not_two() {
     let first = new_key();
     let second = first.rotated().expect("random numbers");
     let third = second.rotated().expect("random numbers");
@@ -150,7 +150,7 @@ async fn peers_one_rotation_apart_trust_each_other_and_two_apart_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rotated_key_is_taken_up_while_a_stream_goes_on() {
+async fn key_rotation_does_not_interrupt_a_stream() {
     let first = new_key();
     let second = first.rotated().expect("random numbers");
     let third = second.rotated().expect("random numbers");
@@ -171,7 +171,7 @@ async fn a_rotated_key_is_taken_up_while_a_stream_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_of_another_cluster_is_refused() {
+async fn peer_of_another_cluster_is_refused() {
     let key = new_key();
     let error = refused(
         config(&key, "a"),
@@ -188,7 +188,7 @@ async fn a_peer_of_another_cluster_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_of_another_wire_version_is_refused() {
+async fn peer_of_another_wire_version_is_refused() {
     let key = new_key();
     for wire_version in [WIRE_VERSION - 1, WIRE_VERSION + 1] {
         let other = EndpointConfig {
@@ -200,7 +200,7 @@ async fn a_peer_of_another_wire_version_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_frame_crosses_whole() {
+async fn large_frame_arrives_intact() {
     let key = new_key();
     let (a, _a_incoming) = bind(config(&key, "a"));
     let (b, mut b_incoming) = bind(config(&key, "b"));
@@ -232,7 +232,7 @@ async fn a_large_frame_crosses_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn receiving_and_sending_may_be_cancelled_anywhere() {
+async fn send_and_receive_are_cancel_safe() {
     let key = new_key();
     let (a, _a_incoming) = bind(config(&key, "a"));
     let (b, mut b_incoming) = bind(config(&key, "b"));
@@ -272,7 +272,7 @@ async fn receiving_and_sending_may_be_cancelled_anywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_oversize_frame_is_not_sent() {
+async fn oversize_frame_is_not_sent() {
     let key = new_key();
     let (a, _a_incoming) = bind(config(&key, "a"));
     let (b, mut b_incoming) = bind(config(&key, "b"));
@@ -299,7 +299,7 @@ async fn an_oversize_frame_is_not_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_to_one_address_share_a_connection_even_when_opened_at_once() {
+async fn concurrent_streams_share_one_connection() {
     let key = new_key();
     let (a, _a_incoming) = bind(config(&key, "a"));
     let (b, mut b_incoming) = bind(config(&key, "b"));
@@ -313,7 +313,7 @@ async fn streams_to_one_address_share_a_connection_even_when_opened_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_opens_streams_to_itself() {
+async fn peer_opens_streams_to_itself() {
     let (a, mut a_incoming) = bind(config(&new_key(), "a"));
     let (mut asking, mut answering) = soon(pair(&a, &a, &mut a_incoming)).await;
     asking.send(&Request::Ping).await.expect("sent");
@@ -336,7 +336,7 @@ async fn both_sides_open_streams_at_the_same_moment() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_address_where_nobody_answers_times_out() {
+async fn unresponsive_address_times_out() {
     let silent = UdpSocket::bind(loopback()).expect("bound");
     let (a, _a_incoming) = bind(config(&new_key(), "a"));
     let start = tokio::time::Instant::now();
@@ -354,7 +354,7 @@ async fn an_address_where_nobody_answers_times_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_takes_no_streams_makes_an_open_time_out() {
+async fn open_times_out_if_the_peer_accepts_no_streams() {
     let key = new_key();
     let (a, _a_incoming) = bind(config(&key, "a"));
     let (b, mut b_incoming) = bind(config(&key, "b"));
@@ -451,7 +451,7 @@ impl Relay {
 }
 
 #[tokio::test]
-async fn an_open_to_a_peer_that_fell_silent_fails_in_time() {
+async fn open_times_out_if_the_peer_goes_silent() {
     let key = new_key();
     let (a, _a_incoming) = bind(config(&key, "a"));
     let (b, mut b_incoming) = bind(config(&key, "b"));
@@ -467,7 +467,7 @@ async fn an_open_to_a_peer_that_fell_silent_fails_in_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_was_killed_and_came_back_ends_its_former_streams_at_once() {
+async fn restarted_peer_resets_its_old_streams_immediately() {
     let key = new_key();
     let (a, _a_incoming) = bind(config(&key, "a"));
     let (killed, mut killed_incoming) = bind(config(&key, "b"));
@@ -525,7 +525,7 @@ impl Log {
 
 // One thread: the subscriber is the thread's.
 #[tokio::test]
-async fn the_side_that_refuses_says_so_in_one_line() {
+async fn refused_connection_is_logged_once() {
     let key = new_key();
     let foreign = Log::while_refused(config(&new_key(), "a"), config(&key, "b")).await;
     assert!(foreign.len() == 1 && foreign[0].contains("PEER1201"), "{foreign:?}");
@@ -541,7 +541,7 @@ async fn the_side_that_refuses_says_so_in_one_line() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_bytes_end_the_stream_and_nothing_else() {
+async fn corrupt_bytes_close_only_their_stream() {
     let key = new_key();
     let (b, mut b_incoming) = bind(config(&key, "b"));
     let raw = quic::bind(&config(&key, "a"), Windows::of(64 << 20)).expect("bound");
@@ -596,7 +596,7 @@ async fn damaged_bytes_end_the_stream_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_peer_that_claims_another_id_than_its_certificate_is_refused() {
+async fn node_id_must_match_the_certificate() {
     let key = new_key();
     let (b, _b_incoming) = bind(config(&key, "b"));
     let raw = quic::bind(&config(&key, "a"), Windows::of(64 << 20)).expect("bound");

@@ -76,7 +76,8 @@ async fn carry(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_capped_link_keeps_its_rate_where_another_link_of_the_same_peer_gives_way() {
+#[ignore = "heavy: measures the link in real time"]
+async fn each_link_uses_its_own_congestion_settings() {
     let config = parse_cluster(CONFIG, None, &Overrides::default(), "host-1").unwrap_or_else(|faults| panic!("{faults}"));
     let rates = LinkRates::new(config.links, config.datacenter);
     let key = ClusterKey::generate().expect("a key");

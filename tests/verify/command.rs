@@ -61,7 +61,8 @@ fn named(report: &Value) -> Vec<String> {
 const MANY: &str = "INSERT INTO {}.a WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 25000) SELECT i, CONCAT('row ', i) FROM n";
 
 #[test]
-fn every_seeded_damage_is_found_down_to_one_byte_and_nothing_else() {
+#[ignore = "needs MySQL"]
+fn verify_finds_exactly_the_injected_differences() {
     let mut cluster = TestCluster::builder("damage").tables(&["a", "b"]).one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.bag (n INT, v VARCHAR(20))",
@@ -154,7 +155,8 @@ const KINDS: &[(&str, &str, &str, &str)] = &[
 ];
 
 #[test]
-fn a_label_that_the_server_prints_as_a_question_mark_is_equal_on_the_target() {
+#[ignore = "needs MySQL"]
+fn enum_label_printed_as_a_question_mark_compares_equal() {
     let mut cluster = TestCluster::builder("labels").build();
     let create = |name: &str| {
         format!(
@@ -177,7 +179,8 @@ fn a_label_that_the_server_prints_as_a_question_mark_is_equal_on_the_target() {
 }
 
 #[test]
-fn one_value_of_any_kind_is_found_and_repaired_and_so_are_keys_that_are_equal_to_the_server() {
+#[ignore = "needs MySQL"]
+fn differences_in_every_type_are_found_and_repaired() {
     let mut cluster = TestCluster::builder("kinds").build();
     let columns: Vec<String> = KINDS.iter().map(|(name, kind, ..)| format!("{name} {kind}")).collect();
     let values: Vec<&str> = KINDS.iter().map(|(_, _, value, _)| *value).collect();
@@ -232,7 +235,8 @@ fn one_value_of_any_kind_is_found_and_repaired_and_so_are_keys_that_are_equal_to
 }
 
 #[test]
-fn a_repair_writes_exactly_the_rows_that_differ() {
+#[ignore = "needs MySQL"]
+fn repair_writes_exactly_the_rows_that_differ() {
     let mut cluster = TestCluster::builder("repair").tables(&["a"]).one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.bag (n INT, v VARCHAR(20))",
@@ -270,7 +274,8 @@ fn a_repair_writes_exactly_the_rows_that_differ() {
 }
 
 #[test]
-fn a_repair_leaves_a_table_alone_that_is_copied_again_meanwhile() {
+#[ignore = "needs MySQL"]
+fn repair_skips_a_table_that_is_being_resynced() {
     let mut cluster = TestCluster::builder("again").tables(&["a", "b"]).one_peer().build();
     cluster.on_source(&[
         "SET SESSION cte_max_recursion_depth = 30000",
@@ -303,7 +308,8 @@ fn a_repair_leaves_a_table_alone_that_is_copied_again_meanwhile() {
 }
 
 #[test]
-fn a_comparison_of_many_tables_leaves_few_connections_behind() {
+#[ignore = "needs MySQL"]
+fn verifying_many_tables_does_not_leak_connections() {
     const TABLES: u64 = 24;
     let mut cluster = TestCluster::builder("connections").build();
     let user = format!("verify_{}", std::process::id());
@@ -341,7 +347,8 @@ fn a_comparison_of_many_tables_leaves_few_connections_behind() {
 }
 
 #[test]
-fn a_sample_of_a_small_table_reads_some_of_it_and_a_killed_peer_ends_no_comparison() {
+#[ignore = "needs MySQL"]
+fn verify_samples_small_tables_and_survives_a_killed_peer() {
     let mut cluster = TestCluster::builder("sample").tables(&["a", "b"]).one_peer().build();
     cluster.on_source(&[
         "SET SESSION cte_max_recursion_depth = 30000",
@@ -375,7 +382,8 @@ fn a_sample_of_a_small_table_reads_some_of_it_and_a_killed_peer_ends_no_comparis
 }
 
 #[test]
-fn rows_on_their_way_are_no_difference() {
+#[ignore = "needs MySQL"]
+fn rows_in_flight_are_not_reported_as_differences() {
     let mut cluster = TestCluster::builder("moving").tables(&["a"]).one_peer().build();
     cluster.on_source(&["SET SESSION cte_max_recursion_depth = 30000", MANY]);
     cluster.start_job();
@@ -422,7 +430,8 @@ fn rows_on_their_way_are_no_difference() {
 }
 
 #[test]
-fn a_job_that_is_compared_all_the_time_says_in_its_status_what_differs() {
+#[ignore = "needs MySQL"]
+fn continuous_verify_shows_differences_in_status() {
     let mut cluster = TestCluster::builder("standing").tables(&["a"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.a VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
     cluster.job.extra = "[verify]\nmode = \"continuous\"\nrate = \"1000 rows/s\"\nfull_pass = \"1 m\"\n".into();
@@ -456,7 +465,8 @@ fn a_job_that_is_compared_all_the_time_says_in_its_status_what_differs() {
 }
 
 #[test]
-fn a_repair_ends_the_difference_that_the_continuous_comparison_reports() {
+#[ignore = "needs MySQL"]
+fn repair_clears_the_continuous_verify_finding() {
     let cluster = TestCluster::streaming("fixed", &["a"]);
     cluster.on_target(&["INSERT INTO {}.a VALUES (1, 'too many')"]);
     let file = cluster.file();
@@ -475,7 +485,8 @@ fn a_repair_ends_the_difference_that_the_continuous_comparison_reports() {
 }
 
 #[test]
-fn tables_with_another_name_fewer_columns_and_a_filter_are_compared_as_they_are_mapped() {
+#[ignore = "needs MySQL"]
+fn verify_respects_renames_column_selection_and_filters() {
     let mut cluster = TestCluster::builder("mapped").one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, kept VARCHAR(9), left_out INT, n INT)",

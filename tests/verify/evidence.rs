@@ -38,7 +38,8 @@ fn await_headline(cluster: &TestCluster, words: &str) -> Value {
 }
 
 #[test]
-fn e1_a_log_that_lacks_changes_is_refused_at_the_start_and_while_streaming() {
+#[ignore = "needs MySQL"]
+fn incomplete_binlog_stops_the_job() {
     let mut cluster = TestCluster::builder("filtered").tables(&["t"]).build();
     let filter = cluster.filled("--binlog-do-db={}");
     cluster.source = servers::start("filtered", &[&filter, "--log-replica-updates=OFF"]);
@@ -72,7 +73,8 @@ fn e1_a_log_that_lacks_changes_is_refused_at_the_start_and_while_streaming() {
 }
 
 #[test]
-fn e2_a_restored_source_that_reuses_gtids_stops_the_job() {
+#[ignore = "needs MySQL"]
+fn restored_source_that_reuses_gtids_stops_the_job() {
     let mut cluster = TestCluster::builder("restored").tables(&["t"]).private_source(&[]).build();
     let (file, backup) = (cluster.file(), guard::folder().join("backup"));
     accounts::granted_for_file(&[&file]);
@@ -91,7 +93,8 @@ fn e2_a_restored_source_that_reuses_gtids_stops_the_job() {
 }
 
 #[test]
-fn e2_transactions_that_are_executed_and_never_logged_stop_the_job() {
+#[ignore = "needs MySQL"]
+fn unlogged_transactions_stop_the_job() {
     let mut cluster = TestCluster::builder("gap").tables(&["t"]).private_source(&[]).build();
     let (file, gtid) = (cluster.file(), "11111111-1111-1111-1111-111111111111:1");
     start(&mut cluster, &file);
@@ -106,7 +109,8 @@ fn e2_transactions_that_are_executed_and_never_logged_stop_the_job() {
 }
 
 #[test]
-fn e3_lost_progress_is_not_a_first_start() {
+#[ignore = "needs MySQL"]
+fn lost_progress_is_not_mistaken_for_a_first_start() {
     let mut cluster = TestCluster::builder("lost").tables(&["t"]).build();
     cluster.job.start = "now";
     let file = cluster.file();
@@ -130,7 +134,8 @@ fn e3_lost_progress_is_not_a_first_start() {
 }
 
 #[test]
-fn e4_a_job_follows_its_address_although_the_old_server_lives() {
+#[ignore = "needs MySQL"]
+fn job_follows_its_address_to_a_new_server() {
     let mut cluster = TestCluster::builder("blue").tables(&["t"]).private_source(&[]).build();
     let (blue, green) = (cluster.source, servers::start("green", &[]));
     let proxy = cluster.runtime.block_on(Line::to(blue.port));
@@ -147,7 +152,8 @@ fn e4_a_job_follows_its_address_although_the_old_server_lives() {
 }
 
 #[test]
-fn e6_verify_compares_definitions_generated_columns_and_finished_copies() {
+#[ignore = "needs MySQL"]
+fn verify_compares_definitions_generated_columns_and_finished_copies() {
     let mut cluster = TestCluster::builder("outline").tables(&["t"]).one_peer().build();
     cluster.job.start = "snapshot-only";
     cluster.on_source(&[
@@ -169,7 +175,8 @@ fn e6_verify_compares_definitions_generated_columns_and_finished_copies() {
 }
 
 #[test]
-fn e6_a_table_without_a_key_is_equal_under_steady_inserts() {
+#[ignore = "needs MySQL"]
+fn keyless_table_verifies_under_steady_inserts() {
     let mut cluster = TestCluster::builder("bag").tables(&["t"]).build();
     let fill =
         "INSERT INTO {}.t WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 10000) SELECT i, i FROM n";
@@ -189,7 +196,8 @@ fn e6_a_table_without_a_key_is_equal_under_steady_inserts() {
 }
 
 #[test]
-fn e7_a_job_without_progress_is_stalled_and_a_takeover_keeps_its_lag() {
+#[ignore = "needs MySQL"]
+fn stalled_job_keeps_its_lag_after_a_takeover() {
     let mut cluster = TestCluster::streaming("standstill", &["t"]);
     cluster.peers.add("two", "dc1", &[]);
     cluster.act("pause");
@@ -224,7 +232,8 @@ fn e7_a_job_without_progress_is_stalled_and_a_takeover_keeps_its_lag() {
 }
 
 #[test]
-fn e8_a_commit_that_waits_for_a_semisynchronous_replica_is_named() {
+#[ignore = "needs MySQL"]
+fn semisynchronous_wait_is_reported() {
     let target = servers::start(
         "semisync",
         &[
@@ -243,7 +252,8 @@ fn e8_a_commit_that_waits_for_a_semisynchronous_replica_is_named() {
 }
 
 #[test]
-fn e9_merging_into_a_table_without_a_key_is_refused_by_the_check() {
+#[ignore = "needs MySQL"]
+fn merging_into_a_keyless_table_is_refused() {
     let mut cluster = TestCluster::builder("keyless").tables(&["t"]).one_peer().build();
     cluster.on_source(&["ALTER TABLE {}.t DROP PRIMARY KEY"]);
     cluster.on_target(&[
@@ -260,7 +270,8 @@ fn e9_merging_into_a_table_without_a_key_is_refused_by_the_check() {
 }
 
 #[test]
-fn u5_each_conflict_is_decided_by_itself() {
+#[ignore = "needs MySQL"]
+fn conflicts_are_resolved_individually() {
     let mut cluster = TestCluster::builder("decided").tables(&["t"]).build();
     cluster.on_source(&["ALTER TABLE {}.t MODIFY v VARCHAR(9), ADD UNIQUE (v)"]);
     let file = cluster.file();

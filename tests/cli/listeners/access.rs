@@ -14,7 +14,7 @@ fn bearer(token: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_token_allows_what_its_role_does_and_counts_more_than_the_user() {
+async fn token_role_overrides_the_local_users_role() {
     let listeners = TestListeners::open().await;
     let requests = [
         ("GET", "/v1/jobs", ""),
@@ -44,7 +44,7 @@ async fn a_token_allows_what_its_role_does_and_counts_more_than_the_user() {
 }
 
 #[tokio::test]
-async fn the_audit_has_who_what_why_and_what_came_of_it() {
+async fn audit_log_records_caller_command_reason_and_outcome() {
     let runner = Scripted::new(u32::MAX, JobPhase::Streaming);
     let audit = runner.audit.clone();
     let listeners = TestListeners::with(runner).await;
@@ -90,7 +90,7 @@ async fn the_audit_has_who_what_why_and_what_came_of_it() {
 }
 
 #[tokio::test]
-async fn a_token_in_the_shell_changes_who_is_there() {
+async fn shell_token_changes_the_callers_identity() {
     let listeners = TestListeners::open().await;
     let text = listeners
         .sent_blindly(b"auth guessed\nauth viewer\njobs\npause orders\nquit\n")
@@ -105,7 +105,7 @@ async fn a_token_in_the_shell_changes_who_is_there() {
 }
 
 #[tokio::test]
-async fn a_change_whose_client_hangs_up_is_in_the_audit_all_the_same() {
+async fn change_is_audited_even_if_the_client_disconnects() {
     let mut runner = Scripted::new(u32::MAX, JobPhase::Streaming);
     runner.command_time = Duration::from_millis(100);
     let audit = runner.audit.clone();
@@ -129,7 +129,7 @@ async fn a_change_whose_client_hangs_up_is_in_the_audit_all_the_same() {
 }
 
 #[tokio::test]
-async fn a_token_that_is_removed_ends_in_open_sessions_too() {
+async fn removed_token_stops_working_in_open_sessions() {
     let runner = Scripted::new(u32::MAX, JobPhase::Streaming);
     let (audit, removed) = (runner.audit.clone(), runner.removed.clone());
     let listeners = TestListeners::with(runner).await;

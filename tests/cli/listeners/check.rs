@@ -5,7 +5,7 @@ use peer::api::shell;
 use super::test_listeners::{TestListeners, peer_with_file};
 
 #[tokio::test]
-async fn check_over_http_is_a_list_of_flat_findings() {
+async fn http_check_returns_a_flat_list_of_findings() {
     let listeners = TestListeners::open().await;
     let (status, view) = listeners.json("POST", "/v1/check", "fine").await;
     assert_eq!((status, &view["ok"]), (200, &true.into()));
@@ -20,7 +20,7 @@ async fn check_over_http_is_a_list_of_flat_findings() {
 }
 
 #[tokio::test]
-async fn peer_check_prints_what_is_wrong_and_its_exit_code_says_whether_something_fails() {
+async fn check_prints_findings_and_sets_the_exit_code() {
     let listeners = TestListeners::open().await;
     let (code, out, talk) = peer_with_file(&listeners, &["check"], "fine", &[]).await;
     assert_eq!((code, talk.as_str()), (0, ""));
@@ -42,7 +42,7 @@ async fn peer_check_prints_what_is_wrong_and_its_exit_code_says_whether_somethin
 }
 
 #[tokio::test]
-async fn the_shell_checks_a_text_that_follows() {
+async fn shell_checks_an_inline_job() {
     let listeners = TestListeners::open().await;
     let text = listeners.nc("check <<EOF\nother\nEOF\ncheck orders.toml\nquit\n").await;
     let answers: Vec<&str> = text.split(shell::PROMPT).collect();
@@ -52,7 +52,7 @@ async fn the_shell_checks_a_text_that_follows() {
 }
 
 #[tokio::test]
-async fn a_submit_shows_what_its_check_warns_of_unless_the_check_is_turned_off() {
+async fn submit_shows_warnings_unless_the_check_is_disabled() {
     let listeners = TestListeners::open().await;
     let (code, out, _) = peer_with_file(&listeners, &["submit"], "lone", &[]).await;
     assert!(code == 0 && out.contains("warn  PEER1851"), "{out}");

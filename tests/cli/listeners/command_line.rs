@@ -61,7 +61,7 @@ fn job_file(text: &str) -> tempfile::NamedTempFile {
 }
 
 #[tokio::test]
-async fn no_peer_is_exit_code_3_with_the_address_and_what_to_do() {
+async fn unreachable_peer_exits_with_3_and_prints_a_hint() {
     let address = dead_address().await;
     let (code, stdout, stderr) = peer(&["members", "--address", &address]).await;
     assert_eq!((code, stdout.as_str()), (3, ""));
@@ -76,7 +76,7 @@ async fn no_peer_is_exit_code_3_with_the_address_and_what_to_do() {
 }
 
 #[tokio::test]
-async fn something_that_is_not_a_peer_is_no_peer() {
+async fn other_service_on_the_port_counts_as_unreachable() {
     let listeners = TestListeners::open().await;
     let (code, _, stderr) = peer(&["members", "--address", &listeners.shell.to_string()]).await;
     assert_eq!(code, 3, "{stderr}");
@@ -84,7 +84,7 @@ async fn something_that_is_not_a_peer_is_no_peer() {
 }
 
 #[tokio::test]
-async fn wrong_usage_is_exit_code_2() {
+async fn usage_error_exits_with_2() {
     for args in [
         &["status", "--watch"][..],
         &["explode"],
@@ -134,7 +134,7 @@ async fn bash_completes_job_names() {
 }
 
 #[tokio::test]
-async fn a_cluster_toml_that_is_not_read_is_mentioned() {
+async fn ignored_cluster_file_is_mentioned() {
     let folder = tempfile::tempdir().unwrap();
     // Without a seed, `join` exits after it has read its configuration.
     let is_mentioned = async |args: &[&str]| {
@@ -148,13 +148,13 @@ async fn a_cluster_toml_that_is_not_read_is_mentioned() {
 }
 
 #[tokio::test]
-async fn an_advertised_host_name_is_refused_with_the_required_form() {
+async fn advertising_a_host_name_is_refused_with_a_hint() {
     let (code, _, stderr) = peer(&["start", "--advertise", "db7.example:7420"]).await;
     assert!(code == 1 && stderr.contains("IP:PORT"), "{stderr}");
 }
 
 #[tokio::test]
-async fn keygen_makes_a_key_once() {
+async fn keygen_does_not_overwrite_a_key() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("cluster.key");
     let args = ["keygen", "--out", path.to_str().unwrap()];
@@ -167,7 +167,7 @@ async fn keygen_makes_a_key_once() {
 }
 
 #[tokio::test]
-async fn every_question_has_an_answer_for_people_and_one_for_programs() {
+async fn every_query_has_text_and_json_output() {
     let listeners = TestListeners::open().await;
     let cases = [
         (&["members"][..], "as sh-1 sees it"),
@@ -213,7 +213,7 @@ async fn every_question_has_an_answer_for_people_and_one_for_programs() {
 }
 
 #[tokio::test]
-async fn submit_tells_every_fault_and_takes_a_good_job() {
+async fn submit_reports_all_errors_and_accepts_a_valid_job() {
     let listeners = TestListeners::open().await;
     let (good, bad) = (job_file("name = \"orders\""), job_file("broken"));
     let (code, stdout, _) = ask(&listeners, &["submit", good.path().to_str().unwrap()]).await;
@@ -229,7 +229,7 @@ async fn submit_tells_every_fault_and_takes_a_good_job() {
 }
 
 #[tokio::test]
-async fn a_wait_ends_well_when_the_job_streams() {
+async fn wait_succeeds_when_the_job_streams() {
     let listeners = TestListeners::with(Scripted::new(3, JobPhase::Streaming)).await;
     let job = job_file("name = \"orders\"");
     let (code, stdout, stderr) = ask(&listeners, &["submit", job.path().to_str().unwrap(), "--wait", "--json"]).await;
@@ -241,7 +241,7 @@ async fn a_wait_ends_well_when_the_job_streams() {
 }
 
 #[tokio::test]
-async fn a_wait_ends_badly_when_the_job_fails_or_the_time_is_over() {
+async fn wait_fails_on_job_failure_or_timeout() {
     let listeners = TestListeners::with(Scripted::new(2, JobPhase::Failed)).await;
     let job = job_file("name = \"orders\"");
     let path = job.path().to_str().unwrap();
@@ -262,7 +262,7 @@ async fn a_wait_ends_badly_when_the_job_fails_or_the_time_is_over() {
 }
 
 #[tokio::test]
-async fn ctrl_c_ends_the_wait_and_not_the_job() {
+async fn ctrl_c_interrupts_wait_without_stopping_the_job() {
     let listeners = TestListeners::open().await;
     let job = job_file("name = \"orders\"");
     let address = listeners.http.to_string();
@@ -294,7 +294,7 @@ async fn ctrl_c_ends_the_wait_and_not_the_job() {
 }
 
 #[tokio::test]
-async fn the_shell_in_a_pipe_prints_answers_only() {
+async fn piped_shell_prints_only_results() {
     let listeners = TestListeners::open().await;
     let mut child = command(&["shell", "--admin", &listeners.shell.to_string()])
         .stdin(Stdio::piped())

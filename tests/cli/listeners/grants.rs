@@ -9,7 +9,7 @@ const JOB: &str = "name = \"crm\"\n[source]\nhost = \"a\"\nuser = \"repl\"\npass
                    table = \"people\"\n[sink]\nhost = \"b\"\nuser = \"apply\"\npassword = \"hunter2\"\n";
 
 #[tokio::test]
-async fn the_accounts_of_a_job_are_printed_by_its_name_and_for_a_file_and_no_password_with_them() {
+async fn grants_prints_accounts_without_passwords() {
     let listeners = TestListeners::open().await;
     let (code, of_name, _) = ask(&listeners, &["grants", "orders"]).await;
     assert_eq!(code, 0);

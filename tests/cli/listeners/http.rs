@@ -21,7 +21,7 @@ fn assert_keys(value: &Value, expected: &str) {
 }
 
 #[tokio::test]
-async fn members_and_jobs_have_the_shape_of_the_contract() {
+async fn members_and_jobs_have_the_documented_fields() {
     let listeners = TestListeners::open().await;
     let (status, members) = listeners.json("GET", "/v1/members", "").await;
     assert_eq!(status, 200);
@@ -47,7 +47,7 @@ async fn members_and_jobs_have_the_shape_of_the_contract() {
 }
 
 #[tokio::test]
-async fn status_has_the_shape_of_the_contract() {
+async fn status_has_the_documented_fields() {
     let listeners = TestListeners::open().await;
     let (status, job) = listeners.json("GET", "/v1/jobs/orders", "").await;
     assert_eq!(status, 200);
@@ -72,7 +72,7 @@ async fn status_has_the_shape_of_the_contract() {
 }
 
 #[tokio::test]
-async fn peers_are_told_by_name_what_to_do_with_themselves() {
+async fn node_commands_address_a_peer_by_name() {
     let listeners = TestListeners::open().await;
     for (path, action) in [
         ("/v1/members/bj-1/drain", "drain"),
@@ -101,7 +101,7 @@ async fn peers_are_told_by_name_what_to_do_with_themselves() {
 }
 
 #[tokio::test]
-async fn submit_takes_toml_and_tells_every_fault() {
+async fn submit_accepts_toml_and_reports_all_errors() {
     let listeners = TestListeners::open().await;
     let (status, body) = listeners.json("POST", "/v1/jobs", "name = \"orders\"").await;
     assert_eq!((status, &body["result"]), (200, &"accepted".into()));
@@ -150,7 +150,7 @@ async fn versions_are_set_listed_and_reverted_over_http() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_answered_has_a_status_and_a_reason() {
+async fn failed_request_has_a_status_code_and_a_reason() {
     let listeners = TestListeners::open().await;
     let too_large = "x".repeat(256 * 1024 + 1);
     let cases = [
@@ -189,7 +189,7 @@ async fn what_cannot_be_answered_has_a_status_and_a_reason() {
 }
 
 #[tokio::test]
-async fn holds_and_health_answer_over_http() {
+async fn job_control_and_health_endpoints_respond() {
     let listeners = TestListeners::open().await;
     for (action, desired) in [("pause", "pause"), ("stop", "stop"), ("resume", "run"), ("restart", "run")] {
         let (status, body) = listeners.json("POST", &format!("/v1/jobs/orders/{action}"), "").await;
@@ -221,6 +221,7 @@ async fn holds_and_health_answer_over_http() {
 
 /// 200 clients that send one byte after the other, as a stuck script or somebody who means harm does.
 #[tokio::test]
+#[ignore = "needs a process of its own: opens many sockets"]
 async fn health_and_metrics_answer_while_slow_clients_hold_every_connection() {
     let listeners = TestListeners::open().await;
     let mut slow = Vec::new();

@@ -66,7 +66,7 @@ fn answers(stderr: Stdio, after: impl FnOnce(&mut Child)) -> Result<(), String> 
 }
 
 #[test]
-fn a_log_that_cannot_be_written_does_not_end_a_peer() {
+fn unwritable_log_does_not_crash_the_peer() {
     let gone = answers(Stdio::piped(), |peer| drop(peer.stderr.take()));
     println!("the reader of stderr went away: {gone:?}");
     let silent = answers(Stdio::piped(), |_| ());

@@ -11,7 +11,7 @@ async fn peer_plan(listeners: &TestListeners, text: &str, is_json: bool) -> (i32
 }
 
 #[tokio::test]
-async fn plan_over_http_tells_what_a_submit_would_do() {
+async fn http_plan_previews_a_submit() {
     let listeners = TestListeners::open().await;
     let (status, plan) = listeners.json("POST", "/v1/plan", "other").await;
     assert_eq!((status, &plan["result"]), (200, &"update".into()));
@@ -33,7 +33,7 @@ async fn plan_over_http_tells_what_a_submit_would_do() {
 }
 
 #[tokio::test]
-async fn plan_in_the_shell_takes_the_text_inline() {
+async fn shell_plans_an_inline_job() {
     let listeners = TestListeners::open().await;
     let text = listeners
         .nc("plan <<EOF\nother\nEOF\nplan --json <<EOF\nother\nEOF\nplan <<EOF\nbroken\nEOF\nplan job.toml\nquit\n")
@@ -55,7 +55,7 @@ async fn plan_in_the_shell_takes_the_text_inline() {
 }
 
 #[tokio::test]
-async fn plan_ends_with_0_unless_the_submit_would_be_refused() {
+async fn plan_exits_with_0_unless_submit_would_be_refused() {
     let listeners = TestListeners::open().await;
     for (text, code, words) in [
         ("name = \"orders\"", 0, "nothing would change"),

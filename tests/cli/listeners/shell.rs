@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use super::test_listeners::TestListeners;
 
 #[tokio::test]
-async fn a_session_as_with_nc_answers_each_line_and_then_prompts() {
+async fn raw_tcp_session_answers_each_line_and_prompts() {
     let listeners = TestListeners::open().await;
     let text = listeners.nc("members\njobs\r\nstatus orders\n\nhelp\nquit\n").await;
     let answers: Vec<&str> = text.split(shell::PROMPT).collect();
@@ -29,7 +29,7 @@ async fn a_session_as_with_nc_answers_each_line_and_then_prompts() {
 }
 
 #[tokio::test]
-async fn json_in_the_shell_is_the_body_of_http() {
+async fn shell_json_matches_the_http_body() {
     let listeners = TestListeners::open().await;
     for (line, path) in [
         ("members --json", "/v1/members"),
@@ -47,7 +47,7 @@ async fn json_in_the_shell_is_the_body_of_http() {
 }
 
 #[tokio::test]
-async fn a_job_is_submitted_inline() {
+async fn job_is_submitted_inline() {
     let listeners = TestListeners::open().await;
     let text = listeners
         .nc("submit <<EOF\nname = \"orders\"\nquit\nEOF\nsubmit --update <<END\nother\nEND\nsubmit <<E\nbroken\nE\nexit\n")
@@ -67,7 +67,7 @@ async fn a_job_is_submitted_inline() {
 }
 
 #[tokio::test]
-async fn an_error_in_the_shell_says_what_to_do_and_the_session_goes_on() {
+async fn shell_error_prints_a_hint_and_keeps_the_session() {
     let listeners = TestListeners::open().await;
     let text = listeners
         .nc("explode\nshow\nstatus nope\ncluster snapshot save a.snap\npurge orders\n# a comment\nversion\nquit\n")
@@ -86,7 +86,7 @@ async fn an_error_in_the_shell_says_what_to_do_and_the_session_goes_on() {
 }
 
 #[tokio::test]
-async fn a_line_without_an_end_is_refused_and_the_connection_closed() {
+async fn overlong_line_closes_the_connection() {
     let listeners = TestListeners::open().await;
     let text = listeners.nc(&"x".repeat(shell::LINE_BYTES_MAX + 10)).await;
     assert!(text.contains("PEER1058"), "{text}");
@@ -94,7 +94,7 @@ async fn a_line_without_an_end_is_refused_and_the_connection_closed() {
 }
 
 #[tokio::test]
-async fn a_job_text_over_the_bound_is_refused_and_not_taken_for_commands() {
+async fn oversized_job_text_is_not_run_as_commands() {
     let listeners = TestListeners::open().await;
     let text = listeners
         .nc(&format!("submit <<EOF\n{}EOF\nquit\n", "purge orders --yes\n".repeat(20_000)))
@@ -106,7 +106,7 @@ async fn a_job_text_over_the_bound_is_refused_and_not_taken_for_commands() {
 
 /// Everything here ends in a line that stops a job, sent by somebody who was made to.
 #[tokio::test]
-async fn the_text_behind_a_refused_line_is_not_taken_for_commands() {
+async fn heredoc_of_a_refused_command_is_not_run_as_commands() {
     let listeners = TestListeners::open().await;
     let text = listeners.nc("submit --updat <<EOF\nquit\nEOF\nversion\nquit\n").await;
     let answers: Vec<&str> = text.split(shell::PROMPT).collect();
@@ -126,7 +126,7 @@ async fn the_text_behind_a_refused_line_is_not_taken_for_commands() {
 }
 
 #[tokio::test]
-async fn no_other_program_can_be_made_to_give_the_shell_a_command() {
+async fn cross_protocol_requests_cannot_run_shell_commands() {
     let listeners = TestListeners::open().await;
     let mut tls_greeting = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03".to_vec();
     tls_greeting.extend([0x5a; 32]);
@@ -161,7 +161,7 @@ async fn no_other_program_can_be_made_to_give_the_shell_a_command() {
 }
 
 #[tokio::test]
-async fn a_person_who_reads_is_told_how_to_act() {
+async fn read_only_session_explains_how_to_enable_changes() {
     let listeners = TestListeners::open().await;
     let text = listeners.sent_blindly(b"jobs\nstop orders\nquit\n").await;
     let word = text.split(shell::HELLO).nth(1).unwrap().split('`').next().unwrap();
@@ -174,7 +174,8 @@ async fn a_person_who_reads_is_told_how_to_act() {
 }
 
 #[tokio::test]
-async fn a_new_session_gets_in_when_silent_ones_have_taken_all_places() {
+#[ignore = "needs a process of its own: opens many sockets"]
+async fn idle_sessions_cannot_lock_out_a_new_one() {
     let listeners = TestListeners::open().await;
     let mut held = Vec::new();
     for _ in 0..shell::SESSIONS_MAX {

@@ -20,7 +20,8 @@ fn url(peer: &TestPeer, path: &str) -> String {
 }
 
 #[test]
-fn an_operator_submits_a_job_finds_its_bottleneck_and_settles_a_conflict_on_the_page() {
+#[ignore = "needs Chromium"]
+fn operator_submits_diagnoses_and_repairs_a_job_in_the_browser() {
     let mut cluster = TestCluster::builder("page").tables(&["t"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     let mut browser = Browser::start();
@@ -244,7 +245,8 @@ fn the_peer_accepts_every_action(cluster: &TestCluster, browser: &mut Browser) {
 }
 
 #[test]
-fn another_site_gets_nothing_and_a_token_only_its_own_jobs() {
+#[ignore = "needs Chromium"]
+fn page_enforces_same_origin_and_token_scope() {
     let mut cluster = TestCluster::builder("pageaccess").tables(&["t"]).one_peer().build();
     cluster.job.sink_site = Some("nowhere");
     for name in ["shop-1", "payroll"] {

@@ -165,7 +165,7 @@ fn play_each(first: u64) -> Run {
 }
 
 #[test]
-fn what_nomination_and_the_fence_promise_holds_for_every_seed() {
+fn every_seed_upholds_the_ownership_invariants() {
     if let Ok(seed) = std::env::var("PEER_SIM_SEED") {
         let seed = seed.parse().expect("PEER_SIM_SEED is a number");
         println!("{}", trace_of(seed, Law::Honest));
@@ -197,7 +197,7 @@ fn what_nomination_and_the_fence_promise_holds_for_every_seed() {
 }
 
 #[test]
-fn every_rule_that_is_broken_on_purpose_is_found_broken() {
+fn simulation_detects_every_injected_bug() {
     let laws = [
         (Law::NoFence, &["F1", "F2", "F3"][..]),
         (Law::OwnProgress, &["R1"]),
@@ -224,12 +224,12 @@ fn every_rule_that_is_broken_on_purpose_is_found_broken() {
 }
 
 #[test]
-fn a_seed_plays_the_same_again() {
+fn same_seed_replays_identically() {
     assert_eq!(trace_of(4711, Law::Honest), trace_of(4711, Law::Honest));
 }
 
 #[test]
-fn peers_that_reach_the_target_but_not_each_other_do_not_fight() {
+fn partitioned_peers_do_not_fight_over_the_target() {
     let mut world = World::new(7, Law::Honest, false);
     world.cut = [u32::MAX; world::PEERS_MAX];
     world.healed_at = Some(0);
@@ -244,7 +244,7 @@ fn peers_that_reach_the_target_but_not_each_other_do_not_fight() {
 }
 
 #[test]
-fn a_quiet_cluster_keeps_its_first_owner() {
+fn quiet_cluster_keeps_its_first_owner() {
     let mut world = World::new(7, Law::Honest, false);
     // Peers that start together do not know of each other yet and may race.
     run_until(&mut world, 5_000).expect("every promise holds");
@@ -279,7 +279,7 @@ fn upgrade(seed: u64, law: Law, end: impl Fn(&mut World, usize)) -> Result<(), S
 }
 
 #[test]
-fn a_rolling_upgrade_moves_a_sink_only_when_its_own_owner_ends() {
+fn rolling_upgrade_moves_only_the_restarted_peers_sink() {
     let failed = |law| -> Vec<String> {
         let leave = |world: &mut World, at: usize| world.leave(at, 3000);
         (0..FEW_SEEDS).filter_map(|seed| upgrade(seed, law, leave).err()).collect()
@@ -295,7 +295,7 @@ fn a_rolling_upgrade_moves_a_sink_only_when_its_own_owner_ends() {
 }
 
 #[test]
-fn a_rolling_upgrade_with_announced_restarts_moves_no_sink() {
+fn rolling_upgrade_with_announced_restarts_moves_no_sink() {
     for seed in 0..FEW_SEEDS {
         let restart = |world: &mut World, at: usize| {
             let owners = world.owners();
@@ -309,7 +309,7 @@ fn a_rolling_upgrade_with_announced_restarts_moves_no_sink() {
 }
 
 #[test]
-fn an_owner_that_never_comes_back_from_its_restart_is_replaced_after_ninety_seconds() {
+fn announced_restart_expires_after_ninety_seconds() {
     let mut world = World::new(7, Law::Honest, false);
     run_until(&mut world, 20_000).expect("every promise holds");
     let owner = world.owners()[0];

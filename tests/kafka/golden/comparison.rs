@@ -240,7 +240,7 @@ fn differences<'a>(golden: &Scalars<'a>, ours: &Scalars<'a>) -> Vec<(String, &'a
 }
 
 #[test]
-fn a_changed_a_reordered_and_a_missing_record_are_each_noticed() {
+fn comparison_detects_changed_reordered_and_missing_records() {
     let file = GoldenFile::read("3.7.1/names-avro");
     let unexplained = |records: &[TextRecord]| compare(&file, true, records, &[]).unexplained.len();
     let with = |old: &str, new: &str| {

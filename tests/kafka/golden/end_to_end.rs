@@ -143,7 +143,8 @@ fn topics_of(records: &[TextRecord]) -> BTreeSet<&str> {
 }
 
 #[test]
-fn kf01_kf02_a_job_writes_the_records_of_debezium_and_java_reads_them() {
+#[ignore = "needs Kafka"]
+fn job_writes_debezium_records_that_java_can_read() {
     let file = GoldenFile::read("3.7.1/default");
     let mut job = GoldenJob::new();
     job.create_partitioned_topics();
@@ -158,7 +159,8 @@ fn kf01_kf02_a_job_writes_the_records_of_debezium_and_java_reads_them() {
 }
 
 #[test]
-fn kf01_a_job_writes_transactions_queries_and_heartbeats_as_debezium_does() {
+#[ignore = "needs Kafka"]
+fn transactions_queries_and_heartbeats_match_debezium() {
     let mut job = GoldenJob::new();
     job.cluster.job.table_rule = "table = '/bits|defs|done|ev|ev2|gens|k_none|k_two|k_unique|late/'";
     job.run(EXTRAS);

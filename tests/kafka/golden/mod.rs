@@ -152,7 +152,8 @@ impl<'a> Replay<'a> {
 }
 
 #[tokio::test]
-async fn kf01_kf17_records_are_those_of_debezium_but_for_the_listed_differences() {
+#[ignore = "needs MySQL"]
+async fn records_match_debezium_except_for_documented_differences() {
     let (mut table, mut met, mut unexplained) = (String::new(), BTreeSet::new(), Vec::new());
     let input = &Input::record().await;
     for file in GoldenFile::all() {
@@ -208,7 +209,8 @@ async fn first_images(format: RecordFormat) -> BTreeMap<(String, u32), String> {
 }
 
 #[tokio::test]
-async fn kf18_a_row_has_the_same_bytes_from_the_copy_and_from_the_stream() {
+#[ignore = "needs MySQL"]
+async fn copy_and_stream_encode_a_row_identically() {
     for (word, format) in RecordFormat::ALL {
         let rows = first_images(*format).await;
         let streamed: Vec<_> = rows.iter().filter(|((_, id), _)| (100..200).contains(id)).collect();
@@ -243,7 +245,8 @@ bins | 1 | vb | "\u0000ÿ" | "AP8="
 bins | 2 | b4 | "AB\u0000\u0000" | "QUIAAA==""#;
 
 #[tokio::test]
-async fn canal_and_maxwell_spell_each_type_in_their_way() {
+#[ignore = "needs MySQL"]
+async fn canal_and_maxwell_encode_every_type() {
     let canal = first_images(RecordFormat::CanalJson).await;
     let maxwell = first_images(RecordFormat::MaxwellJson).await;
     for line in VALUES.lines() {

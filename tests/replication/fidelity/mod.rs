@@ -51,16 +51,19 @@ fn print(cases: &[Case], verdicts: &BTreeMap<(&str, Way), Verdict>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MySQL"]
 async fn every_case_arrives_in_the_copy() {
     every_case_arrives(Way::Copy).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MySQL"]
 async fn every_case_arrives_in_the_stream() {
     every_case_arrives(Way::Stream).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MySQL"]
 async fn every_case_arrives_across_a_kill() {
     every_case_arrives(Way::Kill).await;
 }
@@ -91,7 +94,8 @@ async fn every_case_arrives(way: Way) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_engine_of_the_source_cascades_and_does_not_log_arrives_too() {
+#[ignore = "needs MySQL"]
+async fn unlogged_innodb_cascades_are_replicated() {
     let mut cases = chosen();
     cases.retain(|case| case.name.starts_with("fk_"));
     if !cases.is_empty() {

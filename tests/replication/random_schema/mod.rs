@@ -165,7 +165,8 @@ async fn round(peers: &PeerGroup, count: usize, seed: u64) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn random_tables_with_random_rows_end_equal() {
+#[ignore = "needs MySQL"]
+async fn random_tables_and_rows_are_replicated_exactly() {
     let mut left = usize::try_from(number("RANDOM_SCHEMA_TABLES").unwrap_or(200)).unwrap();
     let mut seed = number("RANDOM_SCHEMA_SEED").unwrap_or(1);
     println!("RANDOM_SCHEMA_SEED={seed}");

@@ -1,4 +1,4 @@
--- R2: the final definition of the new table is invalid until its parent has been altered.
+-- The final definition of the new table is invalid until its parent has been altered.
 CREATE TABLE team (id INT PRIMARY KEY);
 @submit
 @sync

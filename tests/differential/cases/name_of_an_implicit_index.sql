@@ -1,4 +1,4 @@
--- R13: MySQL replaces the implicit index of a dropped foreign key, but keeps an explicit index.
+-- MySQL replaces the implicit index of a dropped foreign key, but keeps an explicit index.
 CREATE TABLE team (id INT PRIMARY KEY);
 CREATE TABLE player (id INT PRIMARY KEY, team INT, CONSTRAINT fk_old FOREIGN KEY (team) REFERENCES team (id));
 @submit

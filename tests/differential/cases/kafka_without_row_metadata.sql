@@ -1,4 +1,4 @@
--- R11: rows between two schema changes, with the default binlog_row_metadata.
+-- Rows between two schema changes, with the default binlog_row_metadata.
 @option kafka
 CREATE TABLE t (id INT PRIMARY KEY, v INT);
 INSERT INTO t VALUES (1, 10), (2, 20), (3, 30);

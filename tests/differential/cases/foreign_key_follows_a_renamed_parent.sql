@@ -1,4 +1,4 @@
--- R2, silent: the foreign key must follow its parent to the name that another new table had.
+-- The foreign key must follow its parent to the name that another new table had.
 CREATE TABLE child (id INT PRIMARY KEY, parent INT);
 @submit
 @sync

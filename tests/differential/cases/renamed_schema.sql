@@ -1,4 +1,4 @@
--- R7: cascades into a schema that has a different name on the target.
+-- Cascades into a schema that has a different name on the target.
 @option renamed
 CREATE TABLE team (id INT PRIMARY KEY);
 CREATE TABLE player (id INT PRIMARY KEY, team INT, FOREIGN KEY (team) REFERENCES team (id) ON DELETE CASCADE ON UPDATE CASCADE);

@@ -1,4 +1,4 @@
--- R1: a cascade from a parent that is created while the job lags.
+-- A cascade from a parent that is created while the job lags.
 CREATE TABLE player (id INT PRIMARY KEY, team INT);
 INSERT INTO player VALUES (1, 1), (2, 2);
 @submit
