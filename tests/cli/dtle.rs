@@ -150,7 +150,7 @@ impl Nomad {
     }
 
     fn await_streaming(&self, id: &str) -> Value {
-        self.cluster.await_other(id, "streaming")
+        self.cluster.await_job_state(id, "streaming")
     }
 }
 
@@ -393,9 +393,9 @@ fn nomad_api_enforces_tokens_and_roles() {
     let nomad = Nomad::new("roles", NOMADS[1]);
     let id = nomad.id("job");
     let file = nomad.hcl(&id, pair(), "", "", "");
-    nomad.cluster.ask(&["submit", &file]);
+    nomad.cluster.cli(&["submit", &file]);
     let token = |flags: &[&str]| {
-        nomad.cluster.ask(&[&["token", "add"], flags].concat())["token"]
+        nomad.cluster.cli(&[&["token", "add"], flags].concat())["token"]
             .as_str()
             .unwrap()
             .to_owned()
@@ -430,7 +430,7 @@ fn nomad_api_enforces_tokens_and_roles() {
             .curl("DELETE", &format!("/v1/kv/dtle/{id}"), &["-H", "Origin: http://evil.example"])
             .contains("PEER1057")
     );
-    assert_eq!(nomad.cluster.ask(&["status", &id])["state"], "stopped");
+    assert_eq!(nomad.cluster.cli(&["status", &id])["state"], "stopped");
 }
 
 #[test]
@@ -503,8 +503,8 @@ fn takeover_of_a_dtle_job_preserves_its_gtid_gaps() {
             &format!("{section}certificate = \"sha256:{}\"\n", server.certificate()),
         );
     }
-    cluster.ask(&["submit", &nomad.write("moved.toml", &text)]);
+    cluster.cli(&["submit", &nomad.write("moved.toml", &text)]);
     cluster.await_rows(target, "1a,2a,3a,4a");
     nomad.await_streaming("moved");
-    cluster.ask(&["verify", "moved"]);
+    cluster.cli(&["verify", "moved"]);
 }

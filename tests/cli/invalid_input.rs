@@ -14,7 +14,7 @@ use support::schema::TestSchema;
 use support::servers::{self, servers};
 use support::wait::until;
 
-fn talk(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),
@@ -24,7 +24,7 @@ fn talk(output: &Output) -> String {
 
 /// Fails unless the command ended with this code and said each of these.
 fn assert_refused(output: &Output, code: i32, words: &[&str]) {
-    let talk = talk(output);
+    let talk = output_text(output);
     assert_eq!(output.status.code(), Some(code), "exit code; it said: {talk}");
     for word in words {
         assert!(talk.contains(word), "it does not say `{word}`: {talk}");
@@ -61,7 +61,7 @@ fn one_peer(word: &str) -> PeerGroup {
 }
 
 /// One peer may run both tasks.
-fn anywhere(name: &str) -> JobFile {
+fn unconstrained_job(name: &str) -> JobFile {
     JobFile {
         source_site: None,
         sink_site: None,
@@ -123,16 +123,16 @@ fn p10_wrong_password_error_names_the_account() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("password"));
     let peers = one_peer("password");
-    let text = anywhere("password").text(&schema, &["t"]);
+    let text = unconstrained_job("password").text(&schema, &["t"]);
     let wrong = accounts::login_with(servers().source, accounts::SOURCE, "wrong-secret");
     let text = accounts::with_login(&text, accounts::SOURCE, &wrong);
     let file = write("password.toml", &text);
     let output = submit_and_wait(peers.any(), &file, "20s");
     assert_refused(&output, 1, &[accounts::SOURCE, &servers().source.port.to_string()]);
     assert!(
-        !talk(&output).contains("wrong-secret"),
+        !output_text(&output).contains("wrong-secret"),
         "a password is printed: {}",
-        talk(&output)
+        output_text(&output)
     );
     assert!(!peers.any().log().contains("wrong-secret"), "a password is in the log");
 }
@@ -143,7 +143,7 @@ fn p10_waiting_job_reports_its_unreachable_database() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("unreachable"));
     let peers = one_peer("unreachable");
-    let text = anywhere("unreachable")
+    let text = unconstrained_job("unreachable")
         .text(&schema, &["t"])
         .replace(&format!("port = {}", servers().target.port), "port = 1");
     let file = write("unreachable.toml", &text);
@@ -160,7 +160,10 @@ fn p10_missing_table_is_reported() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let schema = runtime.block_on(TestSchema::new("missing"));
     let peers = one_peer("missing");
-    let file = write("missing.toml", &anywhere("missing").text(&schema, &["no_such_table"]));
+    let file = write(
+        "missing.toml",
+        &unconstrained_job("missing").text(&schema, &["no_such_table"]),
+    );
     let output = submit_and_wait(peers.any(), &file, "20s");
     assert_refused(&output, 1, &["no_such_table"]);
 }
@@ -182,7 +185,7 @@ fn p10_source_without_a_row_binlog_is_refused() {
         &format!("CREATE TABLE {base}.t (id INT PRIMARY KEY)"),
     ]));
     let peers = one_peer("nogtid");
-    let text = accounts::at_server(&anywhere("nogtid").text(&schema, &["t"]), servers().source, odd);
+    let text = accounts::at_server(&unconstrained_job("nogtid").text(&schema, &["t"]), servers().source, odd);
     let file = write("nogtid.toml", &text);
     let output = submit_and_wait(peers.any(), &file, "20s");
     assert_refused(&output, 1, &["binlog_format"]);
@@ -204,7 +207,7 @@ fn p10_source_without_a_row_binlog_is_refused() {
 }
 
 /// The statements that the latest error of a job suggests as a fix.
-fn grants_told(peer: &TestPeer, job: &str) -> Vec<String> {
+fn suggested_grants(peer: &TestPeer, job: &str) -> Vec<String> {
     let status = peer.status(job).unwrap();
     assert_eq!(status["state"], "failed", "{status:#}");
     let newest = &status["errors"][0];
@@ -234,7 +237,7 @@ fn missing_privileges_are_fixed(word: &str, side: &str, words: &[&str]) {
     runtime.block_on(server.run(&[&format!("CREATE USER {user} IDENTIFIED BY 'pw'")]));
     let peers = one_peer(word);
     let peer = peers.any();
-    let text = anywhere(word).text(&schema, &["t"]);
+    let text = unconstrained_job(word).text(&schema, &["t"]);
     let (head, tail) = text.split_once(&format!("[{side}]")).unwrap();
     let poor = accounts::login_with(server, &user, "pw");
     let usual = if side == "source" {
@@ -249,7 +252,7 @@ fn missing_privileges_are_fixed(word: &str, side: &str, words: &[&str]) {
     // What it says is all that is needed; a privilege may only be seen to be missing once another one is there.
     let mut is_streaming = false;
     for _ in 0..3 {
-        for grant in grants_told(peer, word) {
+        for grant in suggested_grants(peer, word) {
             runtime.block_on(server.run(&[&grant]));
         }
         peer.json(&["restart", word]).unwrap();
@@ -296,7 +299,7 @@ fn p10_resubmitting_a_changed_job_is_refused_with_a_diff() {
     );
     let peers = one_peer("twice");
     let peer = peers.any();
-    let mut job = anywhere("twice");
+    let mut job = unconstrained_job("twice");
     let file = write("twice.toml", &job.text(&schema, &["t"]));
     assert_eq!(peer.json(&["submit", &file]).unwrap()["result"], "accepted");
     assert_eq!(peer.json(&["submit", &file]).unwrap()["result"], "unchanged");

@@ -58,7 +58,7 @@ fn peer_keeps_its_sinks_across_an_announced_restart() {
         (answer["name"].as_str(), answer["changed"].as_bool()),
         (Some(owner.as_str()), Some(true))
     );
-    assert!(cluster.peers.peer_mut(&owner).await_end().success());
+    assert!(cluster.peers.peer_mut(&owner).await_exit().success());
 
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 2)"]);
     let near = cluster.peers.peer(&asked);
@@ -97,7 +97,7 @@ fn peer_keeps_its_sinks_across_an_announced_restart() {
         (answer["action"].as_str(), answer["changed"].as_bool()),
         (Some("leave"), Some(true))
     );
-    assert!(cluster.peers.peer_mut(&owner).await_end().success());
+    assert!(cluster.peers.peer_mut(&owner).await_exit().success());
     let moved = until("another peer has it", Duration::from_secs(30), || {
         status(cluster.peers.peer(&asked)).filter(|status| status["state"] == "streaming")
     });

@@ -31,7 +31,7 @@ fn await_moved(peers: &PeerGroup, task: &str, from: &str) -> String {
 }
 
 /// Waits until the peer's present start, known by its address, is seen in this standing.
-fn await_standing(peers: &PeerGroup, name: &str, standing: &str) {
+fn await_member_state(peers: &PeerGroup, name: &str, standing: &str) {
     let address = peers.peer(name).run_field("peer");
     for peer in peers.members.iter().filter(|peer| peer.is_running()) {
         until(
@@ -48,7 +48,7 @@ fn await_standing(peers: &PeerGroup, name: &str, standing: &str) {
 }
 
 /// The peer that is asked; another one than `name`, so that the command is passed on.
-fn ask_another(peers: &PeerGroup, command: &str, name: &str) {
+fn run_via_other_peer(peers: &PeerGroup, command: &str, name: &str) {
     let asked = peers
         .members
         .iter()
@@ -67,7 +67,7 @@ fn ask_another(peers: &PeerGroup, command: &str, name: &str) {
 fn drain_owner(cluster: &TestCluster, traffic: &Traffic, task: &str) -> String {
     let peers = &cluster.peers;
     let from = owner(peers, task);
-    ask_another(peers, "drain", &from);
+    run_via_other_peer(peers, "drain", &from);
     await_moved(peers, task, &from);
     cluster.runtime.block_on(traffic.await_new_row());
     from
@@ -94,10 +94,10 @@ fn planned_moves_lose_no_rows() {
     };
     let holder = owner(&cluster.peers, "sink");
     cluster.peers.peer_mut(&drained).restart(Some(&seed));
-    await_standing(&cluster.peers, &drained, "draining");
+    await_member_state(&cluster.peers, &drained, "draining");
     assert_eq!(owner(&cluster.peers, "sink"), holder);
-    ask_another(&cluster.peers, "undrain", &drained);
-    await_standing(&cluster.peers, &drained, "alive");
+    run_via_other_peer(&cluster.peers, "undrain", &drained);
+    await_member_state(&cluster.peers, &drained, "alive");
     assert_eq!(
         owner(&cluster.peers, "sink"),
         holder,
@@ -105,7 +105,7 @@ fn planned_moves_lose_no_rows() {
     );
 
     let drained = drain_owner(&cluster, &traffic, "source");
-    ask_another(&cluster.peers, "undrain", &drained);
+    run_via_other_peer(&cluster.peers, "undrain", &drained);
 
     let from = owner(&cluster.peers, "sink");
     assert!(cluster.peers.peer_mut(&from).terminate().success());
@@ -126,7 +126,7 @@ fn planned_moves_lose_no_rows() {
         (status["state"] == "streaming").then(|| peer.to_owned())
     });
     cluster.runtime.block_on(traffic.await_new_row());
-    assert!(cluster.peers.peer_mut(&from).await_end().success());
+    assert!(cluster.peers.peer_mut(&from).await_exit().success());
 
     cluster.runtime.block_on(traffic.end());
     cluster.await_caught_up(&["t"]);

@@ -13,9 +13,9 @@ use crate::support::wait::until;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A run of `peer cluster elect` with its output in a file; killed when dropped.
-struct Run(Child, PathBuf);
+struct Candidate(Child, PathBuf);
 
-impl Run {
+impl Candidate {
     fn start(command: &mut Command, name: &str) -> Self {
         let path = guard::folder().join(format!("elect-{name}"));
         let file = File::create(&path).unwrap();
@@ -31,11 +31,11 @@ impl Run {
             command.args(["sh", "-c", "echo runs with $PEER_FENCING_TOKEN; timeout 600 sleep 600; true"]),
             name,
         );
-        run.await_words("lead");
+        run.await_output("lead");
         run
     }
 
-    fn await_words(&self, words: &str) {
+    fn await_output(&self, words: &str) {
         until(words, LIMIT, || {
             fs::read_to_string(&self.1).unwrap().contains(words).then_some(())
         });
@@ -46,7 +46,7 @@ impl Run {
     }
 }
 
-impl Drop for Run {
+impl Drop for Candidate {
     fn drop(&mut self) {
         drop((self.0.kill(), self.0.wait()));
     }
@@ -56,20 +56,21 @@ impl Drop for Run {
 #[ignore = "starts real peers"]
 fn oldest_candidate_leads_while_a_majority_is_alive() {
     let mut peers = PeerGroup::in_two_sites("elect", 1, 2);
-    let candidate = |at: usize, name| Run::candidate(peers.members[at].command(&["cluster", "elect", "cron"]), "by-peers", name);
+    let candidate =
+        |at: usize, name| Candidate::candidate(peers.members[at].command(&["cluster", "elect", "cron"]), "by-peers", name);
     let (first, mut second, mut third) = (candidate(0, "first"), candidate(1, "second"), candidate(2, "third"));
-    let observer = Run::start(
+    let observer = Candidate::start(
         &mut peers.members[2].command(&["cluster", "elect", "cron", "--observe"]),
         "observer",
     );
-    observer.await_words("first leads with token 1");
-    first.await_words("runs with 1");
+    observer.await_output("first leads with token 1");
+    first.await_output("runs with 1");
     drop(first);
-    second.await_words("runs with 2");
+    second.await_output("runs with 2");
     peers.members[1].kill();
-    third.await_words("runs with 3");
+    third.await_output("runs with 3");
     assert_eq!(second.await_exit_code(), Some(1));
-    observer.await_words("third leads with token 3");
+    observer.await_output("third leads with token 3");
     peers.members[0].kill();
     assert_eq!(third.await_exit_code(), Some(1));
     peers.restart_all();
@@ -92,16 +93,16 @@ fn database_election_exposes_a_fencing_token() {
             "--database",
             &format!("root@127.0.0.1:{}/{}", cluster.source.port, cluster.schema.base),
         ]);
-        Run::candidate(command, "by-table", name)
+        Candidate::candidate(command, "by-table", name)
     };
     let (mut old, new) = (candidate("old"), candidate("new"));
-    old.await_words("runs with 1");
+    old.await_output("runs with 1");
     Command::new("sh")
         .args(["-c", &format!("kill {}", old.0.id())])
         .status()
         .unwrap();
     assert_eq!(old.await_exit_code(), Some(143));
-    new.await_words("runs with 2");
+    new.await_output("runs with 2");
     assert_eq!(
         cluster.text(&cluster.source, "SELECT CONCAT(token, value) FROM {}.peer_leader"),
         "2new"

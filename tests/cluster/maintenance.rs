@@ -139,7 +139,7 @@ fn rolling_upgrade_moves_only_the_restarted_peers_sink() {
 }
 
 /// The first packets of `count` connections of somebody without a key.
-async fn first_packets(count: usize) -> Vec<Vec<u8>> {
+async fn handshake_packets(count: usize) -> Vec<Vec<u8>> {
     let provider = Arc::new(ring::default_provider());
     let mut tls = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -175,7 +175,7 @@ fn handshake_flood_blocks_neither_joins_nor_streams() {
     let mut cluster = streaming("flood", Some("beijing"));
     let before = owners(cluster.peers.any(), &cluster.job.name);
     let owner = before["sink"][0].as_str().unwrap().to_owned();
-    let packets = cluster.runtime.block_on(first_packets(3000));
+    let packets = cluster.runtime.block_on(handshake_packets(3000));
     let traffic = cluster.runtime.block_on(Traffic::start(&cluster.schema));
     let (keep_flooding, flooding) = std::sync::mpsc::channel::<()>();
     let flooded: SocketAddr = cluster.peers.peer(&owner).run_field("peer").parse().unwrap();

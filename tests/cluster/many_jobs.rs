@@ -28,7 +28,7 @@ fn job_text(number: usize) -> String {
     format!("name = \"job-{number}\"\n{source}[[tables]]\nschema = \"s\"\ntable = \"t{number}\"\n\n{sink}")
 }
 
-fn peers(word: &str) -> PeerGroup {
+fn start_peers(word: &str) -> PeerGroup {
     let mut peers = PeerGroup::new(word);
     for n in 0..PEERS {
         peers.add(&format!("p{n}"), "here", &[]);
@@ -79,7 +79,7 @@ fn act_on_all(peer: &TestPeer, action: &str) {
 }
 
 /// How many jobs this peer knows with that wish.
-fn known(peer: &TestPeer, desired: &str) -> usize {
+fn job_count(peer: &TestPeer, desired: &str) -> usize {
     let text = ureq::get(url(peer, "jobs"))
         .call()
         .unwrap()
@@ -91,12 +91,12 @@ fn known(peer: &TestPeer, desired: &str) -> usize {
     jobs.iter().filter(|job| job["desired"] == desired).count()
 }
 
-fn await_known(peers: &PeerGroup, desired: &str) {
+fn await_job_count(peers: &PeerGroup, desired: &str) {
     for peer in peers.members.iter().filter(|peer| peer.is_running()) {
         until(
             &format!("{} knows all jobs as `{desired}`", peer.name),
             Duration::from_secs(240),
-            || (known(peer, desired) == JOBS).then_some(()),
+            || (job_count(peer, desired) == JOBS).then_some(()),
         );
     }
 }
@@ -104,10 +104,10 @@ fn await_known(peers: &PeerGroup, desired: &str) {
 #[test]
 #[ignore = "heavy: thousands of jobs"]
 fn five_peers_sync_and_stop_a_thousand_jobs_despite_a_dead_peer() {
-    let mut peers = peers("thousand");
+    let mut peers = start_peers("thousand");
     submit_all(peers.peer("p2"));
-    await_known(&peers, "run");
+    await_job_count(&peers, "run");
     peers.peer_mut("p4").kill();
     act_on_all(peers.peer("p2"), "stop");
-    await_known(&peers, "stop");
+    await_job_count(&peers, "stop");
 }

@@ -49,7 +49,7 @@ fn p6_stop_is_obeyed_after_a_peer_is_restored_from_backup() {
     cluster.peers.peer_mut("one").restart(Some(&seed));
     cluster.peers.await_members(2);
     for verb in ["pause", "resume", "restart"] {
-        cluster.act(verb);
+        cluster.job_command(verb);
     }
     until("the other peer has these orders", LIMIT, || {
         cluster
@@ -65,11 +65,11 @@ fn p6_stop_is_obeyed_after_a_peer_is_restored_from_backup() {
     cluster.peers.kill_all();
     copy_folder(&backup, &data);
     cluster.peers.peer_mut("one").start_alone();
-    cluster.act("stop");
+    cluster.job_command("stop");
     let seed = cluster.peers.peer("one").run_field("peer");
     cluster.peers.peer_mut("two").restart(Some(&seed));
     cluster.peers.await_members(2);
-    cluster.await_seen(cluster.peers.peer("two"), "the stop has arrived", |status| {
+    cluster.await_status_on(cluster.peers.peer("two"), "the stop has arrived", |status| {
         status["state"] == "stopped"
     });
 }

@@ -61,7 +61,7 @@ async fn job_waits_for_a_peer_that_can_reach_its_target() {
             assert!(reason.contains(&format!("{peer} excluded ({rule}")), "{reason}");
         }
 
-        peers.add_knowing(
+        peers.add_with_env(
             "bj-2",
             "beijing",
             &[
@@ -83,7 +83,7 @@ async fn job_waits_for_a_peer_that_can_reach_its_target() {
         let seed = peers.any().run_field("peer");
         let epoch = status["sink"]["epoch"].as_u64().expect("an epoch");
         peers.peer_mut("bj-2").json(&["node", "leave", "--restart"]).unwrap();
-        assert!(peers.peer_mut("bj-2").await_end().success());
+        assert!(peers.peer_mut("bj-2").await_exit().success());
         peers.peer_mut("bj-2").restart(Some(&seed));
         let status = status_when(peers.any(), "it goes on", streams);
         let after = (status["sink"]["peer"].as_str(), status["sink"]["epoch"].as_u64());

@@ -13,12 +13,12 @@ use crate::support::cluster::TestCluster;
 use crate::support::peers::{PeerGroup, TestPeer};
 use crate::support::servers::servers;
 
-fn try_to(peer: &TestPeer, line: &str) -> Result<Value, String> {
+fn try_run(peer: &TestPeer, line: &str) -> Result<Value, String> {
     peer.json(&Vec::from_iter(line.split(' ')))
 }
 
-fn ask(peer: &TestPeer, line: &str) -> Value {
-    try_to(peer, line).unwrap_or_else(|talk| panic!("{line}: {talk}"))
+fn run(peer: &TestPeer, line: &str) -> Value {
+    try_run(peer, line).unwrap_or_else(|talk| panic!("{line}: {talk}"))
 }
 
 /// Writes a file beside the peer's data folder, and returns its path.
@@ -31,11 +31,11 @@ fn write(peer: &TestPeer, name: &str, text: &str) -> String {
 
 fn save(peer: &TestPeer) -> String {
     let file = write(peer, "cluster.snap", "");
-    ask(peer, &format!("cluster snapshot save {file}"));
+    run(peer, &format!("cluster snapshot save {file}"));
     file
 }
 
-fn lose_all_disks(peers: &mut PeerGroup) {
+fn wipe_data_dirs(peers: &mut PeerGroup) {
     peers.kill_all();
     let peer = peers.peer_mut("one");
     fs::remove_dir_all(peer.run_file().parent().unwrap()).unwrap();
@@ -49,7 +49,7 @@ fn set_secrets(peer: &TestPeer, job: &str) {
             "--for 127.0.0.1:{port} --password-file {password} --data-dir {}",
             data.display()
         );
-        ask(peer, &format!("secret set {job}-{side} --use read,write {flags}"));
+        run(peer, &format!("secret set {job}-{side} --use read,write {flags}"));
     }
 }
 
@@ -58,16 +58,16 @@ fn set_secrets(peer: &TestPeer, job: &str) {
 fn restore_never_changes_a_job_position() {
     let mut cluster = TestCluster::streaming("restored", &["t"]);
     let job = cluster.job.name.clone();
-    ask(cluster.peers.any(), &format!("set {job} apply.group_transactions=5"));
+    run(cluster.peers.any(), &format!("set {job} apply.group_transactions=5"));
     let file = save(cluster.peers.any());
     let has_password = |file: &str| fs::read_to_string(file).unwrap().contains(&json!(PASSWORD).to_string());
-    ask(
+    run(
         cluster.peers.any(),
         &format!("cluster snapshot save {file}.plain --with-passwords"),
     );
     assert!(!has_password(&file) && has_password(&format!("{file}.plain")));
     let restore =
-        |cluster: &TestCluster| ask(cluster.peers.any(), &format!("cluster snapshot restore {file}"))["records"][&job].clone();
+        |cluster: &TestCluster| run(cluster.peers.any(), &format!("cluster snapshot restore {file}"))["records"][&job].clone();
 
     // A position that went back, or a new copy, would bring row 1 again. One that went forward would miss row 3.
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
@@ -77,18 +77,18 @@ fn restore_never_changes_a_job_position() {
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
     cluster.await_rows(servers().target, "2b");
 
-    lose_all_disks(&mut cluster.peers);
+    wipe_data_dirs(&mut cluster.peers);
     cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'c')"]);
     assert_eq!(restore(&cluster), "paused");
     assert_eq!(cluster.status()["state"], "paused");
     set_secrets(cluster.peers.any(), &job);
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_state("streaming");
     cluster.await_rows(servers().target, "2b,3c");
 
-    ask(cluster.peers.any(), &format!("purge {job} --yes"));
+    run(cluster.peers.any(), &format!("purge {job} --yes"));
     assert_eq!(restore(&cluster), "purged");
-    assert_eq!(ask(cluster.peers.any(), "jobs")["jobs"], json!([]));
+    assert_eq!(run(cluster.peers.any(), "jobs")["jobs"], json!([]));
 }
 
 #[test]
@@ -99,31 +99,31 @@ fn restore_does_not_undo_revocations() {
     let token = write(
         peer,
         "token",
-        ask(peer, "token add ci --role operator")["token"].as_str().unwrap(),
+        run(peer, "token add ci --role operator")["token"].as_str().unwrap(),
     );
-    let is_valid = |peer: &TestPeer| try_to(peer, &format!("jobs --token-file {token}")).is_ok();
-    ask(peer, "node revoke early --force");
+    let is_valid = |peer: &TestPeer| try_run(peer, &format!("jobs --token-file {token}")).is_ok();
+    run(peer, "node revoke early --force");
     let file = save(peer);
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    let refusal = try_to(peer, &format!("cluster snapshot save {token}")).unwrap_err();
+    let refusal = try_run(peer, &format!("cluster snapshot save {token}")).unwrap_err();
     assert!(refusal.contains("not an intact snapshot"), "{refusal}");
     for verb in ["save", "restore"] {
-        let refusal = try_to(peer, &format!("cluster snapshot {verb} {file} --token-file {token}")).unwrap_err();
+        let refusal = try_run(peer, &format!("cluster snapshot {verb} {file} --token-file {token}")).unwrap_err();
         assert!(refusal.contains("admin"), "{refusal}");
     }
-    let restore = |peer: &TestPeer, flags: &str| ask(peer, &format!("cluster snapshot restore {file}{flags}"));
-    ask(peer, "token remove ci");
-    ask(peer, "node revoke late --force");
+    let restore = |peer: &TestPeer, flags: &str| run(peer, &format!("cluster snapshot restore {file}{flags}"));
+    run(peer, "token remove ci");
+    run(peer, "node revoke late --force");
     assert_eq!(restore(peer, " --tokens")["revoked"], json!(["early", "late"]));
     assert!(!is_valid(peer));
 
-    lose_all_disks(&mut peers);
+    wipe_data_dirs(&mut peers);
     let peer = peers.any();
     assert_eq!(restore(peer, "")["revoked"], json!(["early"]));
     assert!(!is_valid(peer));
     assert_eq!(restore(peer, " --tokens")["tokens"], json!(["ci"]));
     assert!(is_valid(peer));
-    ask(peer, "token remove ci");
+    run(peer, "token remove ci");
     restore(peer, " --tokens");
     assert!(!is_valid(peer));
 }
@@ -133,7 +133,7 @@ fn restore_does_not_undo_revocations() {
 fn snapshot_agent_prunes_old_files_and_corrupt_files_are_refused() {
     let mut peers = PeerGroup::new("agent");
     let peer = peers.add("one", "dc1", &[]);
-    ask(peer, "alerts set profile:batch lag=1h");
+    run(peer, "alerts set profile:batch lag=1h");
     let (other, folder) = (write(peer, "by-hand.snap", ""), peer.log_file().with_file_name(""));
     let mut agent = peer.command(&[
         "cluster",
@@ -156,7 +156,7 @@ fn snapshot_agent_prunes_old_files_and_corrupt_files_are_refused() {
         "{files:?}"
     );
     assert_eq!(
-        ask(peer, &format!("cluster snapshot inspect {}", files[2]))["settings"],
+        run(peer, &format!("cluster snapshot inspect {}", files[2]))["settings"],
         json!(["alerts:profile:batch"])
     );
 
@@ -166,7 +166,7 @@ fn snapshot_agent_prunes_old_files_and_corrupt_files_are_refused() {
         &fs::read_to_string(&files[2]).unwrap().replace("batch", "botch"),
     );
     for verb in ["inspect", "restore"] {
-        let refusal = try_to(peer, &format!("cluster snapshot {verb} {damaged}")).unwrap_err();
+        let refusal = try_run(peer, &format!("cluster snapshot {verb} {damaged}")).unwrap_err();
         assert!(refusal.contains("PEER2110"), "{refusal}");
     }
 }
@@ -182,12 +182,12 @@ fn standby_cluster_takes_over_a_mirrored_job_and_fences_the_primary() {
     let standby = peers.add("standby", "dc1", &[]);
     let mirror = format!("cluster mirror --from {} --with-passwords", primary.data_dir().display());
     assert!(
-        try_to(primary, &format!("{mirror} --once"))
+        try_run(primary, &format!("{mirror} --once"))
             .unwrap_err()
             .contains("a peer of the same cluster")
     );
     assert_eq!(
-        ask(standby, &format!("{mirror} --once --exclude {}", &job[..3]))["records"],
+        run(standby, &format!("{mirror} --once --exclude {}", &job[..3]))["records"],
         json!({})
     );
 
@@ -197,12 +197,12 @@ fn standby_cluster_takes_over_a_mirrored_job_and_fences_the_primary() {
         .spawn()
         .unwrap();
     TestCluster::await_job(standby, job, "it is mirrored", |status| status["state"] == "stopped");
-    ask(primary, &format!("set {job} apply.group_transactions=5"));
+    run(primary, &format!("set {job} apply.group_transactions=5"));
     TestCluster::await_job(standby, job, "the change is mirrored", |status| status["version"] == 2);
     agent.kill().unwrap();
     agent.wait().unwrap();
     assert!(
-        ask(standby, &format!("show {job}"))["text"]
+        run(standby, &format!("show {job}"))["text"]
             .as_str()
             .unwrap()
             .contains("group_transactions = 5")
@@ -212,14 +212,14 @@ fn standby_cluster_takes_over_a_mirrored_job_and_fences_the_primary() {
     primary.signal("STOP");
     cluster.on_target(&["DELETE FROM {}.t"]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
-    ask(standby, &format!("stop {job}"));
-    assert_eq!(ask(standby, &format!("resume {job}"))["target"]["ended_owner"], "one");
+    run(standby, &format!("stop {job}"));
+    assert_eq!(run(standby, &format!("resume {job}"))["target"]["ended_owner"], "one");
     cluster.await_rows(servers().target, "2b");
     primary.signal("CONT");
     cluster.await_state("failed");
-    assert_eq!(ask(standby, &format!("{mirror} --once"))["records"][job], "kept");
-    ask(primary, &format!("purge {job} --yes"));
-    assert_eq!(ask(standby, &format!("{mirror} --once"))["records"][job], "kept");
+    assert_eq!(run(standby, &format!("{mirror} --once"))["records"][job], "kept");
+    run(primary, &format!("purge {job} --yes"));
+    assert_eq!(run(standby, &format!("{mirror} --once"))["records"][job], "kept");
     cluster.on_source(&["INSERT INTO {}.t VALUES (3, 'c')"]);
     cluster.await_rows(servers().target, "2b,3c");
 }

@@ -34,7 +34,7 @@ impl FaultFolder {
             ("PEER_TEST_FAULTS", faults.0.path().to_str().unwrap()),
             ("PEER_CONFIG", config.to_str().unwrap()),
         ];
-        peers.add_knowing("faulty", "dc1", &variables);
+        peers.add_with_env("faulty", "dc1", &variables);
         faults
     }
 
@@ -45,7 +45,7 @@ impl FaultFolder {
     /// Makes a component panic whenever it runs, and expects an orderly shutdown with an error that names it.
     fn assert_ends_peer(&self, component: &str, peer: &mut TestPeer) {
         self.set(&format!("{component}.panic"));
-        assert_eq!(peer.await_end().code(), Some(1));
+        assert_eq!(peer.await_exit().code(), Some(1));
         assert!(
             peer.log().contains(&format!("the component `{component}` failed")),
             "{}",

@@ -27,7 +27,7 @@ fn started(mut cluster: TestCluster) -> TestCluster {
 }
 
 fn conflicts(cluster: &TestCluster) -> Value {
-    cluster.act("conflicts")
+    cluster.job_command("conflicts")
 }
 
 /// kind, key and decision of each record, newest first.
@@ -92,7 +92,7 @@ fn conflict_pauses_the_job_until_the_row_is_repaired() {
     assert_eq!(one["found"].as_array().map(Vec::len), Some(0), "{one:#}");
 
     cluster.on_target(&["INSERT INTO {}.a VALUES (5, 'e')"]);
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_equal(LIMIT);
     cluster.await_status("the owner counts it", |status| status["totals"]["conflicts"] == 1);
     assert_eq!(told(&conflicts(&cluster)), ["missing (5) resolved"]);
@@ -128,7 +128,7 @@ fn skip_by_gtid_skips_only_that_transaction() {
 
     assert_eq!(skip(&cluster, &gtid).expect("ordered")["changed"], true);
     assert_eq!(skip(&cluster, &gtid).expect("ordered")["changed"], false);
-    cluster.act("resume");
+    cluster.job_command("resume");
     await_row(&cluster, 22, "behind it");
     await_row(&cluster, 20, "mine");
     assert_eq!(
@@ -142,7 +142,7 @@ fn skip_by_gtid_skips_only_that_transaction() {
     let one = &list["conflicts"][0];
     assert!(one["author"].as_str().unwrap().ends_with("@one"), "{one:#}");
     assert_eq!(one["reason"], "it's known", "{one:#}");
-    let history = cluster.act("history").to_string();
+    let history = cluster.job_command("history").to_string();
     assert!(history.contains("it's known") && history.contains(&gtid), "{history}");
     refused(&gtid, "PEER1732");
 }
@@ -187,7 +187,7 @@ fn conflicts_are_resolved_once_despite_repeated_kills() {
 #[ignore = "needs MySQL"]
 fn policy_change_resolves_a_conflict_in_a_large_group() {
     let cluster = streaming("behind");
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.await_state("paused");
     cluster.on_target(&["UPDATE {}.a SET id = 1000 WHERE id = 9"]);
     let inserts: Vec<String> = (100..600)
@@ -201,7 +201,7 @@ fn policy_change_resolves_a_conflict_in_a_large_group() {
         .collect();
     cluster.on_source(&all);
     cluster.on_source(&behind.iter().map(String::as_str).collect::<Vec<_>>());
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_status("the conflict is met", |status| status["reason"] == "conflict");
     assert_eq!(told(&conflicts(&cluster)), ["missing (9) paused"]);
     assert_eq!(
@@ -210,7 +210,7 @@ fn policy_change_resolves_a_conflict_in_a_large_group() {
         "what was before it is there"
     );
     peer(&cluster, &["set", &cluster.job.name, "sink.on_conflict=target-wins"]).expect("set");
-    cluster.act("resume");
+    cluster.job_command("resume");
     await_row(&cluster, 599, "n");
     assert_eq!(told(&conflicts(&cluster)), ["missing (9) target-wins"]);
     cluster.on_target(&["DELETE FROM {}.a WHERE id = 1000"]);
@@ -256,7 +256,7 @@ fn image_check_compares_every_type_byte_by_byte() {
             "INSERT INTO {{}}.a (id, c{at}) VALUES ({id}, {value}), ({}, {value})",
             id + 100
         )]);
-        await_row_there(&cluster, id + 100);
+        await_row_exists(&cluster, id + 100);
         // By way of NULL: to the server 1 and 1.0 in JSON are no change.
         for value in ["NULL", other] {
             cluster.on_target(&[&format!("UPDATE {{}}.a SET c{at} = {value} WHERE id = {id}")]);
@@ -275,7 +275,7 @@ fn image_check_compares_every_type_byte_by_byte() {
     cluster.await_state("streaming");
 }
 
-fn await_row_there(cluster: &TestCluster, id: usize) {
+fn await_row_exists(cluster: &TestCluster, id: usize) {
     support::wait::until(&format!("row {id} is there"), LIMIT, || {
         (cluster.target_number(&format!("SELECT COUNT(*) FROM {{}}.a WHERE id = {id}")) == 1).then_some(())
     });
@@ -291,7 +291,7 @@ fn ddl_can_be_skipped_only_if_rows_stay_readable() {
     assert_eq!(failed["failure"]["code"], "PEER1321", "{failed:#}");
     let gtid = gtid_in(&failed["failure"]["text"]);
     skip(&cluster, &gtid).expect("ordered");
-    cluster.act("restart");
+    cluster.job_command("restart");
     await_row(&cluster, 30, "behind");
     cluster.await_state("streaming");
     assert_eq!(told(&conflicts(&cluster)), ["skip  skipped"]);
@@ -304,7 +304,7 @@ fn ddl_can_be_skipped_only_if_rows_stay_readable() {
     let failed = cluster.await_state("failed");
     let gtid = gtid_in(&failed["failure"]["text"]);
     skip(&cluster, &gtid).expect("ordered");
-    cluster.act("restart");
+    cluster.job_command("restart");
     let refused = cluster.await_status("the order is refused", |status| status["failure"]["code"] == "PEER1371");
     assert!(
         refused["failure"]["text"].to_string().contains("use the new definition"),
@@ -331,7 +331,7 @@ fn unreadable_transaction_can_be_skipped() {
     let failed = cluster.await_state("failed");
     let gtid = gtid_in(&failed["failure"]["text"]);
     skip(&cluster, &gtid).expect("ordered");
-    cluster.act("restart");
+    cluster.job_command("restart");
     await_row(&cluster, 40, "behind");
     await_row(&cluster, 1, "a");
     assert_eq!(told(&conflicts(&cluster)), ["skip  skipped"]);
@@ -350,7 +350,7 @@ fn conflicts_can_be_listed_while_the_owner_is_dead() {
     let paused = cluster.await_state("paused");
     let owner = paused["failure"]["peer"].as_str().expect("a peer").to_owned();
     let other = if owner == "one" { "two" } else { "one" };
-    cluster.await_seen(cluster.peers.peer(other), "the pause is known there", |status| {
+    cluster.await_status_on(cluster.peers.peer(other), "the pause is known there", |status| {
         status["state"] == "paused"
     });
     cluster.peers.peer_mut(&owner).kill();

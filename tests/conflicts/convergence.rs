@@ -26,21 +26,21 @@ fn pair(sites: &TestCluster) {
 
 fn set_policies(sites: &TestCluster, policies: [&str; 2]) {
     for (job, policy) in [(JOBS[1], "pause"), (JOBS[0], policies[0]), (JOBS[1], policies[1])] {
-        sites.ask(&["set", job, &format!("sink.on_conflict={policy}")]);
+        sites.cli(&["set", job, &format!("sink.on_conflict={policy}")]);
     }
 }
 
 /// Writes on both sites, so that neither knows of the other's changes.
-fn at_once(sites: &TestCluster, first: &[&str], second: &[&str]) {
-    JOBS.iter().for_each(|job| drop(sites.ask(&["stop", job, "--fence"])));
+fn write_concurrently(sites: &TestCluster, first: &[&str], second: &[&str]) {
+    JOBS.iter().for_each(|job| drop(sites.cli(&["stop", job, "--fence"])));
     sites.on_site(0, first);
     sites.on_site(1, second);
-    JOBS.iter().for_each(|job| drop(sites.ask(&["resume", job])));
+    JOBS.iter().for_each(|job| drop(sites.cli(&["resume", job])));
 }
 
 fn conflicts(sites: &TestCluster) -> u64 {
     JOBS.iter()
-        .map(|job| sites.ask(&["conflicts", job])["total"].as_u64().unwrap())
+        .map(|job| sites.cli(&["conflicts", job])["total"].as_u64().unwrap())
         .sum()
 }
 
@@ -149,11 +149,11 @@ fn newest_change_wins_and_both_sites_record_the_conflict() {
     pair(&sites);
     assert!(
         sites
-            .ask(&["check", &sites.site_job_file(0, 1, "now", "")])
+            .cli(&["check", &sites.site_job_file(0, 1, "now", "")])
             .to_string()
             .contains("unique keys that may collide between sites")
     );
-    at_once(
+    write_concurrently(
         &sites,
         &[
             "UPDATE {}.t SET v = 'early' WHERE id < 4",
@@ -168,18 +168,18 @@ fn newest_change_wins_and_both_sites_record_the_conflict() {
         ],
     );
     JOBS.iter()
-        .for_each(|job| assert_eq!(sites.await_other(job, "paused")["reason"], "conflict"));
+        .for_each(|job| assert_eq!(sites.await_job_state(job, "paused")["reason"], "conflict"));
     set_policies(&sites, ["newest", "newest"]);
     assert!(
         sites
             .refusal(&["set", "0-1", "sink.on_conflict=source-wins"])
             .contains("PEER2068")
     );
-    JOBS.iter().for_each(|job| drop(sites.ask(&["resume", job])));
+    JOBS.iter().for_each(|job| drop(sites.cli(&["resume", job])));
     sites.settle();
     sites.await_rows(sites.servers[0], "1late,3a,4late");
     for (job, expected) in JOBS.into_iter().zip([r#""source-wins" 9 8"#, r#""target-wins" 8 9"#]) {
-        let last = &sites.ask(&["conflicts", job])["conflicts"][0];
+        let last = &sites.cli(&["conflicts", job])["conflicts"][0];
         assert_eq!(
             format!(
                 "{} {} {}",
@@ -192,13 +192,13 @@ fn newest_change_wins_and_both_sites_record_the_conflict() {
     // A transaction in several parts, with more conflicts than are kept in memory, behind a schema change.
     sites.on_site(1, &["ALTER TABLE {}.t MODIFY v MEDIUMTEXT"]);
     sites.settle();
-    sites.ask(&["set", "0-1", "apply.group_bytes=64KiB"]);
+    sites.cli(&["set", "0-1", "apply.group_bytes=64KiB"]);
     let many = |value| {
         format!(
             "INSERT INTO {{}}.t SELECT n + 10, {value} FROM JSON_TABLE(CONCAT('[0', REPEAT(',0', 119), ']'), '$[*]' COLUMNS (n FOR ORDINALITY)) j"
         )
     };
-    at_once(&sites, &[&many("REPEAT('x', 20000)")], &[&many("'late'")]);
+    write_concurrently(&sites, &[&many("REPEAT('x', 20000)")], &[&many("'late'")]);
     sites.settle();
     assert_eq!(sites.site_text(1, "SELECT COUNT(*) FROM {}.t WHERE v = 'late'"), "122");
     assert_eq!(
@@ -206,13 +206,13 @@ fn newest_change_wins_and_both_sites_record_the_conflict() {
         "125"
     );
 
-    at_once(
+    write_concurrently(
         &sites,
         &["INSERT INTO {}.stamped VALUES (2, 0, 7)"],
         &["INSERT INTO {}.stamped VALUES (3, 0, 7)"],
     );
     JOBS.iter()
-        .for_each(|job| assert_eq!(sites.await_other(job, "paused")["reason"], "conflict"));
+        .for_each(|job| assert_eq!(sites.await_job_state(job, "paused")["reason"], "conflict"));
 }
 
 #[test]
@@ -229,8 +229,8 @@ fn row_changed_under_a_collation_equal_key_is_not_overwritten() {
     pair(&sites);
     set_policies(&sites, ["newest", "newest"]);
     assert!(sites.refusal(&["purge", "1-0", "--yes"]).contains("PEER2068"));
-    at_once(&sites, &["DELETE FROM {}.t"], &["UPDATE {}.t SET id = 'Bob'"]);
-    sites.await_other("0-1", "paused");
+    write_concurrently(&sites, &["DELETE FROM {}.t"], &["UPDATE {}.t SET id = 'Bob'"]);
+    sites.await_job_state("0-1", "paused");
     assert_eq!(sites.site_text(1, "SELECT id FROM {}.t"), "Bob");
 }
 
@@ -248,13 +248,13 @@ fn row_deleted_by_a_cascade_is_not_resurrected() {
     );
     pair(&sites);
     set_policies(&sites, ["source-wins", "target-wins"]);
-    at_once(
+    write_concurrently(
         &sites,
         &["UPDATE {}.child SET stamp = 2", "DELETE FROM {}.t"],
         &["UPDATE {}.child SET stamp = 1"],
     );
     until("the conflict is met", Duration::from_secs(60), || {
-        (sites.ask(&["conflicts", "1-0"])["total"] != 0).then_some(())
+        (sites.cli(&["conflicts", "1-0"])["total"] != 0).then_some(())
     });
     assert_eq!(sites.site_text(0, "SELECT COUNT(*) FROM {}.child"), "0");
 }

@@ -20,13 +20,13 @@ fn p1_keyless_rows_reach_each_site_once_despite_a_kill() {
     let lock = sites.lock_on_target("bag");
     sites.on_site(0, &[MANY_ROWS]);
     until("the transaction waits on the target", Duration::from_secs(20), || {
-        sites.ask(&["status", "0-1"])["sink"].get("now").map(drop)
+        sites.cli(&["status", "0-1"])["sink"].get("now").map(drop)
     });
     sites.peers.restart_all();
     drop(lock);
     sites.insert_everywhere();
     assert_eq!(sites.settled_row_count("bag"), 1003);
-    let plan = sites.ask(&["plan", &sites.site_job_file(1, 0, "now", "")]).to_string();
+    let plan = sites.cli(&["plan", &sites.site_job_file(1, 0, "now", "")]).to_string();
     assert!(
         plan.contains("job 0-1 replicates it back; all of them have a loop guard"),
         "{plan}"
@@ -53,7 +53,7 @@ fn check_warns_about_colliding_auto_increment_keys() {
     let sites = TestCluster::builder("pair_keys").site_tables().one_peer().build();
     let warns = || {
         sites
-            .ask(&["check", &sites.site_job_file(0, 1, "snapshot", "")])
+            .cli(&["check", &sites.site_job_file(0, 1, "snapshot", "")])
             .to_string()
             .contains("PEER2067")
     };
@@ -66,7 +66,7 @@ fn check_warns_about_colliding_auto_increment_keys() {
 #[ignore = "needs MySQL"]
 fn p1_ddl_from_either_site_runs_once_despite_lag() {
     let sites = TestCluster::two_way("pair_ddl");
-    sites.ask(&["pause", "1-0"]);
+    sites.cli(&["pause", "1-0"]);
     for statements in [
         &["CREATE TABLE {}.made (id INT PRIMARY KEY)", "INSERT INTO {}.made VALUES (1)"][..],
         &[
@@ -84,7 +84,7 @@ fn p1_ddl_from_either_site_runs_once_despite_lag() {
         sites.on_site(0, statements);
         sites.await_site_equal(&sites.servers[1]);
     }
-    sites.ask(&["resume", "1-0"]);
+    sites.cli(&["resume", "1-0"]);
     sites.on_site(
         1,
         &[
@@ -100,13 +100,13 @@ fn p1_ddl_from_either_site_runs_once_despite_lag() {
 #[ignore = "needs MySQL"]
 fn concurrent_ddl_on_one_table_reaches_both_sites() {
     let sites = TestCluster::two_way("pair_crossing");
-    sites.ask(&["stop", "0-1", "--fence"]);
+    sites.cli(&["stop", "0-1", "--fence"]);
     sites.on_site(0, &["ALTER TABLE {}.t ADD INDEX crossing (id)"]);
     sites.on_site(1, &["ALTER TABLE {}.t ADD n INT", "INSERT INTO {}.bag VALUES (1, 'behind')"]);
     until("the new column has arrived", Duration::from_secs(60), || {
         (sites.site_text(0, "SELECT COUNT(*) FROM {}.bag") == "1").then_some(())
     });
-    sites.ask(&["resume", "0-1"]);
+    sites.cli(&["resume", "0-1"]);
     assert_eq!(sites.settled_row_count("bag"), 1);
 }
 
@@ -121,7 +121,7 @@ fn write_conflict_pauses_both_jobs_and_its_repair_does_not_loop() {
     sites.settle();
     let jobs = ["0-1", "1-0"];
     for job in jobs {
-        sites.ask(&["stop", job, "--fence"]);
+        sites.cli(&["stop", job, "--fence"]);
     }
     sites.on_site(0, &["UPDATE {}.t SET v = 'first'"]);
     sites.on_site(
@@ -129,15 +129,15 @@ fn write_conflict_pauses_both_jobs_and_its_repair_does_not_loop() {
         &["UPDATE {}.t SET v = 'second'", "SET sql_log_bin = 0", "DELETE FROM {}.bag"],
     );
     for job in jobs {
-        sites.ask(&["resume", job]);
-        assert_eq!(sites.await_other(job, "paused")["reason"], "conflict");
+        sites.cli(&["resume", job]);
+        assert_eq!(sites.await_job_state(job, "paused")["reason"], "conflict");
     }
     let repair = || sites.peers.any().json(&["verify", "0-1", "--repair", "apply"]);
     assert!(repair().unwrap_err().contains("PEER1745"));
     for (job, policy) in jobs.into_iter().zip(["source-wins", "target-wins"]) {
-        sites.ask(&["set", job, &format!("sink.on_conflict={policy}")]);
-        sites.ask(&["resume", job]);
-        sites.await_other(job, "streaming");
+        sites.cli(&["set", job, &format!("sink.on_conflict={policy}")]);
+        sites.cli(&["resume", job]);
+        sites.await_job_state(job, "streaming");
     }
     until(
         "the reverse job is up to date, and the repair done",
@@ -180,7 +180,7 @@ fn p1_ring_and_star_deliver_each_change_once() {
         .json(&["submit", &sites.site_job_file(1, 0, "now", "merge = true")]);
     assert!(shortcut.unwrap_err().contains("by two paths"));
 
-    sites.ask(&["purge", "1-2", "--yes", "--target"]);
+    sites.cli(&["purge", "1-2", "--yes", "--target"]);
     sites.connect(1, 0, "now", "merge = true");
     sites.connect(0, 2, "now", "");
     sites.on_site(0, &["ALTER TABLE {}.made ADD m INT"]);
@@ -235,9 +235,9 @@ fn p1_two_way_survives_failover_without_resurrecting_rows() {
             end(1 - from)
         );
         let file = crate::support::guard::folder().join(format!("from{from}.toml"));
-        std::fs::write(&file, cluster.filled(&text)).unwrap();
-        cluster.ask(&["submit", file.to_str().unwrap()]);
-        cluster.await_other(&format!("from{from}"), "streaming");
+        std::fs::write(&file, cluster.expand(&text)).unwrap();
+        cluster.cli(&["submit", file.to_str().unwrap()]);
+        cluster.await_job_state(&format!("from{from}"), "streaming");
     }
     let limit = std::time::Duration::from_secs(60);
     let count = |site: usize, condition: &str| {
@@ -250,8 +250,8 @@ fn p1_two_way_survives_failover_without_resurrecting_rows() {
         let failing_over = scope.spawn(|| {
             for (site, other) in [(0, 1), (1, 0)] {
                 // The row's echo waits in the other site while this one fails over and deletes it.
-                cluster.ask(&["pause", &format!("from{other}")]);
-                cluster.await_other(&format!("from{other}"), "paused");
+                cluster.cli(&["pause", &format!("from{other}")]);
+                cluster.await_job_state(&format!("from{other}"), "paused");
                 cluster.run(
                     &sites[site].primary(),
                     &[&format!("INSERT INTO {{}}.t VALUES ({site}, 'deleted')")],
@@ -261,12 +261,12 @@ fn p1_two_way_survives_failover_without_resurrecting_rows() {
                 });
                 sites[site].fail_over(&cluster);
                 cluster.run(&sites[site].primary(), &[&format!("DELETE FROM {{}}.t WHERE id = {site}")]);
-                cluster.ask(&["resume", &format!("from{other}")]);
+                cluster.cli(&["resume", &format!("from{other}")]);
             }
         });
         // Each site inserts rows of its own and deletes older ones. A statement fails during the failover.
         for id in (10..).take_while(|_| !failing_over.is_finished()) {
-            let sql = cluster.filled(&format!(
+            let sql = cluster.expand(&format!(
                 "INSERT INTO {{}}.t VALUES ({id}, 'kept'); DELETE FROM {{}}.t WHERE id = {id} - 2 AND id > 9 AND id % 3 = 0"
             ));
             let options = mysql_async::OptsBuilder::default()
@@ -282,7 +282,7 @@ fn p1_two_way_survives_failover_without_resurrecting_rows() {
     });
     for site in [0, 1, 0] {
         let executed = cluster.runtime.block_on(sites[site].primary().executed()).to_string();
-        cluster.ask(&["wait", &format!("from{site}"), "--gtid", &executed, "--timeout", "2m"]);
+        cluster.cli(&["wait", &format!("from{site}"), "--gtid", &executed, "--timeout", "2m"]);
     }
     assert_eq!(
         cluster.runtime.block_on(schema_difference(

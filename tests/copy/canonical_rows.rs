@@ -13,7 +13,7 @@ use support::copy::CopyFixture;
 use support::servers::servers;
 
 /// Inserts rows, reads them from the stream (the table is told to be copied already) and by a chunk.
-async fn images_agree(word: &str, columns: &str, rows: &[&str]) {
+async fn assert_same_images(word: &str, columns: &str, rows: &[&str]) {
     let mut fixture = CopyFixture::new(word, columns, &[]).await;
     fixture.open(1).await;
     fixture.read().await;
@@ -43,7 +43,7 @@ async fn integers_bits_and_years_match_the_binlog() {
         "(3, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL)",
         "(-4, 0, 1, 8388607, 1, -1, 1, 1, 255, 256, 1901)",
     ];
-    images_agree("ints", columns, &rows).await;
+    assert_same_images("ints", columns, &rows).await;
 }
 
 #[tokio::test]
@@ -57,7 +57,7 @@ async fn decimals_and_floats_match_the_binlog() {
         "(0, 0, 0, 0, 0, 0, 0)",
         "(-9999999999999999.9999, NULL, NULL, NULL, 1e-38, 5e-324, NULL)",
     ];
-    images_agree("decs", columns, &rows).await;
+    assert_same_images("decs", columns, &rows).await;
 }
 
 #[tokio::test]
@@ -74,7 +74,7 @@ async fn temporal_values_match_the_binlog() {
         "('2000-01-01', '2020-02-00', '838:59:59', '12:00:00.1', '12:00:00.01', '00:00:00.0001', '-00:00:00.000001', NULL, NULL, NULL, \
          NULL, NULL, NULL)",
     ];
-    images_agree("times", columns, &rows).await;
+    assert_same_images("times", columns, &rows).await;
 }
 
 #[tokio::test]
@@ -92,7 +92,7 @@ async fn text_and_binary_values_match_the_binlog() {
         "('n', NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL)".to_owned(),
     ];
     let rows: Vec<&str> = rows.iter().map(String::as_str).collect();
-    images_agree("texts", columns, &rows).await;
+    assert_same_images("texts", columns, &rows).await;
 }
 
 #[tokio::test]
@@ -165,7 +165,7 @@ async fn table_definition_is_independent_of_sql_mode() {
 }
 
 /// The values of a key column come in the order of its index; Rust must find each below the next.
-async fn orders_agree(kind: &str, values: &[&str]) {
+async fn assert_same_order(kind: &str, values: &[&str]) {
     let mut fixture = CopyFixture::new("order", &format!("k {kind} PRIMARY KEY, v INT"), &[]).await;
     fixture.write("SET sql_mode = ''").await;
     for value in values {
@@ -192,16 +192,16 @@ async fn orders_agree(kind: &str, values: &[&str]) {
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn numeric_keys_sort_as_on_the_server() {
-    orders_agree("TINYINT", &["-128", "-1", "0", "1", "127"]).await;
-    orders_agree("MEDIUMINT", &["-8388608", "-256", "-1", "0", "255", "256", "8388607"]).await;
-    orders_agree("MEDIUMINT UNSIGNED", &["0", "255", "256", "65536", "16777215"]).await;
-    orders_agree("BIGINT", &["-9223372036854775808", "-257", "0", "256", "9223372036854775807"]).await;
-    orders_agree(
+    assert_same_order("TINYINT", &["-128", "-1", "0", "1", "127"]).await;
+    assert_same_order("MEDIUMINT", &["-8388608", "-256", "-1", "0", "255", "256", "8388607"]).await;
+    assert_same_order("MEDIUMINT UNSIGNED", &["0", "255", "256", "65536", "16777215"]).await;
+    assert_same_order("BIGINT", &["-9223372036854775808", "-257", "0", "256", "9223372036854775807"]).await;
+    assert_same_order(
         "BIGINT UNSIGNED",
         &["0", "256", "9223372036854775808", "18446744073709551615"],
     )
     .await;
-    orders_agree(
+    assert_same_order(
         "DECIMAL(20,10)",
         &[
             "-9999999999.9",
@@ -219,10 +219,10 @@ async fn numeric_keys_sort_as_on_the_server() {
         ],
     )
     .await;
-    orders_agree("DECIMAL(3,3)", &["-0.999", "-0.001", "0", "0.001", "0.01", "0.999"]).await;
-    orders_agree("BIT(1)", &["0", "1"]).await;
-    orders_agree("BIT(64)", &["0", "1", "256", "9223372036854775808", "18446744073709551615"]).await;
-    orders_agree("YEAR", &["0", "1901", "1999", "2000", "2155"]).await;
+    assert_same_order("DECIMAL(3,3)", &["-0.999", "-0.001", "0", "0.001", "0.01", "0.999"]).await;
+    assert_same_order("BIT(1)", &["0", "1"]).await;
+    assert_same_order("BIT(64)", &["0", "1", "256", "9223372036854775808", "18446744073709551615"]).await;
+    assert_same_order("YEAR", &["0", "1901", "1999", "2000", "2155"]).await;
 }
 
 #[tokio::test]
@@ -251,7 +251,7 @@ async fn temporal_and_binary_keys_sort_as_on_the_server() {
         } else {
             [&times[..], &parts[..]].concat()
         };
-        orders_agree(&format!("TIME({fsp})"), &values).await;
+        assert_same_order(&format!("TIME({fsp})"), &values).await;
         let mut moments = vec![
             "'0000-00-00'",
             "'1000-01-01'",
@@ -269,10 +269,10 @@ async fn temporal_and_binary_keys_sort_as_on_the_server() {
             moments.extend(["'2020-01-01 00:00:00.01'", "'2020-01-01 00:00:00.99'"]);
             stamps.extend(["'2001-09-09 01:46:40.01'", "'2001-09-09 01:46:40.99'"]);
         }
-        orders_agree(&format!("DATETIME({fsp})"), &moments).await;
-        orders_agree(&format!("TIMESTAMP({fsp})"), &stamps).await;
+        assert_same_order(&format!("DATETIME({fsp})"), &moments).await;
+        assert_same_order(&format!("TIMESTAMP({fsp})"), &stamps).await;
     }
-    orders_agree(
+    assert_same_order(
         "DATE",
         &[
             "'0000-00-00'",
@@ -284,12 +284,12 @@ async fn temporal_and_binary_keys_sort_as_on_the_server() {
         ],
     )
     .await;
-    orders_agree(
+    assert_same_order(
         "BINARY(4)",
         &["x''", "x'00000001'", "x'01'", "x'0100FF'", "x'FF'", "x'FFFFFFFF'"],
     )
     .await;
-    orders_agree("VARBINARY(4)", &["x''", "x'00'", "x'0000'", "x'01'", "x'0100'", "x'FF'"]).await;
+    assert_same_order("VARBINARY(4)", &["x''", "x'00'", "x'0000'", "x'01'", "x'0100'", "x'FF'"]).await;
 }
 
 #[tokio::test]
@@ -312,7 +312,7 @@ async fn typed_json_values_match_the_binlog() {
         "(11, JSON_QUOTE(REPEAT('|', 70000)))",
         "(12, JSON_ARRAY(JSON_OBJECT(), REPEAT('|\"', 70000)))",
     ];
-    images_agree("json", "id INT PRIMARY KEY, j JSON", &rows).await;
+    assert_same_images("json", "id INT PRIMARY KEY, j JSON", &rows).await;
 }
 
 #[tokio::test]

@@ -31,13 +31,13 @@ const SHOP: [&str; 11] = [
 ];
 
 /// A user with a home folder of their own, and an account `me` on both servers.
-struct Newcomer {
+struct CopyUser {
     cluster: TestCluster,
     target: Server,
     home: TempDir,
 }
 
-impl Newcomer {
+impl CopyUser {
     fn new(word: &str, source_flags: &[&str]) -> Self {
         let stock = ["--gtid-mode=OFF", "--enforce-gtid-consistency=OFF"];
         let source = servers::start_series("8.4", &format!("{word}-old"), &[&stock, source_flags].concat());
@@ -61,7 +61,7 @@ impl Newcomer {
     }
 
     fn url(&self, server: Server) -> String {
-        self.cluster.filled(&format!("mysql://me@127.0.0.1:{}/{{}}", server.port))
+        self.cluster.expand(&format!("mysql://me@127.0.0.1:{}/{{}}", server.port))
     }
 
     fn command(&self, target: &str, flags: &[&str]) -> Command {
@@ -80,7 +80,7 @@ impl Newcomer {
     }
 
     fn copy(&self, flags: &[&str]) -> (Option<i32>, String) {
-        said(&self.command(&self.url(self.target), flags).output().unwrap())
+        output_text(&self.command(&self.url(self.target), flags).output().unwrap())
     }
 
     fn difference(&self) -> Option<String> {
@@ -100,13 +100,13 @@ impl Newcomer {
     }
 }
 
-fn said(output: &Output) -> (Option<i32>, String) {
+fn output_text(output: &Output) -> (Option<i32>, String) {
     let text = String::from_utf8_lossy(&[&output.stderr[..], &output.stdout[..]].concat()).into_owned();
     (output.status.code(), Vec::from_iter(text.split_whitespace()).join(" "))
 }
 
 #[track_caller]
-fn assert_said((code, text): (Option<i32>, String), expected: i32, words: &[&str]) {
+fn assert_output((code, text): (Option<i32>, String), expected: i32, words: &[&str]) {
     assert!(
         code == Some(expected) && words.iter().all(|word| text.contains(word)),
         "{code:?}: {text}"
@@ -116,9 +116,9 @@ fn assert_said((code, text): (Option<i32>, String), expected: i32, words: &[&str
 #[test]
 #[ignore = "needs MySQL"]
 fn copy_includes_tables_and_stored_programs() {
-    let user = Newcomer::new("copied", &[]);
+    let user = CopyUser::new("copied", &[]);
     let certificate = user.target.certificate();
-    assert_said(
+    assert_output(
         user.copy(&[]),
         0,
         &[&certificate, "is equal on both sides: 6 rows compared", "nightly (disabled"],
@@ -133,13 +133,13 @@ fn copy_includes_tables_and_stored_programs() {
     assert_eq!(fs::read_dir(user.home.path()).unwrap().count(), 1, "only .config is left");
 
     // A finished copy is not continued into a target that is in use by now.
-    assert_said(user.copy(&[]), 1, &["--existing-table"]);
+    assert_output(user.copy(&[]), 1, &["--existing-table"]);
     let known = fs::read_to_string(user.known_servers()).unwrap();
     // Both servers were made from one template, so they have the same certificate.
     let (head, tail) = known.rsplit_once(&certificate).unwrap();
     let forged = format!("{head}{}{tail}", "0".repeat(64));
     fs::write(user.known_servers(), forged).unwrap();
-    assert_said(user.copy(&[]), 1, &["impersonating", "line 2"]);
+    assert_output(user.copy(&[]), 1, &["impersonating", "line 2"]);
     assert_eq!(user.on_target("SELECT COUNT(*) FROM {}.orders"), "3");
     fs::write(user.known_servers(), known).unwrap();
 
@@ -159,15 +159,15 @@ fn copy_includes_tables_and_stored_programs() {
     ]);
     user.cluster
         .run(&user.target, &["REVOKE SUPER, SET_ANY_DEFINER ON *.* FROM me"]);
-    let renamed = said(&user.command(&format!("{}_2", user.url(user.target)), &[]).output().unwrap());
+    let renamed = output_text(&user.command(&format!("{}_2", user.url(user.target)), &[]).output().unwrap());
     let skipped = [
         "procedure {}.sneaky",
         "procedure {}.dynamic",
         "view {}.bytes",
         "procedure {}.disguised",
     ]
-    .map(|object| user.cluster.filled(&format!("Not created: {object}")));
-    assert_said(
+    .map(|object| user.cluster.expand(&format!("Not created: {object}")));
+    assert_output(
         renamed,
         0,
         &[&skipped[0], &skipped[1], &skipped[2], &skipped[3], "8 rows compared"],
@@ -179,7 +179,7 @@ fn copy_includes_tables_and_stored_programs() {
 #[test]
 #[ignore = "needs MySQL"]
 fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
-    let user = Newcomer::new("resumed", &[]);
+    let user = CopyUser::new("resumed", &[]);
     let log = user.home.path().join("log");
     let mut following = user
         .command(&user.url(user.target), &["--follow"])
@@ -201,10 +201,10 @@ fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
         .on_source(&["CALL {}.place(4)", "DELETE FROM {}.customers WHERE id = 2"]);
     user.cluster
         .run(&user.target, &["UPDATE {}.customers SET name = 'Eve' WHERE id = 1"]);
-    assert_said(user.copy(&[]), 1, &["Resuming", "1 row differs"]);
+    assert_output(user.copy(&[]), 1, &["Resuming", "1 row differs"]);
     user.cluster
         .run(&user.target, &["UPDATE {}.customers SET name = 'Ann' WHERE id = 1"]);
-    assert_said(user.copy(&["--restart"]), 2, &["--existing-table"]);
+    assert_output(user.copy(&["--restart"]), 2, &["--existing-table"]);
 
     // The DDL is a view, because new tables can arrive faster than a job on a busy machine creates them.
     for write in [
@@ -225,12 +225,12 @@ fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
             }
             copying.try_wait().unwrap()
         });
-        let (code, text) = said(&copying.wait_with_output().unwrap());
+        let (code, text) = output_text(&copying.wait_with_output().unwrap());
         assert!(code == Some(0) && text.contains("still being written"), "{code:?}: {text}");
         user.cluster.run(&user.target, &["DROP TRIGGER IF EXISTS {}.audited"]);
     }
     user.cluster.on_source(&["DROP VIEW {}.best"]);
-    assert_said(
+    assert_output(
         user.copy(&[]),
         0,
         &["Resuming", "Created trigger", "is equal", "Only the target has: view"],
@@ -242,12 +242,12 @@ fn killed_copy_resumes_and_creates_its_triggers_only_at_the_end() {
 #[test]
 #[ignore = "needs MySQL"]
 fn idle_source_needs_no_binlog_or_global_privilege() {
-    let user = Newcomer::new("unlogged", &["--skip-log-bin"]);
+    let user = CopyUser::new("unlogged", &["--skip-log-bin"]);
     user.cluster
         .on_source(&["REVOKE ALL ON *.* FROM me", "GRANT SELECT ON {}.orders TO me"]);
-    assert_said(user.copy(&[]), 1, &["lacks SELECT on the whole schema"]);
+    assert_output(user.copy(&[]), 1, &["lacks SELECT on the whole schema"]);
     user.cluster.on_source(&["GRANT SELECT ON {}.* TO me"]);
-    assert_said(
+    assert_output(
         user.copy(&[]),
         0,
         &[
@@ -260,7 +260,7 @@ fn idle_source_needs_no_binlog_or_global_privilege() {
     assert_eq!(user.on_target("SELECT SUM(total) FROM {}.orders"), "9.50");
 
     let output = user.command("-", &[]).output().unwrap();
-    assert_said(said(&output), 0, &["not detected"]);
+    assert_output(output_text(&output), 0, &["not detected"]);
     let lines = String::from_utf8(output.stdout).unwrap();
     let records = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let orders = records
@@ -283,15 +283,15 @@ fn first_job_takes_three_commands_and_prints_no_warning() {
             .env_remove("XDG_CONFIG_HOME")
             .stdin(Stdio::null());
         let output = command.output().unwrap();
-        assert_said(said(&output), 0, &[]);
+        assert_output(output_text(&output), 0, &[]);
         output
     };
     let [source, target] =
-        [cluster.source, servers().target].map(|server| cluster.filled(&format!("mysql://127.0.0.1:{}/{{}}", server.port)));
+        [cluster.source, servers().target].map(|server| cluster.expand(&format!("mysql://127.0.0.1:{}/{{}}", server.port)));
     let file = format!("{name}.toml");
     run(&["init", &source, &target, "--name", &name]);
     run(&["grants", &file, "--apply"]);
-    let (_, submitted) = said(&run(&["submit", &file, "--wait"]));
+    let (_, submitted) = output_text(&run(&["submit", &file, "--wait"]));
     // Unlike a stock server, the test target is not durable.
     assert!(!submitted.replace("warn PEER1814", "").contains("warn"), "{submitted}");
     cluster.await_rows(servers().target, "1a");
@@ -299,11 +299,11 @@ fn first_job_takes_three_commands_and_prints_no_warning() {
     run(&["grants", &name, "--apply"]);
     let shown = String::from_utf8(run(&["show", &name]).stdout).unwrap();
     fs::write(home.path().join(&file), &shown).unwrap();
-    assert_said(said(&run(&["submit", &file, "--update"])), 0, &["unchanged"]);
+    assert_output(output_text(&run(&["submit", &file, "--update"])), 0, &["unchanged"]);
     fs::write(home.path().join(&file), shown + "[[exclude]]\nschema = \"archive\"\n").unwrap();
     run(&["submit", &file, "--update"]);
-    assert_said(
-        said(&run(&["history", &name, "--json"])),
+    assert_output(
+        output_text(&run(&["history", &name, "--json"])),
         0,
         &[r#"exclude: added { schema = \"archive\" }"#],
     );
@@ -320,7 +320,7 @@ fn missing_table_is_replicated_once_it_is_created() {
     cluster.peers.any().cli(&["check", &cluster.file_of(&["/.*/"])]);
     let file = cluster.file_of(&["t"]);
     let submitted = cluster.peers.any().command(&["submit", &file, "--wait"]).output().unwrap();
-    assert_said(said(&submitted), 0, &["no matching table"]);
+    assert_output(output_text(&submitted), 0, &["no matching table"]);
     cluster.on_source(&[
         "CREATE DATABASE {}",
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)",

@@ -18,8 +18,8 @@ const LARGE: u32 = 130_000;
 const SAID_TO_BE_LARGE: u32 = 20_000;
 
 /// A job whose table `t` has many indexes and is large by its statistics.
-fn made(word: &str) -> TestCluster {
-    let cluster = made_with(word, SAID_TO_BE_LARGE, 100);
+fn set_up(word: &str) -> TestCluster {
+    let cluster = set_up_with(word, SAID_TO_BE_LARGE, 100);
     cluster.on_source(&[
         "SET sql_log_bin = 0",
         &format!("UPDATE mysql.innodb_table_stats SET n_rows = {LARGE} WHERE database_name = '{{}}' AND table_name = 't'"),
@@ -29,7 +29,7 @@ fn made(word: &str) -> TestCluster {
 }
 
 /// `t` has many indexes, `one` has one, `small` has two and few rows. The link takes about ten seconds for `t`.
-fn made_with(word: &str, rows_of_t: u32, rows_of_one: u32) -> TestCluster {
+fn set_up_with(word: &str, rows_of_t: u32, rows_of_one: u32) -> TestCluster {
     let mut cluster = TestCluster::builder(word).tables(&["t", "one", "small"]).build();
     cluster.job.extra = format!(
         "[link]\nrate = \"{} KB/s\"\ncompression = \"none\"\n",
@@ -81,8 +81,8 @@ fn state_of(status: &Value, table: &str) -> String {
     found["state"].as_str().unwrap_or_default().to_owned()
 }
 
-fn hurry(cluster: &TestCluster) {
-    cluster.ask(&["set", &cluster.job.name, "link.rate=0"]);
+fn remove_rate_limit(cluster: &TestCluster) {
+    cluster.cli(&["set", &cluster.job.name, "link.rate=0"]);
 }
 
 fn await_indexing(cluster: &TestCluster) -> Value {
@@ -114,9 +114,9 @@ fn kill_sink(cluster: &mut TestCluster) {
 #[test]
 #[ignore = "needs MySQL"]
 fn indexes_are_deferred_only_for_large_tables_with_several() {
-    let cluster = copying(made_with("late", LARGE, LARGE), &["one"]);
+    let cluster = copying(set_up_with("late", LARGE, LARGE), &["one"]);
     let reader = cluster.read_on_target("t");
-    hurry(&cluster);
+    remove_rate_limit(&cluster);
     await_indexing(&cluster);
     assert_eq!((indexes(&cluster, "one"), indexes(&cluster, "small")), (2, 3));
     drop(reader);
@@ -135,10 +135,10 @@ fn indexes_are_deferred_only_for_large_tables_with_several() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p3_new_owner_finishes_the_deferred_indexes() {
-    let mut cluster = copying(made("latekill"), &["a", "b"]);
+    let mut cluster = copying(set_up("latekill"), &["a", "b"]);
     kill_sink(&mut cluster);
     let reader = cluster.read_on_target("t");
-    hurry(&cluster);
+    remove_rate_limit(&cluster);
     await_indexing(&cluster);
     support::wait::until("the target works on the indexes", LIMIT, || {
         (cluster.target_number(BUILDING) == 1).then_some(())
@@ -151,22 +151,22 @@ fn p3_new_owner_finishes_the_deferred_indexes() {
 #[test]
 #[ignore = "needs MySQL"]
 fn deferred_indexes_can_be_dropped_or_renamed_on_the_source() {
-    let cluster = copying(made("lateddl"), &["one"]);
+    let cluster = copying(set_up("lateddl"), &["one"]);
     cluster.on_source(&[
         "ALTER TABLE {}.t DROP KEY a, RENAME KEY hidden TO still_hidden",
         "INSERT INTO {}.t VALUES (1000000, 'new', 7)",
     ]);
-    hurry(&cluster);
+    remove_rate_limit(&cluster);
     end(&cluster);
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn index_is_built_offline_when_online_ddl_is_unavailable() {
-    let cluster = copying(made("latecopy"), &["one"]);
+    let cluster = copying(set_up("latecopy"), &["one"]);
     cluster.on_target(&["SET GLOBAL old_alter_table = ON"]);
     cluster.on_source(&["UPDATE {}.t SET a = 9 WHERE id < 1000"]);
-    hurry(&cluster);
+    remove_rate_limit(&cluster);
     cluster.await_state("streaming");
     cluster.on_target(&["SET GLOBAL old_alter_table = OFF"]);
     end(&cluster);
@@ -176,19 +176,19 @@ fn index_is_built_offline_when_online_ddl_is_unavailable() {
 #[test]
 #[ignore = "needs MySQL"]
 fn copy_only_job_is_done_only_after_its_indexes_are_built() {
-    let mut cluster = made("lateonly");
+    let mut cluster = set_up("lateonly");
     cluster.job.start = "snapshot-only";
     let cluster = copying(cluster, &["one"]);
     let reader = cluster.read_on_target("t");
-    hurry(&cluster);
+    remove_rate_limit(&cluster);
     await_indexing(&cluster);
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.await_state("paused");
     // The server looks each second whether the session that waits is still there.
     support::wait::until("its ALTER has ended too", Duration::from_secs(10), || {
         (cluster.target_number(BUILDING) == 0).then_some(())
     });
-    cluster.act("resume");
+    cluster.job_command("resume");
     await_indexing(&cluster);
     drop(reader);
     cluster.await_state("done");

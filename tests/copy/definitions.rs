@@ -27,7 +27,7 @@ async fn oversized_binlog_events_do_not_break_reading_definitions() {
         .await;
     let mut spec = parse_job(&JobFile::new("large").text(&schema, &["t"])).unwrap();
     spec.source.endpoint = accounts::endpoint(source, accounts::SOURCE);
-    accounts::granted(&spec);
+    accounts::grant_for_job(&spec);
     let mut session = Session::connect(&spec.source.endpoint).await.unwrap();
     let mut writer = source.conn().await;
     let files: Vec<mysql_async::Row> = writer.query("SHOW BINARY LOGS").await.unwrap();

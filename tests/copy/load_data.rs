@@ -19,13 +19,13 @@ use support::servers::servers;
 use support::target::{TargetFixture, copy_plan, database, mismatch};
 
 /// A table on the source, made and filled; its copy on the target under way.
-struct Copying {
+struct LoadFixture {
     fixture: TargetFixture,
     target: Target,
     chunk: Chunk,
 }
 
-impl Copying {
+impl LoadFixture {
     async fn of(word: &str, statements: &[&str]) -> Self {
         let fixture = TargetFixture::new(word).await;
         let mut source = servers().source.conn().await;
@@ -76,7 +76,7 @@ impl Copying {
     }
 
     /// The same for a chunk that arrives as it is.
-    async fn arrives(&mut self) -> u64 {
+    async fn assert_copied(&mut self) -> u64 {
         let loads = self.copy().await.expect("committed");
         assert_equal(&servers().source, &servers().target, &self.fixture.schema.base, &["t"]).await;
         loads
@@ -113,8 +113,8 @@ async fn load_data_preserves_every_supported_type() {
          '0000-00-00 00:00:00.000000', '', '', '', 'N', '', '', '', '', '', NULL",
     );
     let nothing = "INSERT INTO S.t (id) VALUES (5)";
-    let mut copying = Copying::of("load_kinds", &[KINDS, &greatest, &nought, nothing]).await;
-    assert_eq!(copying.arrives().await, 1);
+    let mut copying = LoadFixture::of("load_kinds", &[KINDS, &greatest, &nought, nothing]).await;
+    assert_eq!(copying.assert_copied().await, 1);
 }
 
 #[tokio::test]
@@ -123,23 +123,23 @@ async fn large_chunk_is_split_into_several_statements() {
     let fill = "INSERT INTO S.t WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 900) \
         SELECT i, REPEAT(i, 3000) FROM n";
     let make = "CREATE TABLE S.t (id INT PRIMARY KEY, v TEXT)";
-    let mut copying = Copying::of("load_many", &[make, fill]).await;
-    assert!(copying.arrives().await > 1);
+    let mut copying = LoadFixture::of("load_many", &[make, fill]).await;
+    assert!(copying.assert_copied().await > 1);
 }
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn unsupported_type_falls_back_to_insert() {
     let make = "CREATE TABLE S.t (id INT PRIMARY KEY, e ENUM('2', '1'), f FLOAT)";
-    let mut copying = Copying::of("load_enum", &[make, "INSERT INTO S.t VALUES (1, '1', 0.1), (2, '2', NULL)"]).await;
-    assert_eq!(copying.arrives().await, 0);
+    let mut copying = LoadFixture::of("load_enum", &[make, "INSERT INTO S.t VALUES (1, '1', 0.1), (2, '2', NULL)"]).await;
+    assert_eq!(copying.assert_copied().await, 0);
 }
 
 #[tokio::test]
 #[ignore = "needs MySQL"]
 async fn duplicate_row_is_not_silently_skipped() {
     let make = "CREATE TABLE S.t (id INT PRIMARY KEY, v INT)";
-    let mut copying = Copying::of("load_there", &[make, "INSERT INTO S.t VALUES (1, 1), (2, 2)"]).await;
+    let mut copying = LoadFixture::of("load_there", &[make, "INSERT INTO S.t VALUES (1, 1), (2, 2)"]).await;
     let stray = format!("INSERT INTO {}.t VALUES (2, 200)", copying.fixture.schema.base);
     servers().target.run(&[&stray]).await;
     let error = copying.copy().await.expect_err("a conflict");
@@ -151,7 +151,7 @@ async fn duplicate_row_is_not_silently_skipped() {
 async fn value_that_load_data_would_alter_falls_back_to_insert() {
     // 1062 on a key of the target's own: LOAD DATA LOCAL would leave the second row out with a warning.
     let make = "CREATE TABLE S.t (id INT PRIMARY KEY, v INT)";
-    let mut copying = Copying::of("load_unique", &[make, "INSERT INTO S.t VALUES (1, 1), (2, 1)"]).await;
+    let mut copying = LoadFixture::of("load_unique", &[make, "INSERT INTO S.t VALUES (1, 1), (2, 1)"]).await;
     let unique = format!("ALTER TABLE {}.t ADD UNIQUE KEY (v)", copying.fixture.schema.base);
     servers().target.run(&[&unique]).await;
     let error = copying.copy().await.expect_err("a conflict");

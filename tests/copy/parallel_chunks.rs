@@ -14,7 +14,7 @@ use peer::mysql::error::Error;
 use peer::mysql::sink::writer::commit_queue::Work;
 
 use support::servers::servers;
-use support::target::{TargetFixture, complete, gtids, mismatch, row, submit, until_dirty};
+use support::target::{TargetFixture, await_uncommitted_value, complete, gtids, mismatch, row, submit};
 
 fn key(id: i32) -> Key {
     Key(vec![id.to_le_bytes().to_vec()])
@@ -48,7 +48,7 @@ async fn parallel_chunks_commit_in_order() {
     };
     submit(&mut target, Work::Chunk(chunk(0, 6_000), Some(empty))).await;
     submit(&mut target, Work::Chunk(chunk(6_000, 6_002), None)).await;
-    until_dirty(&fixture, 6_002, 6_002).await;
+    await_uncommitted_value(&fixture, 6_002, 6_002).await;
     assert!(fixture.rows().await.is_empty(), "the later chunk is executed and waits");
     blocked.query_drop("ROLLBACK").await.expect("unlocked");
     assert_eq!(complete(&mut target).await.expect("committed"), [Seq(2), Seq(3)]);
@@ -86,7 +86,7 @@ async fn takeover_aborts_chunks_in_flight() {
     let mut target = fixture.copying("a").await;
     let mut blocked = holder(&fixture, 11).await;
     submit(&mut target, Work::Chunk(chunk(0, 11), None)).await;
-    until_dirty(&fixture, 10, 10).await;
+    await_uncommitted_value(&fixture, 10, 10).await;
     let mut next = fixture.acquire("b").await;
     complete(&mut target)
         .await

@@ -26,7 +26,7 @@ const KEYED: &str = "id INT PRIMARY KEY, v INT";
 const ROWS: &str = "(5,0),(10,0),(15,0),(20,0),(25,0)";
 
 /// A server whose commits wait, when told to, between binlog and engine for an acknowledgement that never comes.
-async fn holding_server() -> Server {
+async fn semisync_server() -> Server {
     let server = start("held", &["--loose-innodb-native-foreign-keys=ON", "--sync-binlog=1"]);
     server
         .run(&[
@@ -40,7 +40,7 @@ async fn holding_server() -> Server {
 }
 
 /// Runs a statement that does not return before `release`.
-async fn commit_held(server: Server, statement: String, tasks: &mut JoinSet<()>) {
+async fn start_delayed_commit(server: Server, statement: String, tasks: &mut JoinSet<()>) {
     server.run(&["SET GLOBAL rpl_semi_sync_source_enabled = ON"]).await;
     tasks.spawn(async move { server.run(&[&statement]).await });
     until_async(
@@ -64,25 +64,25 @@ async fn release(server: Server, tasks: &mut JoinSet<()>) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
 async fn copy_handles_delayed_commits_and_unlogged_cascades() {
-    let server = holding_server().await;
-    a_held_commit_that_was_dropped_before_the_chunk_opened_is_waited_for(server).await;
-    a_held_commit_between_view_and_high_mark_is_folded(server).await;
-    a_held_commit_of_a_keyless_table_between_view_and_mark_makes_the_chunk_stale(server).await;
-    cascades_that_are_not_logged_are_known(server).await;
+    let server = semisync_server().await;
+    chunk_waits_for_a_delayed_commit(server).await;
+    delayed_commit_is_merged_into_the_chunk(server).await;
+    delayed_commit_invalidates_a_keyless_chunk(server).await;
+    unlogged_cascades_are_detected(server).await;
 }
 
 /// In the stream and not visible. The merger drops it, so the chunk must not be read before it is visible.
-async fn a_held_commit_that_was_dropped_before_the_chunk_opened_is_waited_for(server: Server) {
+async fn chunk_waits_for_a_delayed_commit(server: Server) {
     let mut fixture = CopyFixture::on(server, "t3", KEYED, &[ROWS]).await;
     let mut held = JoinSet::new();
-    commit_held(server, format!("INSERT INTO {} VALUES (12, 7)", fixture.full_name), &mut held).await;
+    start_delayed_commit(server, format!("INSERT INTO {} VALUES (12, 7)", fixture.full_name), &mut held).await;
     // The dump delivers it before it is committed; the key is in no chunk yet: dropped.
     fixture.follow().await;
     fixture.open(1000).await;
     let early = fixture.source_rows().await;
     assert_eq!(early.by_key.len(), 5, "read without the wait, the row is missing");
     {
-        let mut waiting = std::pin::pin!(fixture.wait_for_w0());
+        let mut waiting = std::pin::pin!(fixture.await_visibility());
         let sql = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE INFO LIKE 'SELECT WAIT_FOR_EXECUTED%' AND TIME > 0";
         let blocked = until_async("the reader waits on the server", Duration::from_secs(20), || async {
             (server.number(sql).await > 0).then_some(())
@@ -102,13 +102,13 @@ async fn a_held_commit_that_was_dropped_before_the_chunk_opened_is_waited_for(se
 }
 
 /// In the binlog before the mark, committed in the engine after the view. The fold must carry it.
-async fn a_held_commit_between_view_and_high_mark_is_folded(server: Server) {
+async fn delayed_commit_is_merged_into_the_chunk(server: Server) {
     let mut fixture = CopyFixture::on(server, "t1", KEYED, &[ROWS]).await;
     fixture.open(1000).await;
-    fixture.wait_for_w0().await;
+    fixture.await_visibility().await;
     let mut held = JoinSet::new();
     let statement = format!("UPDATE {} SET v = 7 WHERE id = 10", fixture.full_name);
-    commit_held(server, statement, &mut held).await;
+    start_delayed_commit(server, statement, &mut held).await;
     // Rows, then the mark: the view does not show the update, the binlog's end is behind it.
     fixture.read().await;
     assert!(!fixture.close(), "the stream has not shown what is before the mark");
@@ -126,12 +126,12 @@ async fn a_held_commit_between_view_and_high_mark_is_folded(server: Server) {
 }
 
 /// The same without a key: the rows do not show an event before the mark, so they are of no use.
-async fn a_held_commit_of_a_keyless_table_between_view_and_mark_makes_the_chunk_stale(server: Server) {
+async fn delayed_commit_invalidates_a_keyless_chunk(server: Server) {
     let mut fixture = CopyFixture::on(server, "t1bag", "a INT, v INT", &[ROWS]).await;
     fixture.open(1000).await;
-    fixture.wait_for_w0().await;
+    fixture.await_visibility().await;
     let mut held = JoinSet::new();
-    commit_held(server, format!("INSERT INTO {} VALUES (10, 7)", fixture.full_name), &mut held).await;
+    start_delayed_commit(server, format!("INSERT INTO {} VALUES (10, 7)", fixture.full_name), &mut held).await;
     fixture.read().await;
     fixture.follow().await;
     assert!(fixture.is_stale(), "an event before the mark is not in the rows");
@@ -155,7 +155,7 @@ async fn chunk_closes_across_a_binlog_rotation() {
 }
 
 /// The server runs with native foreign keys, as every server before 9.6 does.
-async fn cascades_that_are_not_logged_are_known(server: Server) {
+async fn unlogged_cascades_are_detected(server: Server) {
     server
         .run(&[
             "CREATE DATABASE family",
@@ -233,7 +233,7 @@ async fn switched_mid_chunk(word: &str, columns: &str, rows: &[&str]) -> (CopyFi
         ])
         .await;
     fixture.open(1000).await;
-    fixture.wait_for_w0().await;
+    fixture.await_visibility().await;
     proxy.switch(servers().target);
     (fixture, proxy)
 }

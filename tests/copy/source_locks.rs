@@ -29,7 +29,7 @@ const WAIT_MAX_SECONDS: u32 = 1;
 const ALTERED: usize = 60;
 
 /// Opens a session whose statements fail after they have waited this long for a lock.
-async fn impatient_session(server: Server, seconds: u32) -> Conn {
+async fn session_with_lock_timeout(server: Server, seconds: u32) -> Conn {
     let mut conn = server.conn().await;
     let timeouts = format!("SET SESSION lock_wait_timeout = {seconds}, innodb_lock_wait_timeout = {seconds}");
     conn.query_drop(timeouts).await.unwrap();
@@ -58,14 +58,14 @@ impl Worker {
             .unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
 
-    async fn goes_on(&self, pause_ms: u64) -> bool {
+    async fn continues_after(&self, pause_ms: u64) -> bool {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         !self.stop.load(Ordering::Relaxed)
     }
 }
 
 async fn swap(mut worker: Worker) {
-    while worker.goes_on(700).await {
+    while worker.continues_after(700).await {
         worker.run("CREATE TABLE {}.live_new LIKE {}.live").await;
         worker.run("INSERT INTO {}.live_new SELECT * FROM {}.live").await;
         worker
@@ -77,7 +77,7 @@ async fn swap(mut worker: Worker) {
 
 async fn alter(mut worker: Worker) {
     let mut number = 0;
-    while worker.goes_on(400).await {
+    while worker.continues_after(400).await {
         number += 1;
         let table = number % ALTERED;
         worker
@@ -87,7 +87,7 @@ async fn alter(mut worker: Worker) {
 }
 
 async fn truncate(mut worker: Worker) {
-    while worker.goes_on(900).await {
+    while worker.continues_after(900).await {
         worker.run("TRUNCATE TABLE {}.emptied").await;
         worker.run("INSERT INTO {}.emptied VALUES (1, 'a'), (2, 'b')").await;
     }
@@ -95,7 +95,7 @@ async fn truncate(mut worker: Worker) {
 
 async fn write(mut worker: Worker) {
     for number in 0.. {
-        if !worker.goes_on(10).await {
+        if !worker.continues_after(10).await {
             return;
         }
         let (id, table) = (number % 500, number % ALTERED);
@@ -113,7 +113,7 @@ async fn write(mut worker: Worker) {
 
 async fn read(mut worker: Worker) {
     for number in 0.. {
-        if !worker.goes_on(20).await {
+        if !worker.continues_after(20).await {
             return;
         }
         worker.run("SELECT COUNT(*) FROM {}.live").await;
@@ -128,7 +128,7 @@ impl Application {
             workers: Vec::new(),
         };
         let worker = async || Worker {
-            conn: impatient_session(server, WAIT_MAX_SECONDS).await,
+            conn: session_with_lock_timeout(server, WAIT_MAX_SECONDS).await,
             base: base.to_owned(),
             stop: application.stop.clone(),
         };
@@ -151,10 +151,10 @@ impl Application {
 }
 
 /// Removes the job and everything that it made.
-fn forget(cluster: &TestCluster) {
-    cluster.act("stop");
+fn purge_job(cluster: &TestCluster) {
+    cluster.job_command("stop");
     cluster.await_state("stopped");
-    cluster.ask(&["purge", &cluster.job.name, "--yes"]);
+    cluster.cli(&["purge", &cluster.job.name, "--yes"]);
     cluster.on_target(&["DROP DATABASE IF EXISTS {}"]);
 }
 
@@ -173,7 +173,7 @@ fn p12_job_never_blocks_application_writes_or_ddl() {
     let application = users.block_on(Application::start(source, &base));
     for round in 0..3 {
         if round > 0 {
-            forget(&cluster);
+            purge_job(&cluster);
         }
         cluster.submit_tables(&in_job);
         // Some rounds end in the copy, some in the stream.
@@ -188,7 +188,7 @@ fn p12_job_never_blocks_application_writes_or_ddl() {
 
 /// Runs a user's statement, which must not wait for a lock longer than `seconds`.
 async fn run_within(seconds: u32, sql: &str) {
-    let mut conn = impatient_session(servers().source, seconds).await;
+    let mut conn = session_with_lock_timeout(servers().source, seconds).await;
     conn.query_drop(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
 }
 

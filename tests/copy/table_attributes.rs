@@ -12,8 +12,8 @@ use support::servers::{self, Server, servers};
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// The number that the next row of a table gets.
-fn next_number(cluster: &TestCluster, server: &Server, table: &str) -> u64 {
-    let name = cluster.filled(&format!("{{}}.{table}"));
+fn next_auto_increment(cluster: &TestCluster, server: &Server, table: &str) -> u64 {
+    let name = cluster.expand(&format!("{{}}.{table}"));
     cluster.runtime.block_on(async {
         server.run(&[&format!("INSERT INTO {name} (v) VALUES ('next')")]).await;
         server.number(&format!("SELECT id FROM {name} WHERE v = 'next'")).await
@@ -53,7 +53,7 @@ fn auto_increment_counter_is_carried_over() {
         "copying",
         "the copy was over before anything happened"
     );
-    cluster.ask(&["set", &cluster.job.name, "link.rate=0"]);
+    cluster.cli(&["set", &cluster.job.name, "link.rate=0"]);
     cluster.await_state("streaming");
     cluster.on_source(&[
         "START TRANSACTION",
@@ -64,9 +64,9 @@ fn auto_increment_counter_is_carried_over() {
         "DELETE FROM {}.before WHERE id = 1",
     ]);
     cluster.await_equal(LIMIT);
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.await_state("paused");
-    let next = |server: &Server| TABLES.map(|table| next_number(&cluster, server, table));
+    let next = |server: &Server| TABLES.map(|table| next_auto_increment(&cluster, server, table));
     assert_eq!(next(&servers().target), next(&cluster.source), "of {TABLES:?}");
 }
 
@@ -95,7 +95,7 @@ fn implicit_foreign_key_index_is_dropped_as_on_the_source() {
     ]);
     cluster.await_equal(LIMIT);
     // One that a user made stays until a user drops it, however far ahead the source is.
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.await_state("paused");
     cluster.on_source(&[
         "ALTER TABLE {}.d ADD INDEX mine (pid)",
@@ -103,7 +103,7 @@ fn implicit_foreign_key_index_is_dropped_as_on_the_source() {
         "ALTER TABLE {}.d DROP INDEX mine",
         "INSERT INTO {}.d VALUES (2, 'x', 1, 1)",
     ]);
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_equal(LIMIT);
 }
 
@@ -123,7 +123,7 @@ fn json_doubles_survive_a_target_that_misparses_them() {
     let path = cluster.file();
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, accounts::at_server(&text, servers().target, old)).unwrap();
-    cluster.ask(&["submit", &path]);
+    cluster.cli(&["submit", &path]);
     cluster.await_state("streaming");
     cluster.on_source(&[&rows(1000)]);
     for n in 0..40 {

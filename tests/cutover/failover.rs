@@ -74,7 +74,7 @@ fn p3_job_survives_switchover_lagging_primary_split_brain_and_server_loss() {
         status["source"]["endpoint"] == format!("127.0.0.1:{}", second.port)
     });
     // The first server lacks the second row, so this fails if it is compared.
-    cluster.act("verify");
+    cluster.job_command("verify");
 
     // From here on the replica is semi-synchronous. The job must not count as one that confirms a commit.
     for (server, role) in [(second, "source"), (first, "replica")] {

@@ -65,7 +65,7 @@ fn p3_jobs_follow_a_database_group_to_its_new_primary() {
     });
     assert!(sites.refusal(&["submit", &files[0]]).contains("PEER2070"));
     let member = |name, server: Server| format!("{name}=127.0.0.1:{}", server.port);
-    sites.ask(&[
+    sites.cli(&[
         "group",
         "set",
         "db",
@@ -110,7 +110,7 @@ fn p3_jobs_follow_a_database_group_to_its_new_primary() {
     sites.on_site(1, &["INSERT INTO {}.marks VALUES (1, 'c')"]);
 
     let began = Instant::now();
-    sites.ask(&["group", "switch", "db", "m2"]);
+    sites.cli(&["group", "switch", "db", "m2"]);
     let arrived =
         || sites.site_text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t") + &sites.site_text(2, "SELECT v FROM {}.marks");
     until("rows flow both ways through the new primary", Duration::from_secs(60), || {

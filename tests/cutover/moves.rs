@@ -12,7 +12,7 @@ fn moved_task_can_still_fail_over() {
     cluster.peers.add("other", "dc1", &[]);
     cluster.peers.await_members(2);
     for task in ["source", "sink"] {
-        cluster.ask(&["move", "move", &format!("--{task}"), "other"]);
+        cluster.cli(&["move", "move", &format!("--{task}"), "other"]);
         cluster.await_status("it has moved", |status| {
             status[task]["peer"] == "other" && status["source"]["peer"] == "other"
         });
@@ -60,9 +60,9 @@ fn switch_waits_until_merged_shards_are_idle() {
     );
     sites.on_site(0, &["INSERT INTO {}.orders_2 VALUES (2, 'b')"]);
     assert_eq!(
-        sites.ask(&["switch", "0-1", "--wait-for-quiet", "--no-failback", "--timeout", "2m"])["phase"],
+        sites.cli(&["switch", "0-1", "--wait-for-quiet", "--no-failback", "--timeout", "2m"])["phase"],
         "done"
     );
     assert_eq!(sites.site_text(1, "SELECT GROUP_CONCAT(v ORDER BY id) FROM {}.t"), "a,b");
-    assert_eq!(sites.ask(&["status", "0-1"])["state"], "stopped");
+    assert_eq!(sites.cli(&["status", "0-1"])["state"], "stopped");
 }

@@ -11,7 +11,7 @@ use mysql_async::{Conn, OptsBuilder};
 use serde_json::Value;
 
 use crate::support::accounts;
-use crate::support::cluster::{Locked, TestCluster};
+use crate::support::cluster::{LockGuard, TestCluster};
 use crate::support::guard;
 use crate::support::servers::RestoreWritable;
 use crate::support::servers::{self, Dialect, Server};
@@ -19,12 +19,12 @@ use crate::support::wait::until;
 
 const READ_ONLY: u16 = 1290;
 
-fn ready(sites: &TestCluster, for_objects: bool) {
-    ready_with(sites, sites.site_job_file_with((0, ""), (1, ""), ""), for_objects);
+fn prepare_switch(sites: &TestCluster, for_objects: bool) {
+    prepare_switch_with(sites, sites.site_job_file_with((0, ""), (1, ""), ""), for_objects);
 }
 
 /// Starts job `0-1` with accounts of its own, which get what `peer grants` prints for it. Its target is closed to applications.
-fn ready_with(sites: &TestCluster, file: String, for_objects: bool) {
+fn prepare_switch_with(sites: &TestCluster, file: String, for_objects: bool) {
     let base = &sites.schema.base;
     std::fs::write(
         &file,
@@ -35,7 +35,7 @@ fn ready_with(sites: &TestCluster, file: String, for_objects: bool) {
     )
     .unwrap();
     let grant = |args: &[&str]| {
-        let printed = sites.ask(args);
+        let printed = sites.cli(args);
         for (site, side) in ["source", "target"].into_iter().enumerate() {
             let statements = printed[side]["statements"].as_array().unwrap().iter().filter(|statement| {
                 statement["need"] != "check_only"
@@ -49,7 +49,7 @@ fn ready_with(sites: &TestCluster, file: String, for_objects: bool) {
                     .any(|series| sites.servers[site].series().starts_with(series));
                 let dialect = sites.runtime.block_on(sites.servers[site].dialect());
                 let is_too_new = dialect == Dialect::MySql57 && (sql.contains("SET_USER_ID") || sql.contains("SYSTEM_USER"));
-                if accounts::is_meant_for(sql, dialect)
+                if accounts::applies_to(sql, dialect)
                     && !is_too_new
                     && !sql.contains(if is_before_8_2 { "SET_ANY_DEFINER" } else { "SET_USER_ID" })
                 {
@@ -96,7 +96,7 @@ async fn application(from: Server, to: Server, insert: String) -> (u64, Duration
 }
 
 /// Starts a switch whose job then cannot apply the last write until the lock is dropped. Returns when its hook has ended.
-fn stalled(sites: &TestCluster, flags: &[&str]) -> (Child, Locked) {
+fn start_stalled_switch(sites: &TestCluster, flags: &[&str]) -> (Child, LockGuard) {
     let signal = guard::folder().join("hook");
     let hook = format!("touch {0}; while [ -e {0} ]; do sleep 0.05; done", signal.display());
     let mut command = sites
@@ -112,8 +112,8 @@ fn stalled(sites: &TestCluster, flags: &[&str]) -> (Child, Locked) {
 }
 
 /// The same, and returns when the writes are held.
-fn holding(sites: &TestCluster, flags: &[&str]) -> (Child, Locked) {
-    let stalled = stalled(sites, &[flags, &["--timeout", "2m"]].concat());
+fn holding(sites: &TestCluster, flags: &[&str]) -> (Child, LockGuard) {
+    let stalled = start_stalled_switch(sites, &[flags, &["--timeout", "2m"]].concat());
     until("writes are held", Duration::from_secs(60), || {
         (closed(sites) == "11").then_some(())
     });
@@ -134,7 +134,7 @@ fn await_switch(sites: &TestCluster, what: &str, is_wanted: impl Fn(&Value) -> b
 #[ignore = "needs MySQL"]
 fn p1_switch_and_failback_lose_no_writes() {
     let _restore = RestoreWritable;
-    move_and_move_back();
+    switch_and_fail_back();
 }
 
 /// docs/guides/tutorials.md, "From MySQL 5.7 to 8.4, with failback".
@@ -142,14 +142,14 @@ fn p1_switch_and_failback_lose_no_writes() {
 #[ignore = "needs MySQL"]
 fn p1_switch_and_failback_work_from_5_7_without_gtids() {
     servers::use_pair("5.7-nogtid", "8.4");
-    move_and_move_back();
+    switch_and_fail_back();
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn p1_switch_and_failback_work_to_8_4_without_gtids() {
     servers::use_pair("5.7", "8.4-nogtid");
-    move_and_move_back();
+    switch_and_fail_back();
 }
 
 #[test]
@@ -165,21 +165,21 @@ fn switch_migrates_a_mysql_5_7_trigger() {
         ],
     );
     sites.on_site(1, &["SET GLOBAL log_bin_trust_function_creators = ON"]);
-    ready(&sites, true);
-    sites.ask(&["switch", "0-1", "--objects"]);
+    prepare_switch(&sites, true);
+    sites.cli(&["switch", "0-1", "--objects"]);
     sites.on_site(1, &["INSERT INTO {}.t VALUES (1, 'a')"]);
     sites.await_site_equal(&sites.servers[1]);
     assert_eq!(sites.site_text(0, "SELECT v FROM {}.t"), "A");
 }
 
-fn move_and_move_back() {
+fn switch_and_fail_back() {
     let sites = TestCluster::builder("switch").site_tables().peer_per_site().build();
     sites.on_site(0, &["ALTER TABLE {}.t MODIFY id INT AUTO_INCREMENT"]);
     (0..2).for_each(|site| add_application(&sites, site, "shop"));
-    ready(&sites, false);
+    prepare_switch(&sites, false);
     assert!(
         sites
-            .ask(&["switch", "0-1", "--dry-run"])
+            .cli(&["switch", "0-1", "--dry-run"])
             .to_string()
             .contains("Would submit the failback job")
     );
@@ -188,11 +188,11 @@ fn move_and_move_back() {
     sites.on_site(1, &["DELETE FROM {}.marks"]);
     let mut written = 0;
     for (job, from, expected) in [("0-1", 0, "10"), ("0-1-back", 1, "01")] {
-        let insert = sites.filled("INSERT INTO {}.t (v) VALUES ('order')");
+        let insert = sites.expand("INSERT INTO {}.t (v) VALUES ('order')");
         let writing = sites
             .runtime
             .spawn(application(sites.servers[from], sites.servers[1 - from], insert));
-        let switched = sites.ask(&["switch", job]);
+        let switched = sites.cli(&["switch", job]);
         let (rows, gap) = sites.runtime.block_on(writing).unwrap();
         println!("{switched:#}\nthe application could not write for {} ms", gap.as_millis());
         sites.assert_refused(&["resume", job], "PEER2071");
@@ -223,7 +223,7 @@ fn stored_objects_keep_their_definers_and_run_on_one_side_only() {
         "CREATE DEFINER = owner TRIGGER {}.logged AFTER INSERT ON {}.t FOR EACH ROW BEGIN DO 1; INSERT INTO bag VALUES (NEW.id, NEW.v); END",
         "CREATE DEFINER = owner EVENT {}.nightly ON SCHEDULE EVERY 1 DAY DO DO 1",
     ]);
-    ready(&sites, true);
+    prepare_switch(&sites, true);
     let listed = sites.refusal(&["switch", "0-1", "--check"]);
     assert!(
         ["account owner@%", "function", "view", "trigger", "event"]
@@ -251,7 +251,7 @@ fn stored_objects_keep_their_definers_and_run_on_one_side_only() {
     // SHOW CREATE turns these two bytes into a backslash, and so the second string into a statement.
     sites.runtime.block_on(async {
         let mut conn = sites.servers[0].conn().await;
-        conn.query_drop(sites.filled("USE {}; SET NAMES sjis")).await.unwrap();
+        conn.query_drop(sites.expand("USE {}; SET NAMES sjis")).await.unwrap();
         conn.query_drop(
             &b"CREATE PROCEDURE p() SQL SECURITY INVOKER SELECT 'a\x81\x5F', '; INSERT INTO marks (id) VALUES (1); -- '"[..],
         )
@@ -262,8 +262,8 @@ fn stored_objects_keep_their_definers_and_run_on_one_side_only() {
     assert_eq!(sites.site_text(1, "SELECT COUNT(*) FROM {}.marks"), "0");
     sites.on_site(0, &["DROP PROCEDURE {}.p"]);
     for (job, to, seen) in [("0-1", 1, "it's 1"), ("0-1-back", 0, "it's 0,it's 1")] {
-        sites.ask(&["switch", job, "--objects"]);
-        let insert = sites.filled(&format!("INSERT INTO {{}}.t VALUES ({to}, {to})"));
+        sites.cli(&["switch", job, "--objects"]);
+        let insert = sites.expand(&format!("INSERT INTO {{}}.t VALUES ({to}, {to})"));
         sites.runtime.block_on(async {
             accounts::conn(sites.servers[to], "owner")
                 .await
@@ -294,8 +294,8 @@ fn stored_objects_keep_their_definers_and_run_on_one_side_only() {
 fn p3_switch_rolls_back_on_timeout_and_survives_a_peer_crash() {
     let _restore = RestoreWritable;
     let mut sites = TestCluster::builder("switch_kill").site_tables().one_peer().build();
-    ready(&sites, false);
-    let (mut command, lock) = stalled(&sites, &["--timeout", "1s"]);
+    prepare_switch(&sites, false);
+    let (mut command, lock) = start_stalled_switch(&sites, &["--timeout", "1s"]);
     assert!(!command.wait().unwrap().success());
     sites.assert_refused(&["switch", "0-1", "--show"], "\"aborted\"");
     drop(lock);
@@ -329,12 +329,12 @@ fn p3_committed_switch_completes_after_a_peer_crash() {
         0,
         &["CREATE DEFINER = owner TRIGGER {}.logged AFTER INSERT ON {}.t FOR EACH ROW DO 1"],
     );
-    ready(&sites, true);
+    prepare_switch(&sites, true);
     sites.on_site(1, &["SET GLOBAL log_bin_trust_function_creators = ON"]);
     // A reader keeps the trigger from being made. One that comes early ends the switch in time.
     let reader = sites.runtime.block_on(async {
         let mut conn = accounts::conn(sites.servers[1], "owner").await;
-        conn.query_drop(sites.filled("BEGIN; SELECT id FROM {}.t"))
+        conn.query_drop(sites.expand("BEGIN; SELECT id FROM {}.t"))
             .await
             .map(|()| conn)
             .unwrap()
@@ -361,13 +361,13 @@ fn p3_committed_switch_completes_after_a_peer_crash() {
 fn p1_peer_that_missed_the_switch_does_not_run_the_old_job() {
     let _restore = RestoreWritable;
     let mut sites = TestCluster::builder("switch_missed").site_tables().one_peer().build();
-    ready(&sites, false);
+    prepare_switch(&sites, false);
     let late = sites.peers.add("late", "dc1", &[]);
     until("it knows the job", Duration::from_secs(60), || {
         late.json(&["status", "0-1"]).ok()
     });
     sites.peers.peer_mut("late").terminate();
-    sites.ask(&["switch", "0-1"]);
+    sites.cli(&["switch", "0-1"]);
     sites.on_site(1, &["INSERT INTO {}.bag VALUES (1, 'once')"]);
     sites.await_site_equal(&sites.servers[1]);
     sites.peers.kill_all();
@@ -384,7 +384,7 @@ fn unsafe_switch_is_refused_and_late_writes_raise_an_alert() {
     let _restore = RestoreWritable;
     let sites = TestCluster::builder("fences").site_tables().one_peer().build();
     sites.on_site(0, &["ALTER TABLE {}.marks ADD n INT UNIQUE"]);
-    ready(&sites, false);
+    prepare_switch(&sites, false);
     let prepared = "XA START 'x'; INSERT INTO {}.t VALUES (1, 'a'); XA END 'x'; XA PREPARE 'x'";
     for (site, obstacle, words, removal) in [
         (
@@ -427,13 +427,13 @@ fn unsafe_switch_is_refused_and_late_writes_raise_an_alert() {
     let mut open = sites.runtime.block_on(sites.servers[0].conn());
     sites
         .runtime
-        .block_on(open.query_drop(sites.filled("BEGIN; INSERT INTO {}.t VALUES (2, 'open')")))
+        .block_on(open.query_drop(sites.expand("BEGIN; INSERT INTO {}.t VALUES (2, 'open')")))
         .unwrap();
     sites.assert_refused(&["switch", "0-1", "--wait-for-quiet", "--timeout", "4s"], "open transaction");
     sites.runtime.block_on(open.disconnect()).unwrap();
 
     let repointed = guard::folder().join("proxy");
-    sites.ask(&[
+    sites.cli(&[
         "switch",
         "0-1",
         "--exec-after",
@@ -447,10 +447,10 @@ fn unsafe_switch_is_refused_and_late_writes_raise_an_alert() {
     assert_eq!([sites.site_text(0, persisted), sites.site_text(1, persisted)], ["ON", "OFF"]);
     sites.on_site(1, &["INSERT INTO {}.t VALUES (3, 'replicated back')"]);
     sites.await_site_equal(&sites.servers[1]);
-    assert!(sites.ask(&["status", "0-1"])["source_breach"].is_null());
+    assert!(sites.cli(&["status", "0-1"])["source_breach"].is_null());
     sites.on_site(0, &["INSERT INTO {}.t VALUES (4, 'of an administrator')"]);
     until("the alert", Duration::from_secs(60), || {
-        sites.ask(&["alerts"]).to_string().contains("old_source").then_some(())
+        sites.cli(&["alerts"]).to_string().contains("old_source").then_some(())
     });
 }
 
@@ -473,11 +473,11 @@ fn group_replication_member_can_be_read_but_not_switched() {
     });
     cluster.peers.add("one", "dc1", &[]);
     let file = cluster.edited_file(&[(&accounts::login(cluster.source, accounts::SOURCE), "user = \"root\"\n")]);
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
     cluster.await_equal(Duration::from_secs(60));
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.on_source(&["INSERT INTO {}.t VALUES (2, 'b')"]);
     cluster.await_equal(Duration::from_secs(60));
     let refusal = cluster.refusal(&["switch", "member", "--check"]);
@@ -495,24 +495,24 @@ fn failback_keeps_the_source_host_list() {
         format!("hosts = [\"127.0.0.1:{port}\", \"127.0.0.1:1\"]\n"),
     );
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace(&one, &both)).unwrap();
-    ready_with(&sites, file, false);
+    prepare_switch_with(&sites, file, false);
     assert!(
         sites
-            .ask(&["switch", "0-1"])
+            .cli(&["switch", "0-1"])
             .to_string()
             .contains("Switching back restores `hosts`")
     );
-    sites.ask(&["switch", "0-1-back"]);
+    sites.cli(&["switch", "0-1-back"]);
     assert!(
         sites
-            .ask(&["switch", "0-1", "--check"])
+            .cli(&["switch", "0-1", "--check"])
             .to_string()
             .contains("Switching back restores `hosts`")
     );
 }
 
 /// Calls a procedure whose definer passes `read_only`, and tries the other server after any error. Returns the acknowledged orders.
-async fn ordering(servers: [Server; 2], schema: String, stop: Arc<AtomicBool>) -> Vec<u64> {
+async fn place_orders(servers: [Server; 2], schema: String, stop: Arc<AtomicBool>) -> Vec<u64> {
     let (mut acknowledged, mut at, mut conn) = (Vec::new(), 0, None);
     for order in (1..).take_while(|_| !stop.load(Ordering::Relaxed)) {
         let options = OptsBuilder::default()
@@ -544,7 +544,7 @@ fn p1_switch_loses_no_acknowledged_procedure_call_despite_kills() {
     let _restore = RestoreWritable;
     let mut sites = TestCluster::builder("procedures").site_tables().one_peer().build();
     sites.on_site(0, &["ALTER TABLE {}.t MODIFY id INT AUTO_INCREMENT"]);
-    ready(&sites, false);
+    prepare_switch(&sites, false);
     for site in 0..2 {
         sites.on_site(
             site,
@@ -560,7 +560,7 @@ fn p1_switch_loses_no_acknowledged_procedure_call_despite_kills() {
     sites.peers.add("two", "dc1", &[]);
     sites.peers.await_members(2);
     let stop = Arc::new(AtomicBool::new(false));
-    let orders = sites.runtime.spawn(ordering(
+    let orders = sites.runtime.spawn(place_orders(
         [sites.servers[0], sites.servers[1]],
         sites.schema.base.clone(),
         stop.clone(),
@@ -569,7 +569,7 @@ fn p1_switch_loses_no_acknowledged_procedure_call_despite_kills() {
     for job in ["0-1", "0-1-back"].repeat(rounds) {
         let mut is_disturbed = true;
         until(job, Duration::from_secs(120), || {
-            sites.await_other(job, "streaming");
+            sites.await_job_state(job, "streaming");
             let mut command = sites
                 .peers
                 .any()
@@ -607,7 +607,7 @@ fn p1_switch_loses_no_acknowledged_procedure_call_despite_kills() {
         sites.servers[0]
             .conn()
             .await
-            .query(sites.filled("SELECT CAST(v AS UNSIGNED) FROM {}.t"))
+            .query(sites.expand("SELECT CAST(v AS UNSIGNED) FROM {}.t"))
             .await
             .unwrap()
             .into_iter()

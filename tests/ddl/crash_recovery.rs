@@ -8,7 +8,7 @@ use serde_json::Value;
 use support::cluster::TestCluster;
 use support::peers::PeerGroup;
 use support::servers::servers;
-use support::wait::{has_all, until};
+use support::wait::{has_applied, until};
 
 /// For what takes seconds on a quiet machine.
 const LIMIT: Duration = Duration::from_secs(180);
@@ -57,7 +57,7 @@ fn restart(peers: &mut PeerGroup, name: &str) {
 
 fn await_all(cluster: &TestCluster) {
     let executed = cluster.runtime.block_on(cluster.source.executed());
-    await_job(cluster, "the target has everything", |status| has_all(status, &executed));
+    await_job(cluster, "the target has everything", |status| has_applied(status, &executed));
 }
 
 /// Waits until the target has all that the source has: before that, tables cannot be compared, their names and columns change.
@@ -98,7 +98,7 @@ fn p3_alter_interrupted_by_a_crash_runs_once() {
 fn set_up_with(word: &str, statements: &[&str], rules: &str) -> TestCluster {
     let mut cluster = TestCluster::builder(word).build();
     cluster.on_source(statements);
-    cluster.job.extra = cluster.filled(rules);
+    cluster.job.extra = cluster.expand(rules);
     streaming(cluster)
 }
 
@@ -134,7 +134,7 @@ fn p3_unexpected_definition_after_a_crash_stops_the_job() {
         assert!(text.contains(shown), "{shown}: {text}");
     }
     cluster.on_target(&["ALTER TABLE {}.t DROP COLUMN other"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     await_equal(&cluster);
 }
 
@@ -208,7 +208,7 @@ fn p3_restarted_copy_keeps_other_shards_rows() {
             "INSERT INTO {{}}.old SELECT id + {step} * 1000, CONCAT(SHA2(id + {step}, 512), v) FROM {{}}.old WHERE id < 1000"
         )]);
     }
-    cluster.job.extra = cluster.filled(
+    cluster.job.extra = cluster.expand(
         "[[tables]]\nschema = \"{}\"\ntable = '/live|old/'\nto = { table = \"every\" }\nmerge = true\n[link]\nrate = \"150 KB/s\"\n[source.snapshot]\nparallel = 1\n",
     );
     for name in ["a", "b"] {

@@ -16,14 +16,14 @@ const LIMIT: Duration = Duration::from_secs(60);
 fn streaming(word: &str, statements: &[&str], rules: &str) -> TestCluster {
     let mut cluster = TestCluster::builder(word).one_peer().build();
     cluster.on_source(statements);
-    cluster.job.extra = cluster.filled(rules);
+    cluster.job.extra = cluster.expand(rules);
     cluster.start_job();
     cluster
 }
 
 /// The first column of all rows, moments in UTC; `None` if the server refused it, as while definitions differ.
 fn lines(cluster: &TestCluster, server: &Server, sql: &str) -> Option<Vec<String>> {
-    let sql = cluster.filled(sql);
+    let sql = cluster.expand(sql);
     cluster.runtime.block_on(async {
         let mut conn = server.conn().await;
         conn.query_drop("SET time_zone = '+00:00'").await.unwrap();
@@ -54,7 +54,7 @@ fn await_rows(cluster: &TestCluster, on_source: &str, on_target: &str) {
 
 /// `SHOW CREATE TABLE` without the name, each line for itself, indexes in any order.
 fn definition(cluster: &TestCluster, server: &Server, table: &str) -> Vec<String> {
-    let sql = cluster.filled(&format!("SHOW CREATE TABLE {table}"));
+    let sql = cluster.expand(&format!("SHOW CREATE TABLE {table}"));
     let text = cluster.runtime.block_on(async {
         let mut conn = server.conn().await;
         let found: Option<(String, String)> = conn.query_first(&sql).await.unwrap();
@@ -354,7 +354,7 @@ fn p1_later_ddl_does_not_add_a_skipped_column() {
     let mut cluster = TestCluster::builder("later").one_peer().build();
     cluster.on_source(&[TABLE, "INSERT INTO {}.t VALUES (1, 'one', 1)"]);
     cluster.job.sink = "on_ddl = { alter-table = \"skip\", drop-column = \"apply\" }\n".into();
-    cluster.job.extra = cluster.filled(rules);
+    cluster.job.extra = cluster.expand(rules);
     cluster.start_job();
     cluster.on_source(&[
         "ALTER TABLE {}.t ADD COLUMN x INT DEFAULT 3",
@@ -423,11 +423,11 @@ fn p1_jobs_share_a_table_only_with_merge_or_disjoint_filters() {
         ("told", "c", "merge = true", "streaming"),
     ] {
         cluster.job.name = name.into();
-        cluster.job.extra = cluster.filled(&rule(table, more));
+        cluster.job.extra = cluster.expand(&rule(table, more));
         let submitted = cluster.peers.any().json(&["submit", &cluster.file()]);
         match state {
             "refused" => {
-                let found = cluster.filled("job first writes to {}.every from {}.a");
+                let found = cluster.expand("job first writes to {}.every from {}.a");
                 let told = submitted.expect_err("refused").to_string();
                 assert!(told.contains("PEER1826") && told.contains(&found), "{told}");
                 let plan = cluster.peers.any().cli(&["plan", &cluster.file(), "--json"]);
@@ -505,7 +505,7 @@ fn p1_unsupported_generated_column_is_copied_as_a_plain_column() {
         .one_peer()
         .build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
-    cluster.job.extra = cluster.filled("[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { plain_columns = [\"h\"] }\n");
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\ntable = \"t\"\nto = { plain_columns = [\"h\"] }\n");
     cluster.submit_tables(&[]);
     cluster.await_state("streaming");
     cluster.on_source(&[

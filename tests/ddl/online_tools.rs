@@ -11,7 +11,7 @@ use mysql_async::prelude::Queryable;
 use support::cluster::TestCluster;
 use support::programs::tool;
 use support::servers::{self, Server, servers};
-use support::wait::has_all;
+use support::wait::has_applied;
 use tokio_util::sync::CancellationToken;
 
 /// For what takes some seconds on a quiet machine.
@@ -275,7 +275,7 @@ fn rows_copied(cluster: &TestCluster) -> u64 {
 /// Runs `work` while a reader of the target counts the rows of `t` that match `condition`. Returns the lowest count.
 fn lowest_count(cluster: &TestCluster, condition: &str, work: impl FnOnce()) -> u64 {
     let (sql, is_over) = (
-        cluster.filled(&format!("SELECT COUNT(*) FROM {{}}.t WHERE {condition}")),
+        cluster.expand(&format!("SELECT COUNT(*) FROM {{}}.t WHERE {condition}")),
         CancellationToken::new(),
     );
     let _guard = is_over.clone().drop_guard();
@@ -338,7 +338,7 @@ fn p1_archive_keeps_its_rows_through_online_changes_and_a_resync() {
     change("ADD at TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP", 5);
     cluster.await_rows(servers().target, "1a,2b,3c,4n,5n");
     cluster.on_target(&["UPDATE {}.t SET v = 'damaged' WHERE id = 2"]);
-    cluster.ask(&["resync", &cluster.job.name, "--table", &cluster.filled("{}.t"), "--yes"]);
+    cluster.cli(&["resync", &cluster.job.name, "--table", &cluster.expand("{}.t"), "--yes"]);
     cluster.await_rows(servers().target, "1a,2b,3c,4n,5n");
 }
 
@@ -391,14 +391,14 @@ fn p2_pt_online_schema_change_on_a_busy_parent_needs_no_recopy() {
     let link_bytes = || {
         let executed = cluster.runtime.block_on(cluster.source.executed());
         let status = cluster.await_status("the target has everything", |status| {
-            status["state"] == "streaming" && has_all(status, &executed)
+            status["state"] == "streaming" && has_applied(status, &executed)
         });
         status["totals"]["bytes_raw"].as_u64().unwrap()
     };
     for alter in ["ADD a INT NOT NULL DEFAULT 7", "MODIFY v VARCHAR(300), ADD KEY (a)"] {
         let (before, stop) = (link_bytes(), CancellationToken::new());
         let last: u32 = cluster
-            .source_text(&cluster.filled("SELECT MAX(id) FROM {}.t"))
+            .source_text(&cluster.expand("SELECT MAX(id) FROM {}.t"))
             .parse()
             .unwrap();
         let writer = cluster
@@ -446,7 +446,7 @@ fn p1_patterns_never_match_shadow_tables_of_online_tools() {
     let mut cluster = TestCluster::builder("onlineall").tables(&["t"]).one_peer().build();
     fill(&cluster);
     cluster.on_source(&["CREATE TABLE {}._left_old (id INT PRIMARY KEY)"]);
-    cluster.job.extra = cluster.filled("[[tables]]\nschema = \"{}\"\ntable = \"/.*/\"\n");
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\ntable = \"/.*/\"\n");
     cluster.submit_tables(&[]);
     cluster.await_state("streaming");
     both_tools(&cluster);

@@ -17,7 +17,7 @@ fn merged(word: &str, rules: &[&str]) -> TestCluster {
     let mut cluster = TestCluster::builder(word).tables(&SHARDS).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.s1 VALUES (1, 'a')", "INSERT INTO {}.s2 VALUES (2, 'b')"]);
     for (number, tables) in rules.iter().enumerate() {
-        (cluster.job.name, cluster.job.extra) = (format!("{word}{number}"), cluster.filled(&rule(tables)));
+        (cluster.job.name, cluster.job.extra) = (format!("{word}{number}"), cluster.expand(&rule(tables)));
         cluster.submit_tables(&[]);
         cluster.await_state("streaming");
     }
@@ -104,10 +104,10 @@ fn p9_contradictory_changes_pause_the_job_and_name_both_shards() {
         ]);
         let status = cluster.await_state("paused").to_string();
         assert!(
-            status.contains(&cluster.filled("table {}.s2 ")) && status.contains(&cluster.filled("table {}.s1 of this job")),
+            status.contains(&cluster.expand("table {}.s2 ")) && status.contains(&cluster.expand("table {}.s1 of this job")),
             "{status}"
         );
-        cluster.act("resume");
+        cluster.job_command("resume");
         cluster.await_rows(servers().target, "1a,2b,4c");
     }
 }

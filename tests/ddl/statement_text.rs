@@ -104,7 +104,7 @@ fn p1_mapped_ddl_respects_the_client_character_set() {
         "CREATE TABLE {}.客户 (id INT PRIMARY KEY, 名 VARCHAR(20), x INT)",
         "INSERT INTO {}.客户 VALUES (1, 'one', 1)",
     ]);
-    cluster.job.extra = cluster.filled(
+    cluster.job.extra = cluster.expand(
         "[[tables]]\nschema = \"{}\"\ntable = \"客户\"\nto = { table = \"customers\", columns = { \"名\" = \"name\" } }\n",
     );
     cluster.start_job();

@@ -31,7 +31,7 @@ async fn definition(server: &Server, table: &str) -> Option<String> {
 fn await_same(cluster: &TestCluster, tables: &[&str]) {
     let start = std::time::Instant::now();
     for table in tables {
-        let name = cluster.filled(&format!("{{}}.{table}"));
+        let name = cluster.expand(&format!("{{}}.{table}"));
         loop {
             let (on_source, on_target) = cluster.runtime.block_on(async {
                 let target = &servers().target;
@@ -119,7 +119,7 @@ fn p1_ddl_is_parsed_with_its_session_settings() {
         "/*!50000 ALTER */ TABLE {}.t -- {}.u\n ADD COLUMN c INT /* DROP COLUMN v */",
         "INSERT INTO {}.t VALUES (1, 'x', 2, DEFAULT, 4)",
     ]);
-    let gbk = cluster.filled("{}.t").into_bytes();
+    let gbk = cluster.expand("{}.t").into_bytes();
     let gbk = [
         b"ALTER TABLE ",
         &gbk[..],
@@ -249,7 +249,7 @@ fn p1_rejected_ddl_is_skipped_once_applied_manually() {
     let text = error["text"].as_str().unwrap();
     assert!(text.contains("ADD COLUMN d") && text.contains("1060"), "{text}");
     cluster.on_target(&["ALTER TABLE {}.t ADD COLUMN d INT"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     await_same(&cluster, &["t"]);
 }
 
@@ -265,7 +265,7 @@ fn p1_rejected_ddl_is_retried_once_the_cause_is_removed() {
     let failed = cluster.await_state("failed");
     assert_eq!(failed["errors"][0]["code"], "PEER1321", "{failed:#}");
     cluster.on_target(&["DROP INDEX by_v ON {}.t"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     await_same(&cluster, &["t"]);
     cluster.await_status("caught up", |status| {
         status["state"] == "streaming" && status["caught_up"] == true
@@ -279,7 +279,7 @@ fn p1_rejected_ddl_is_retried_once_the_cause_is_removed() {
     assert_eq!(failed["errors"][0]["code"], "PEER1321", "{failed:#}");
     // Whoever clears the way changes the definition too, to one that is neither.
     cluster.on_target(&["DELETE FROM {}.u", "ALTER TABLE {}.u ADD KEY own (v(3))"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_status("the row behind it", |_| {
         cluster.target_number("SELECT COUNT(*) FROM {}.u") == 1
     });
@@ -347,7 +347,7 @@ fn p1_ddl_policy_can_hold_or_skip_a_change() {
             &word[12..]
         );
         assert_eq!(cluster.target_number(&sql), 1, "nothing is done before it is asked for");
-        cluster.act(consent);
+        cluster.job_command(consent);
     }
     await_same(&cluster, &["t"]);
     assert_eq!(

@@ -54,7 +54,7 @@ pub struct Table {
 
 impl Table {
     pub fn read(trial: &mut Trial<'_>, name: &str) -> Option<Self> {
-        let real_name = trial.filled(name);
+        let real_name = trial.expand(name);
         let mut definition = trial.reader().definition(&real_name).ok()?;
         for (placeholder, schema) in trial.schemas(false) {
             definition = definition.replace(&schema, placeholder);

@@ -94,7 +94,7 @@ impl Worker {
     pub fn new(number: u64) -> Self {
         let mut peers = PeerGroup::new("differential");
         let level = std::env::var("DIFFERENTIAL_LOG").unwrap_or_else(|_| "warn".to_owned());
-        peers.add_knowing("one", "dc1", &[("PEER_LOG", &level)]);
+        peers.add_with_env("one", "dc1", &[("PEER_LOG", &level)]);
         Self {
             peers,
             meta_schema: format!("meta{number}"),
@@ -122,7 +122,7 @@ impl Worker {
         for (_, schema) in trial.schemas(false) {
             trial.writer.run(&format!("CREATE DATABASE {schema}"));
         }
-        let settings = trial.filled("USE {a}; SET sql_mode = DEFAULT, time_zone = DEFAULT");
+        let settings = trial.expand("USE {a}; SET sql_mode = DEFAULT, time_zone = DEFAULT");
         trial.writer.run(&settings);
         trial
     }
@@ -165,7 +165,7 @@ impl Trial<'_> {
     }
 
     /// Replaces the placeholders with the names of the schemas on the source.
-    pub fn filled(&self, text: &str) -> String {
+    pub fn expand(&self, text: &str) -> String {
         let job = &self.job;
         text.replace("{a}", &format!("{job}_a")).replace("{b}", &format!("{job}_b"))
     }
@@ -174,7 +174,7 @@ impl Trial<'_> {
     pub fn schemas(&self, on_target: bool) -> Vec<(&'static str, String)> {
         let options = self.script.options;
         let suffix = if on_target && options.renamed { "_dr" } else { "" };
-        Vec::from_iter(options.schemas().iter().map(|name| (*name, self.filled(name) + suffix)))
+        Vec::from_iter(options.schemas().iter().map(|name| (*name, self.expand(name) + suffix)))
     }
 
     /// Runs a statement as a new step. Returns whether the source accepted it.
@@ -207,7 +207,7 @@ impl Trial<'_> {
     }
 
     fn execute(&mut self, sql: &str) -> bool {
-        let sql = self.filled(sql);
+        let sql = self.expand(sql);
         let bytes = match self.is_latin1 {
             true => sql.chars().map(|c| u8::try_from(c).unwrap_or(b'?')).collect(),
             false => sql.clone().into_bytes(),
@@ -259,7 +259,7 @@ impl Trial<'_> {
             }
             Event::Kill => self.worker.peers.restart_all(),
             // A resync may be refused, for example if the job has not reached the table's CREATE yet.
-            Event::Resync(table) => drop(self.command(&["resync", &self.job, "--table", &self.filled(table), "--yes"])),
+            Event::Resync(table) => drop(self.command(&["resync", &self.job, "--table", &self.expand(table), "--yes"])),
             _ => {}
         }
         Ok(())

@@ -39,8 +39,8 @@ fn update_moves_a_row_between_two_filtered_targets() {
     let start = format!("{{ gtid = \"{begin}\" }}");
     submit(&cluster, "low", low, &start, "id < 10");
     submit(&cluster, "high", high, &start, "id >= 10");
-    cluster.await_other("low", "streaming");
-    cluster.await_other("high", "streaming");
+    cluster.await_job_state("low", "streaming");
+    cluster.await_job_state("high", "streaming");
     cluster.await_rows(low, "1a,9b");
     cluster.await_rows(high, "10c,11d");
     cluster.on_source(&[
@@ -73,7 +73,7 @@ fn copy_and_stream_agree_on_collation_dependent_filters() {
         "\"snapshot\"",
         "v = 'Apfel' OR UPPER(v) LIKE '%Ü%'",
     );
-    cluster.await_other("texts", "streaming");
+    cluster.await_job_state("texts", "streaming");
     cluster.await_rows(servers().target, "1äpfel,2APFEL");
     cluster.on_source(&[
         "UPDATE {}.t SET v = 'ÄPFEL' WHERE id IN (3, 4)",
@@ -92,19 +92,19 @@ fn filter_that_does_not_match_the_columns_is_refused() {
     // The check of a submit says the same; here the task does.
     let unfit = |name, filter| submit_with(&cluster, name, servers().target, "\"snapshot\"", filter, &["--no-check"]);
     unfit("unfit", "id = '5' OR w = 1");
-    let status = cluster.await_other("unfit", "failed").to_string();
+    let status = cluster.await_job_state("unfit", "failed").to_string();
     assert!(status.contains("PEER1124") && status.contains("no column `w`"), "{status}");
     unfit("types", "id = '5'");
-    let status = cluster.await_other("types", "failed").to_string();
+    let status = cluster.await_job_state("types", "failed").to_string();
     assert!(status.contains("cannot compare a number with a string"), "{status}");
 }
 
 // --- the server as oracle
 
 /// Small numbers that look random; the same seed gives the same run.
-struct Dice(u64);
+struct Generator(u64);
 
-impl Dice {
+impl Generator {
     fn roll(&mut self, sides: usize) -> usize {
         self.0 = self
             .0
@@ -192,7 +192,7 @@ const PATHS: [&str; 9] = [
 ];
 const BYTES: [&str; 6] = ["NULL", "x''", "x'00'", "x'61'", "x'6162'", "x'ff'"];
 
-fn random_row(dice: &mut Dice, id: usize) -> String {
+fn random_row(dice: &mut Generator, id: usize) -> String {
     let mut values = vec![id.to_string()];
     let unsigned = ["NULL", "0", "1", "5", "10", "18446744073709551615", "9223372036854775808"];
     values.push(dice.pick(&NUMBERS[..11]).to_owned());
@@ -228,7 +228,7 @@ fn random_row(dice: &mut Dice, id: usize) -> String {
     format!("({})", values.join(", "))
 }
 
-fn number(dice: &mut Dice, depth: usize) -> String {
+fn number(dice: &mut Generator, depth: usize) -> String {
     match dice.roll(if depth == 0 { 6 } else { 16 }) {
         0 | 1 => dice.pick(&["i", "u", "n", "`d`", "w", "bi", "zf"]).to_owned(),
         2 => dice.pick(&["f", "g"]).to_owned(),
@@ -304,7 +304,7 @@ fn number(dice: &mut Dice, depth: usize) -> String {
 }
 
 /// A text made of others.
-fn made_text(dice: &mut Dice) -> String {
+fn text_expression(dice: &mut Generator) -> String {
     let column = dice.pick(&["a", "b", "c", "k", "z", "s", "o", "e", "st"]);
     let count = dice.pick(&["0", "1", "2", "-1", "-2", "9", "i", "NULL"]);
     match dice.roll(9) {
@@ -333,7 +333,7 @@ fn made_text(dice: &mut Dice) -> String {
     }
 }
 
-fn condition(dice: &mut Dice, depth: usize) -> String {
+fn condition(dice: &mut Generator, depth: usize) -> String {
     let op = dice.pick(&["=", "<", "<=", ">", ">=", "<>", "!=", "<=>"]);
     let column = dice.pick(&["a", "b", "c", "k", "z", "s", "o"]);
     let date = dice.pick(&["t", "dt", "ts"]);
@@ -365,7 +365,7 @@ fn condition(dice: &mut Dice, depth: usize) -> String {
             dice.pick(&["'PAID'", "'a'", "'a,b'", "''", "'A'", "'ü'", "'é'"])
         ),
         12 => format!("{} {op} {}", dice.pick(&["tm", "tf"]), dice.pick(&TIMES)),
-        13 => format!("{} {op} {}", made_text(dice), dice.pick(&TEXTS)),
+        13 => format!("{} {op} {}", text_expression(dice), dice.pick(&TEXTS)),
         14 => match dice.roll(3) {
             0 => format!("{date} NOT IN ({}, {})", dice.pick(&DATES), dice.pick(&DATES)),
             1 => format!("{date} BETWEEN {} AND {}", dice.pick(&DATES), dice.pick(&DATES)),
@@ -429,7 +429,7 @@ fn condition(dice: &mut Dice, depth: usize) -> String {
     }
 }
 
-async fn table(schema: &TestSchema, dice: &mut Dice, rows: usize) -> (TableSchema, Vec<Row>) {
+async fn table(schema: &TestSchema, dice: &mut Generator, rows: usize) -> (TableSchema, Vec<Row>) {
     let source = servers().source;
     let mut conn = source.conn().await;
     conn.query_drop("SET SESSION sql_mode = '', time_zone = '+00:00'")
@@ -464,7 +464,7 @@ async fn evaluator_and_the_server_agree_on_random_filters_and_rows() {
         .ok()
         .and_then(|seed| seed.parse().ok())
         .unwrap_or(20_261_121);
-    let (schema, mut dice) = (TestSchema::new("oracle").await, Dice(seed));
+    let (schema, mut dice) = (TestSchema::new("oracle").await, Generator(seed));
     let (table, rows) = table(&schema, &mut dice, ROW_COUNT).await;
     let mut session = Session::connect(&database(servers().source)).await.unwrap();
     peer::mysql::canonical::prepare(&mut session).await.unwrap();

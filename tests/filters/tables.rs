@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 
 /// The rows of a query, one text each.
 fn rows(cluster: &TestCluster, server: &Server, sql: &str) -> Result<Vec<String>, String> {
-    let sql = cluster.filled(sql);
+    let sql = cluster.expand(sql);
     cluster.runtime.block_on(async {
         let mut conn = server.conn().await;
         let found = conn.query::<String, _>(&sql).await.map_err(|error| error.to_string());
@@ -48,7 +48,7 @@ fn await_target(cluster: &TestCluster, sql: &str, expected: &[&str]) {
 fn set_up(word: &str, statements: &[&str], job: &str) -> TestCluster {
     let mut cluster = TestCluster::builder(word).one_peer().build();
     cluster.on_source(statements);
-    cluster.job.extra = cluster.filled(job);
+    cluster.job.extra = cluster.expand(job);
     cluster
 }
 
@@ -81,9 +81,9 @@ fn table_rules_apply_in_copy_and_stream_and_after_a_kill() {
         "SELECT CAST(CONCAT_WS('.', TABLE_SCHEMA, TABLE_NAME) AS CHAR) FROM information_schema.TABLES \
          WHERE TABLE_SCHEMA IN ('{}', '{}_dr') ORDER BY TABLE_SCHEMA, TABLE_NAME",
         &[
-            &cluster.filled("{}.people"),
-            &cluster.filled("{}_dr.o_1"),
-            &cluster.filled("{}_dr.o_2"),
+            &cluster.expand("{}.people"),
+            &cluster.expand("{}_dr.o_1"),
+            &cluster.expand("{}_dr.o_2"),
         ],
     );
     await_target(
@@ -210,7 +210,7 @@ fn mapping_two_tables_to_one_target_is_refused() {
     cluster.submit_unchecked();
     let status = cluster.await_state("failed");
     let text = status["errors"][0]["text"].to_string();
-    assert!(text.contains(&cluster.filled("{}.a and {}.b")), "{status:#}");
+    assert!(text.contains(&cluster.expand("{}.a and {}.b")), "{status:#}");
 }
 
 #[test]
@@ -247,17 +247,17 @@ fn plan_shows_how_each_table_is_mapped() {
         "[[tables]]\nschema = \"{}\"\ntable = '/orders_(\\d+)/'\ncolumns = [\"id\", \"total\"]\n\
          to = { table = \"o_$1\", columns = { total = \"amount\" } }\n[[tables]]\nschema = \"{}\"\n",
     );
-    let plan = cluster.ask(&["plan", &cluster.file()]);
+    let plan = cluster.cli(&["plan", &cluster.file()]);
     let column = |source: &str, target: &str| serde_json::json!({ "source": source, "target": target });
     let expected = serde_json::json!([
-        { "source": cluster.filled("{}.orders_1"), "target": cluster.filled("{}.o_1"),
+        { "source": cluster.expand("{}.orders_1"), "target": cluster.expand("{}.o_1"),
           "columns": [column("id", "id"), column("total", "amount")], "rows_estimate": 0, "where": null },
-        { "source": cluster.filled("{}.people"), "target": cluster.filled("{}.people"), "columns": [],
+        { "source": cluster.expand("{}.people"), "target": cluster.expand("{}.people"), "columns": [],
           "rows_estimate": 0, "where": null },
     ]);
     assert_eq!((&plan["tables"], &plan["tables_faults"]), (&expected, &serde_json::json!([])));
     cluster.on_source(&["CREATE TABLE {}.o_1 (id INT PRIMARY KEY)"]);
-    let plan = cluster.ask(&["plan", &cluster.file()]);
+    let plan = cluster.cli(&["plan", &cluster.file()]);
     assert!(plan["tables"].is_null(), "{plan:#}");
     assert_eq!(plan["tables_faults"][0]["code"], "PEER1122", "{plan:#}");
     cluster.on_source(&["DROP TABLE {}.people, {}.orders_1, {}.o_1"]);

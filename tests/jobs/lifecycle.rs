@@ -109,7 +109,7 @@ impl Side {
 }
 
 /// Two sides that know the same job, version 1, and cannot hear each other any more.
-fn parted() -> (Side, Side) {
+fn partitioned() -> (Side, Side) {
     let mut a = Side::new("a");
     a.submit(spec("m1", 0), "11");
     let b = Side {
@@ -161,7 +161,7 @@ fn hold_of(effective: Effective) -> HoldKind {
 
 #[test]
 fn stop_wins_over_concurrent_starts() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.stop();
     for _ in 0..5 {
         b.start();
@@ -173,7 +173,7 @@ fn stop_wins_over_concurrent_starts() {
 
 #[test]
 fn stop_followed_by_start_merges_as_running() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     b.own(1);
     a.stop().start();
     assert_eq!(run_of(heal(&mut a, &mut b)), ("m1".into(), 0, false));
@@ -181,7 +181,7 @@ fn stop_followed_by_start_merges_as_running() {
 
 #[test]
 fn concurrent_stop_and_edit_both_apply() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.stop();
     b.edit(spec("m2", 0));
     assert_eq!(hold_of(heal(&mut a, &mut b)), HoldKind::Stop);
@@ -191,7 +191,7 @@ fn concurrent_stop_and_edit_both_apply() {
 
 #[test]
 fn later_of_two_tuning_edits_wins_and_the_conflict_is_shown() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.at(30).set(&["link.rate=9 MB/s"]).unwrap();
     // Two edits here make a larger version there; the later clock still decides, not the busier side.
     b.at(10).set(&["link.rate=4 MB/s"]).unwrap();
@@ -215,7 +215,7 @@ fn later_of_two_tuning_edits_wins_and_the_conflict_is_shown() {
 
 #[test]
 fn simultaneous_tuning_edits_have_a_deterministic_winner() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.at(10).set(&["link.rate=1 MB/s"]).unwrap();
     b.at(10).set(&["link.rate=2 MB/s"]).unwrap();
     assert_eq!(run_of(heal(&mut a, &mut b)), ("m1".into(), 2_000_000, true));
@@ -223,7 +223,7 @@ fn simultaneous_tuning_edits_have_a_deterministic_winner() {
 
 #[test]
 fn conflicting_target_edits_keep_the_running_spec() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.at(10).edit(spec("m2", 0)).own(2);
     b.at(20).edit(spec("m3", 0));
     assert_eq!(run_of(heal(&mut a, &mut b)), ("m2".into(), 0, true));
@@ -240,7 +240,7 @@ fn conflicting_target_edits_keep_the_running_spec() {
 
 #[test]
 fn conflicting_target_edits_hold_a_job_that_is_not_running() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.edit(spec("m2", 0));
     b.edit(spec("m3", 0));
     assert_eq!(hold_of(heal(&mut a, &mut b)), HoldKind::Arbitration);
@@ -251,7 +251,7 @@ fn conflicting_target_edits_hold_a_job_that_is_not_running() {
 
 #[test]
 fn concurrent_rate_and_target_edits_keep_the_running_target() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.own(1);
     // The owner has not started the new version when the sides meet: its claim names the version before.
     a.set(&["link.rate=9 MB/s"]).unwrap();
@@ -281,7 +281,7 @@ fn identical_submits_of_one_name_merge_silently() {
 #[test]
 fn purge_wins_over_concurrent_edit_or_stop() {
     for act in [|b: &mut Side| _ = b.edit(spec("m2", 0)), |b: &mut Side| _ = b.stop()] {
-        let (mut a, mut b) = parted();
+        let (mut a, mut b) = partitioned();
         a.purge();
         act(&mut b);
         assert_eq!(heal(&mut a, &mut b), Effective::Absent);
@@ -297,12 +297,12 @@ fn purge_wins_over_concurrent_edit_or_stop() {
 
 #[test]
 fn concurrent_resubmits_after_purge_merge_like_two_submits() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.purge().submit(spec("m1", 0), "33");
     b.purge().submit(spec("m2", 0), "22");
     assert_eq!(hold_of(heal(&mut a, &mut b)), HoldKind::Arbitration);
     assert_eq!(a.record().incarnation, Incarnation(3));
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.purge().submit(spec("m1", 0), "33");
     b.purge().submit(spec("m1", 0), "22");
     assert_eq!(run_of(heal(&mut a, &mut b)), ("m1".into(), 0, false));
@@ -310,7 +310,7 @@ fn concurrent_resubmits_after_purge_merge_like_two_submits() {
 
 #[test]
 fn takeover_during_a_partition_keeps_its_epoch_after_healing() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     b.own(1);
     a.record = Some(merge(a.record(), b.record()));
     // B runs on in its own eyes; A wins the next epoch at the target.
@@ -322,7 +322,7 @@ fn takeover_during_a_partition_keeps_its_epoch_after_healing() {
 
 #[test]
 fn higher_epoch_wins_after_concurrent_takeovers() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.own(4);
     b.own(5);
     heal(&mut a, &mut b);
@@ -332,7 +332,7 @@ fn higher_epoch_wins_after_concurrent_takeovers() {
 
 #[test]
 fn renewed_claim_wins_the_merge_and_can_be_released() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.own(2);
     heal(&mut a, &mut b);
     let old = a.record().claim.clone().unwrap();
@@ -360,7 +360,7 @@ fn renewed_claim_wins_the_merge_and_can_be_released() {
 
 #[test]
 fn set_creates_a_version_and_records_its_author() {
-    let (mut a, _) = parted();
+    let (mut a, _) = partitioned();
     a.set(&["link.rate=10 MB/s", "apply.group_transactions=5"]).unwrap();
     let view = JobHistoryView::of(a.record());
     assert_eq!((view.version, view.events.len()), (Some(2), 2));
@@ -377,7 +377,7 @@ fn set_creates_a_version_and_records_its_author() {
 
 #[test]
 fn revert_writes_an_earlier_spec_as_a_new_version() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.edit(spec("m2", 3));
     a.revert(1).unwrap();
     assert_eq!(a.record().version(), 3);
@@ -389,7 +389,7 @@ fn revert_writes_an_earlier_spec_as_a_new_version() {
 
 #[test]
 fn revert_to_an_ambiguous_version_is_refused() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     a.edit(spec("m2", 0));
     b.edit(spec("m3", 0));
     heal(&mut a, &mut b);
@@ -401,7 +401,7 @@ fn revert_to_an_ambiguous_version_is_refused() {
 
 #[test]
 fn history_keeps_the_last_six_versions() {
-    let (mut a, mut b) = parted();
+    let (mut a, mut b) = partitioned();
     for rate in 1..=9 {
         a.edit(spec("m1", rate));
     }
@@ -422,7 +422,7 @@ fn history_keeps_the_last_six_versions() {
 
 #[test]
 fn history_omits_oversized_job_files() {
-    let (mut a, _) = parted();
+    let (mut a, _) = partitioned();
     let mut huge = spec("m1", 0);
     huge["tables"] = json!("x".repeat(PAST_SPEC_BYTES_MAX));
     a.edit(huge);

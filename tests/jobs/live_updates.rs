@@ -63,7 +63,7 @@ fn rate_limit_and_affinity_updates_do_not_restart_tasks() {
     let restarts = total(&cluster.status(), "restarts");
 
     // The rate: 100 times more waits at the source than it lets pass in a second.
-    cluster.ask(&["set", JOB, "link.rate=50 KB/s"]);
+    cluster.cli(&["set", JOB, "link.rate=50 KB/s"]);
     until("the sink has the new text", SOON, || {
         (count_log_lines(&cluster, "picked up a new version") >= 1).then_some(())
     });
@@ -75,11 +75,11 @@ fn rate_limit_and_affinity_updates_do_not_restart_tasks() {
     eprintln!("{per_second:.0} bytes/s at a rate of 50000");
     assert!(per_second < 150_000.0, "{per_second} bytes a second at a rate of 50 KB/s");
     assert_ne!(cluster.status()["caught_up"], true);
-    cluster.ask(&["set", JOB, "link.rate=0"]);
+    cluster.cli(&["set", JOB, "link.rate=0"]);
     cluster.await_caught_up(&["t"]);
 
     // The limits: no group holds two transactions any more.
-    cluster.ask(&["set", JOB, "apply.group_transactions=1"]);
+    cluster.cli(&["set", JOB, "apply.group_transactions=1"]);
     until("the sink has the new text", SOON, || {
         (count_log_lines(&cluster, "picked up a new version") >= 3).then_some(())
     });
@@ -94,13 +94,13 @@ fn rate_limit_and_affinity_updates_do_not_restart_tasks() {
     // Wishes that the peers of the moment meet.
     let more = "[[affinity]]\nattribute = \"${meta.rack}\"\nvalue = \"a\"\n[apply]\ngroup_transactions = 1\n";
     cluster.job.extra = more.to_owned();
-    let plan = cluster.ask(&["plan", &cluster.file()]);
+    let plan = cluster.cli(&["plan", &cluster.file()]);
     let impacts = plan["differences"].as_array().unwrap();
     assert!(
         !impacts.is_empty() && impacts.iter().all(|found| found["impact"] == "live"),
         "{plan:#}"
     );
-    cluster.ask(&["submit", "--update", &cluster.file()]);
+    cluster.cli(&["submit", "--update", &cluster.file()]);
     until("the sink has the new text", SOON, || {
         (count_log_lines(&cluster, "picked up a new version") >= 4).then_some(())
     });
@@ -123,7 +123,7 @@ fn constraint_update_moves_only_the_affected_task() {
         let (epoch, _, sinks, sources) = task_starts(&cluster);
         let owner = cluster.status()[task]["peer"].as_str().unwrap().to_owned();
         cluster.job.extra.push_str(&without(task, &owner));
-        cluster.ask(&["submit", "--update", &cluster.file()]);
+        cluster.cli(&["submit", "--update", &cluster.file()]);
         until(&format!("the {task} leaves {owner}"), SOON, || {
             let status = cluster.status();
             let has_moved = status[task]["peer"].as_str().is_some_and(|peer| peer != owner);
@@ -143,14 +143,14 @@ fn constraint_update_moves_only_the_affected_task() {
 }
 
 /// Sends `input` to a listener and reads until it closes.
-fn talk(address: &str, input: &str) -> String {
+fn send_request(address: &str, input: &str) -> String {
     let stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(SOON)).unwrap();
     exchange(BufReader::new(stream), input)
 }
 
 /// The same with the shell, whose greeting has a word that must be said first.
-fn talk_to_shell(address: &str, input: &str) -> String {
+fn send_to_shell(address: &str, input: &str) -> String {
     let stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(SOON)).unwrap();
     let (mut stream, mut greeting) = (BufReader::new(stream), String::new());
@@ -208,9 +208,9 @@ fn incompatible_update_is_refused_by_every_interface() {
             "POST /v1/jobs?update=true HTTP/1.1\r\nHost: {host}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",
             text.len()
         );
-        let answer = talk(&host, &post);
+        let answer = send_request(&host, &post);
         assert!(answer.starts_with("HTTP/1.1 409") && answer.contains("PEER1711"), "{answer}");
-        let answer = talk_to_shell(&address("admin"), &format!("submit --update <<EOF\n{text}\nEOF\nquit\n"));
+        let answer = send_to_shell(&address("admin"), &format!("submit --update <<EOF\n{text}\nEOF\nquit\n"));
         assert!(answer.contains("PEER1711") && answer.contains(told), "{answer}");
     }
     assert_eq!(cluster.status()["version"], 1, "nothing was stored");
@@ -219,16 +219,16 @@ fn incompatible_update_is_refused_by_every_interface() {
     assert_eq!(task_starts(&cluster), before, "the job went on");
 
     // At another address of the same target a stopped job goes on where it was.
-    cluster.ask(&["stop", JOB]);
+    cluster.cli(&["stop", JOB]);
     let at = original.find("[sink]").unwrap();
     std::fs::write(
         &file,
         format!("{}{}", &original[..at], original[at..].replace("127.0.0.1", "localhost")),
     )
     .unwrap();
-    cluster.ask(&["submit", "--update", &file]);
+    cluster.cli(&["submit", "--update", &file]);
     insert(&cluster, 5, 10);
-    cluster.ask(&["resume", JOB]);
+    cluster.cli(&["resume", JOB]);
     cluster.await_progress("the job streams again", |status| status["state"] == "streaming");
     cluster.await_caught_up(&["t"]);
     assert_eq!(task_starts(&cluster).0, before.0 + 1);

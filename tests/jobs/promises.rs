@@ -19,7 +19,7 @@ fn failure(cluster: &TestCluster) -> String {
     format!("{text}; {}", status["reason"].as_str().unwrap_or_default())
 }
 
-fn assert_says(text: &str, words: &[&str]) {
+fn assert_contains(text: &str, words: &[&str]) {
     for word in words {
         assert!(text.contains(word), "it does not say `{word}`: {text}");
     }
@@ -45,7 +45,7 @@ fn p5_unplaceable_job_explains_why_and_starts_when_a_peer_joins() {
             .find(|line| line["task"] == "sink" && line["peer"] == peer)
             .unwrap_or_else(|| panic!("nothing is said of {peer}: {status:#}"));
         assert_ne!(line["verdict"], "eligible", "{line}");
-        assert_says(line["rule"].as_str().unwrap(), &["node.datacenter", "beijing"]);
+        assert_contains(line["rule"].as_str().unwrap(), &["node.datacenter", "beijing"]);
     }
     assert!(status["sink"]["peer"].is_null(), "{status:#}");
     cluster.peers.add("bj-1", "beijing", &[]);
@@ -99,15 +99,15 @@ fn p6_acknowledged_stop_survives_a_restart_of_all_peers() {
     cluster.peers.await_members(2);
     cluster.start_job();
     // `act` asks the first peer: the one that runs nothing.
-    assert_eq!(cluster.act("stop")["desired"], "stop");
+    assert_eq!(cluster.job_command("stop")["desired"], "stop");
     let is_stopped = |status: &Value| status["state"] == "stopped" && status["sink"]["peer"].is_null();
     for peer in &cluster.peers.members {
-        cluster.await_seen(peer, &format!("{} sees it stopped", peer.name), is_stopped);
+        cluster.await_status_on(peer, &format!("{} sees it stopped", peer.name), is_stopped);
     }
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'while stopped')"]);
     cluster.peers.restart_all();
     for peer in &cluster.peers.members {
-        cluster.await_seen(peer, &format!("{} still sees it stopped", peer.name), is_stopped);
+        cluster.await_status_on(peer, &format!("{} still sees it stopped", peer.name), is_stopped);
     }
     cluster.await_control_job("worker");
     assert_eq!(
@@ -116,7 +116,7 @@ fn p6_acknowledged_stop_survives_a_restart_of_all_peers() {
         "a stopped job applied a row"
     );
     assert_eq!(cluster.status()["state"], "stopped");
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_state("streaming");
     cluster.await_equal(EQUAL_LIMIT);
 }
@@ -144,7 +144,7 @@ fn p3_job_resumes_after_all_peers_restart() {
 #[ignore = "needs MySQL"]
 fn p6_paused_job_applies_nothing_until_resumed() {
     let cluster = TestCluster::streaming("pause", &["t"]);
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.await_status("the job is paused and nothing runs", |status| {
         status["state"] == "paused" && status["sink"]["peer"].is_null()
     });
@@ -155,11 +155,11 @@ fn p6_paused_job_applies_nothing_until_resumed() {
         0,
         "a paused job applied a row"
     );
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_state("streaming");
     cluster.await_equal(EQUAL_LIMIT);
     let epoch = cluster.status()["sink"]["epoch"].as_u64();
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_status("it streams under a new epoch", |status| {
         status["state"] == "streaming" && status["sink"]["epoch"].as_u64() > epoch
     });
@@ -184,9 +184,9 @@ fn p10_resubmit_after_purge_requires_empty_target_tables() {
     });
 
     assert_eq!(cluster.submit_unchecked()["result"], "accepted");
-    assert_says(&failure(&cluster), &["table", ".t", "existing rows", "TRUNCATE"]);
+    assert_contains(&failure(&cluster), &["table", ".t", "existing rows", "TRUNCATE"]);
     cluster.on_target(&["TRUNCATE TABLE {}.t"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     let again = cluster.await_state("streaming");
     assert!(again["incarnation"].as_u64() > first, "{again:#}");
     assert_eq!(again["copy"]["rows"], 2, "{again:#}");
@@ -198,7 +198,7 @@ fn p10_resubmit_after_purge_requires_empty_target_tables() {
 fn p6_rate_update_creates_a_version_and_keeps_streaming() {
     let mut cluster = TestCluster::streaming("update", &["t"]);
     cluster.job.extra = "[link]\nrate = \"3 MB/s\"\n".into();
-    let updated = cluster.ask(&["submit", &cluster.file(), "--update"]);
+    let updated = cluster.cli(&["submit", &cluster.file(), "--update"]);
     assert_eq!((&updated["result"], &updated["version"]), (&"updated".into(), &2.into()));
     cluster.await_status("version 2 streams", |status| {
         status["version"] == 2 && status["state"] == "streaming"
@@ -295,14 +295,14 @@ fn p1_duplicate_key_pauses_the_job_until_repaired() {
     cluster.on_source(&["INSERT INTO {}.t VALUES (6, 'fits')", "INSERT INTO {}.t VALUES (7, 'real')"]);
     let status = cluster.await_state("paused");
     let text = status["failure"]["text"].as_str().unwrap_or_default();
-    assert_says(text, &[&cluster.filled("{}.t"), "7"]);
+    assert_contains(text, &[&cluster.expand("{}.t"), "7"]);
     assert_eq!(
         cluster.target_number("SELECT COUNT(*) FROM {}.t WHERE id = 7 AND v = 'planted'"),
         1,
         "the planted row was touched"
     );
     cluster.on_target(&["DELETE FROM {}.t WHERE id = 7"]);
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_state("streaming");
     cluster.await_equal(EQUAL_LIMIT);
 }
@@ -334,7 +334,7 @@ fn p1_unrelated_ddl_is_skipped_and_failing_ddl_is_reported() {
     assert_eq!(cluster.status()["state"], "streaming");
     cluster.on_source(&["ALTER TABLE {}.t DISCARD TABLESPACE"]);
     let uuid: String = cluster.source_text("SELECT @@server_uuid");
-    assert_says(&failure(&cluster), &[&uuid, "DISCARD TABLESPACE"]);
+    assert_contains(&failure(&cluster), &[&uuid, "DISCARD TABLESPACE"]);
 }
 
 #[test]
@@ -346,7 +346,7 @@ fn p1_statement_format_change_fails_the_job_with_its_gtid() {
         "INSERT INTO {}.t VALUES (1, 'as a row')",
         "SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (2, 'as a statement')",
     ]);
-    assert_says(&failure(&cluster), &[&uuid, "as a statement"]);
+    assert_contains(&failure(&cluster), &[&uuid, "as a statement"]);
     assert_eq!(
         cluster.target_number("SELECT SUM(id) FROM {}.t"),
         1,

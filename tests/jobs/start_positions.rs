@@ -14,7 +14,7 @@ use support::wait::until;
 const LIMIT: Duration = Duration::from_secs(20);
 
 fn run(cluster: &TestCluster, server: &Server, statements: &[&str]) {
-    let statements: Vec<String> = statements.iter().map(|sql| cluster.filled(sql)).collect();
+    let statements: Vec<String> = statements.iter().map(|sql| cluster.expand(sql)).collect();
     let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
     cluster.runtime.block_on(server.run(&statements));
 }
@@ -71,10 +71,10 @@ fn two_sources_feed_one_table_from_given_gtid_sets() {
     );
     run(&cluster, &two, &["INSERT INTO {}.t VALUES (4, 'b'), (5, 'b'), (6, 'b')"]);
     submit(&cluster, "first", &one, &format!("{{ gtid = \"{begin_one}\" }}"));
-    cluster.await_other("first", "streaming");
+    cluster.await_job_state("first", "streaming");
     cluster.await_rows(servers().target, "1a,2a,3a");
     submit(&cluster, "second", &two, &format!("{{ gtid = \"{begin_two}\" }}"));
-    cluster.await_other("second", "streaming");
+    cluster.await_job_state("second", "streaming");
     cluster.await_rows(servers().target, "1a,2a,3a,4b,5b,6b");
     run(
         &cluster,
@@ -104,7 +104,7 @@ fn job_starts_at_a_binlog_position() {
         let mut conn = source.conn().await;
         // The binary log has statements in the character set of their clients: this one is no UTF-8.
         conn.query_drop("SET NAMES latin1").await.unwrap();
-        let create = cluster.filled("CREATE TABLE {}.place (id INT) COMMENT 'caf");
+        let create = cluster.expand("CREATE TABLE {}.place (id INT) COMMENT 'caf");
         conn.query_drop([create.as_bytes(), b"\xe9'"].concat()).await.unwrap();
         // The end of the last file, by a statement that servers of every version know.
         let files: Vec<(String, u64, String)> = conn.query("SHOW BINARY LOGS").await.unwrap();
@@ -123,14 +123,14 @@ fn job_starts_at_a_binlog_position() {
         &source,
         &format!("{{ file = \"{file}\", position = {} }}", position + 80),
     );
-    let status = cluster.await_other("inside", "failed").to_string();
+    let status = cluster.await_job_state("inside", "failed").to_string();
     assert!(
         status.contains("inside transaction") || status.contains("inside an event"),
         "{status}"
     );
     purge(&cluster, "inside");
     submit_unchecked(&cluster, "lost", &source, "{ file = \"binlog.999999\", position = 4 }");
-    let status = cluster.await_other("lost", "failed").to_string();
+    let status = cluster.await_job_state("lost", "failed").to_string();
     assert!(
         status.contains("purged or never existed") && status.contains("one of `binlog.0"),
         "{status}"
@@ -142,7 +142,7 @@ fn job_starts_at_a_binlog_position() {
         &source,
         &format!("{{ file = \"{file}\", position = {position} }}"),
     );
-    cluster.await_other("position", "streaming");
+    cluster.await_job_state("position", "streaming");
     cluster.await_rows(servers().target, "3after,4after");
 }
 
@@ -159,7 +159,7 @@ fn purged_or_unknown_start_gtids_are_reported() {
     let purged = executed(&cluster, &source);
     cluster.peers.add("one", "dc1", &[]);
     submit_unchecked(&cluster, "purged", &source, &format!("{{ gtid = \"{begin}\" }}"));
-    let status = cluster.await_other("purged", "failed").to_string();
+    let status = cluster.await_job_state("purged", "failed").to_string();
     let number = purged.rsplit(['-', ':']).next().unwrap();
     assert!(
         status.contains("purged") && status.contains(&format!(":{number}")),
@@ -167,7 +167,7 @@ fn purged_or_unknown_start_gtids_are_reported() {
     );
     let uuid = cluster.text(&source, "SELECT @@server_uuid");
     submit_unchecked(&cluster, "ahead", &source, &format!("{{ gtid = \"{uuid}:1-999999\" }}"));
-    let status = cluster.await_other("ahead", "failed").to_string();
+    let status = cluster.await_job_state("ahead", "failed").to_string();
     assert!(status.contains("has not executed") && status.contains("999999"), "{status}");
 }
 
@@ -179,11 +179,11 @@ fn resubmit_after_purge_starts_from_scratch() {
     run(&cluster, &source, &[TABLE, "INSERT INTO {}.t VALUES (1, 'a')"]);
     cluster.peers.add("one", "dc1", &[]);
     submit(&cluster, "again", &source, "\"snapshot\"");
-    cluster.await_other("again", "streaming");
+    cluster.await_job_state("again", "streaming");
     run(&cluster, &source, &["INSERT INTO {}.t VALUES (2, 'b')"]);
     cluster.await_rows(servers().target, "1a,2b");
-    let first = cluster.await_other("again", "streaming")["incarnation"].as_u64().unwrap();
-    cluster.ask(&["purge", "again", "--yes"]);
+    let first = cluster.await_job_state("again", "streaming")["incarnation"].as_u64().unwrap();
+    cluster.cli(&["purge", "again", "--yes"]);
     run(
         &cluster,
         &source,
@@ -191,7 +191,7 @@ fn resubmit_after_purge_starts_from_scratch() {
     );
     run(&cluster, &servers().target, &["DROP TABLE {}.t"]);
     submit(&cluster, "again", &source, "\"snapshot\"");
-    let status = cluster.await_other("again", "streaming");
+    let status = cluster.await_job_state("again", "streaming");
     assert!(status["incarnation"].as_u64().unwrap() > first, "{status:#}");
     cluster.await_rows(servers().target, "2b,3c");
     run(&cluster, &source, &["INSERT INTO {}.t VALUES (4, 'd')"]);
@@ -206,17 +206,17 @@ fn copy_only_job_finishes_and_stays_done() {
     run(&cluster, &source, &[TABLE, "INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
     cluster.peers.add("one", "dc1", &[]);
     submit(&cluster, "only", &source, "\"snapshot-only\"");
-    cluster.await_other("only", "done");
+    cluster.await_job_state("only", "done");
     run(&cluster, &source, &["INSERT INTO {}.t VALUES (3, 'c')"]);
     cluster.peers.restart_all();
-    cluster.await_other("only", "done");
+    cluster.await_job_state("only", "done");
     cluster.await_rows(servers().target, "1a,2b");
     // Asked again, it finds that nothing is left to do.
-    cluster.ask(&["restart", "only"]);
+    cluster.cli(&["restart", "only"]);
     until("it ran again and is done", LIMIT, || {
         let status = cluster.peers.any().json(&["history", "only"]).ok()?;
         (status.to_string().matches("done").count() >= 2).then_some(())
     });
-    cluster.await_other("only", "done");
+    cluster.await_job_state("only", "done");
     cluster.await_rows(servers().target, "1a,2b");
 }

@@ -10,7 +10,7 @@ use crate::support::wait::until;
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// Waits until the job has stopped, and returns the error, whose advice must have all these words.
-fn await_advice(cluster: &TestCluster, words: &[&str]) -> Value {
+fn await_suggested_fix(cluster: &TestCluster, words: &[&str]) -> Value {
     let status = cluster.await_status("the job stops", |status| {
         status["state"] == "failed" || status["state"] == "paused"
     });
@@ -24,9 +24,9 @@ fn await_advice(cluster: &TestCluster, words: &[&str]) -> Value {
 
 fn copy_again(cluster: &TestCluster, existing_table: &str) {
     let setting = format!("existing_table = \"{existing_table}\"");
-    await_advice(cluster, &["peer purge", &setting]);
-    cluster.ask(&["purge", &cluster.job.name, "--yes"]);
-    cluster.ask(&["submit", &cluster.edited_file(&[("[sink]", &format!("[sink]\n{setting}"))])]);
+    await_suggested_fix(cluster, &["peer purge", &setting]);
+    cluster.cli(&["purge", &cluster.job.name, "--yes"]);
+    cluster.cli(&["submit", &cluster.edited_file(&[("[sink]", &format!("[sink]\n{setting}"))])]);
     cluster.await_state("streaming");
     cluster.await_equal(LIMIT);
 }
@@ -36,9 +36,9 @@ fn repair_target(word: &str, damage: &str, advice: &str, repair: &str) {
     let cluster = TestCluster::streaming(word, &["t"]);
     cluster.on_target(&[damage]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1000, 'longer than three')"]);
-    await_advice(&cluster, &[advice, "peer restart"]);
+    await_suggested_fix(&cluster, &[advice, "peer restart"]);
     cluster.on_target(&[repair]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_equal(LIMIT);
 }
 
@@ -97,14 +97,14 @@ fn suggested_fix_recovers_from_a_statement_format_change() {
     let cluster = TestCluster::streaming("statement", &["t"]);
     cluster.on_source(&["SET SESSION binlog_format = STATEMENT; INSERT INTO {}.t VALUES (1, 'as a statement')"]);
     let (error, job) = (
-        await_advice(&cluster, &["peer skip", "peer resync", "peer restart"]),
+        await_suggested_fix(&cluster, &["peer skip", "peer resync", "peer restart"]),
         &cluster.job.name,
     );
     let words = error["text"].as_str().unwrap().split(' ');
     let gtid = words.skip_while(|word| *word != "transaction").nth(1).unwrap();
-    cluster.ask(&["skip", job, gtid, "--reason", "the table is copied again"]);
-    cluster.ask(&["resync", job, "--table", &cluster.filled("{}.t"), "--yes"]);
-    cluster.act("restart");
+    cluster.cli(&["skip", job, gtid, "--reason", "the table is copied again"]);
+    cluster.cli(&["resync", job, "--table", &cluster.expand("{}.t"), "--yes"]);
+    cluster.job_command("restart");
     cluster.await_equal(LIMIT);
 }
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 use support::cluster::TestCluster;
 use support::servers::servers;
 use support::traffic::Traffic;
-use support::wait::has_all;
+use support::wait::has_applied;
 
 const JOB: &str = "living";
 /// Rows of the table that comes into a running job.
@@ -100,7 +100,7 @@ fn adding_a_table_does_not_interrupt_the_others() {
     let traffic = cluster.runtime.block_on(Traffic::start(&cluster.schema));
     let writers = cluster.runtime.block_on(Writers::on(&cluster, "added"));
 
-    let plan = cluster.ask(&["plan", &cluster.file_of(&tables)]);
+    let plan = cluster.cli(&["plan", &cluster.file_of(&tables)]);
     assert_eq!(
         (&plan["result"], &plan["differences"][0]["impact"]),
         (&"update".into(), &"copy_tables".into())
@@ -117,7 +117,7 @@ fn adding_a_table_does_not_interrupt_the_others() {
 
     cluster.runtime.block_on(traffic.await_new_row());
     let epoch = cluster.target_number("SELECT epoch FROM {}_meta.fence");
-    cluster.ask(&["submit", "--update", &cluster.file_of(&tables)]);
+    cluster.cli(&["submit", "--update", &cluster.file_of(&tables)]);
     cluster.await_progress("the version is copied", |status| {
         status["version"] == 2 && status["state"] == "streaming" && status["copy"]["tables"] == 21
     });
@@ -140,7 +140,7 @@ fn added_and_resynced_tables_survive_a_sink_crash() {
     let mut cluster = streaming(&["t", "added"], 1, "[link]\nrate = \"1 MB/s\"\n");
     fill(&cluster, "added", ROWS);
     let writers = cluster.runtime.block_on(Writers::on(&cluster, "added"));
-    cluster.ask(&["submit", "--update", &cluster.file_of(&["t", "added"])]);
+    cluster.cli(&["submit", "--update", &cluster.file_of(&["t", "added"])]);
     kill_sink_in_copy(&mut cluster);
     cluster.runtime.block_on(writers.end());
     await_version(&cluster, 2, &["t", "added"]);
@@ -152,8 +152,8 @@ fn added_and_resynced_tables_survive_a_sink_crash() {
     let writers = cluster.runtime.block_on(Writers::on(&cluster, "added"));
     cluster.await_progress("a row does not fit", |status| status["state"] == "paused");
     let table = format!("{}.added", cluster.schema.base);
-    cluster.ask(&["resync", JOB, "--table", &table, "--yes"]);
-    cluster.ask(&["resume", JOB]);
+    cluster.cli(&["resync", JOB, "--table", &table, "--yes"]);
+    cluster.cli(&["resume", JOB]);
     kill_sink_in_copy(&mut cluster);
     let meanwhile = cluster.target_number("SELECT COUNT(*) FROM {}.added");
     assert!(
@@ -189,8 +189,8 @@ fn remapped_tables_are_recopied_and_removed_tables_keep_their_rows() {
     let rules = "[[tables]]\nschema = \"{}\"\ntable = \"filtered\"\nwhere = \"v <= 10\"\n\
                  [[tables]]\nschema = \"{}\"\ntable = \"cut\"\ncolumns = [\"id\", \"v\"]\n\
                  [[tables]]\nschema = \"{}\"\ntable = \"moved\"\nto = { table = \"arrived\" }\n";
-    cluster.job.extra = cluster.filled(rules);
-    let plan = cluster.ask(&["plan", &cluster.file_of(&["t"])]);
+    cluster.job.extra = cluster.expand(rules);
+    let plan = cluster.cli(&["plan", &cluster.file_of(&["t"])]);
     let effect = |table: &str| {
         let name = format!("{}.{table}", cluster.schema.base);
         let tables = plan["tables"].as_array().unwrap();
@@ -200,7 +200,7 @@ fn remapped_tables_are_recopied_and_removed_tables_keep_their_rows() {
         ["t", "gone", "filtered", "cut", "moved"].map(effect),
         ["stays", "leaves", "copied_again", "copied_again", "copied_again"]
     );
-    cluster.ask(&["submit", "--update", &cluster.file_of(&["t"])]);
+    cluster.cli(&["submit", "--update", &cluster.file_of(&["t"])]);
     cluster.await_progress("the version is copied", |status| {
         status["version"] == 2 && status["state"] == "streaming" && status["copy"]["tables"] == 4
     });
@@ -226,7 +226,7 @@ fn remapped_tables_are_recopied_and_removed_tables_keep_their_rows() {
     let refused = cluster.refusal(&["revert", JOB, "1"]);
     assert!(refused.contains("PEER1824") && refused.contains("gone"), "{refused}");
     cluster.on_target(&["DROP TABLE {}.gone; DROP TABLE {}.moved"]);
-    cluster.ask(&["revert", JOB, "1"]);
+    cluster.cli(&["revert", JOB, "1"]);
     cluster.await_progress("the first version is copied", |status| {
         status["version"] == 3 && status["state"] == "streaming" && status["copy"]["tables"] == 5
     });
@@ -249,7 +249,7 @@ fn existing_rows_follow_the_existing_table_policy() {
     ] {
         cluster.on_target(&["REPLACE INTO {}.t VALUES (2, 'old'), (9, 'old')", before]);
         cluster.job.sink = format!("existing_table = \"{existing}\"\n");
-        let checked = cluster.ask(&["check", &cluster.file()]).to_string();
+        let checked = cluster.cli(&["check", &cluster.file()]).to_string();
         assert!(
             checked.contains("3 existing rows") || checked.contains("2 existing rows"),
             "{checked}"
@@ -257,7 +257,7 @@ fn existing_rows_follow_the_existing_table_policy() {
         cluster.start_job();
         let rows = cluster.text(&servers().target, "SELECT GROUP_CONCAT(id, v ORDER BY id) FROM {}.t");
         assert_eq!(rows, after, "{existing}");
-        cluster.ask(&["purge", &cluster.job.name, "--yes"]);
+        cluster.cli(&["purge", &cluster.job.name, "--yes"]);
     }
 }
 
@@ -281,7 +281,7 @@ fn target_table_may_have_extra_and_wider_columns() {
     let rows = "SELECT GROUP_CONCAT(id, v, IFNULL(n, '-') ORDER BY id) FROM {}.t";
     let expected = cluster.text(&servers().source, rows);
     let executed = cluster.runtime.block_on(servers().source.executed());
-    cluster.await_status("the target has everything", |status| has_all(status, &executed));
+    cluster.await_status("the target has everything", |status| has_applied(status, &executed));
     assert_eq!(cluster.text(&servers().target, rows), expected);
     let kept = "SELECT GROUP_CONCAT(DISTINCT note) FROM {}.t";
     assert_eq!(cluster.text(&servers().target, kept), "own", "its own column stays");
@@ -303,11 +303,11 @@ fn adding_a_shard_keeps_the_other_shards_rows() {
     // Rows that nobody of the job brought would go.
     cluster.job.sink = "existing_table = \"truncate\"\n".to_owned();
     let first = rule("a", "where = \"id < 10\"");
-    cluster.job.extra = cluster.filled(&first);
+    cluster.job.extra = cluster.expand(&first);
     cluster.start_job();
     let with_second = format!("{first}{}", rule("b", "where = \"id >= 10\"\nmerge = true"));
-    cluster.job.extra = cluster.filled(&with_second);
-    cluster.ask(&["submit", &cluster.file(), "--update"]);
+    cluster.job.extra = cluster.expand(&with_second);
+    cluster.cli(&["submit", &cluster.file(), "--update"]);
     cluster.await_status("the second shard is copied", |status| {
         status["version"] == 2 && status["state"] == "streaming" && status["copy"]["tables"] == 2
     });
@@ -319,7 +319,7 @@ fn adding_a_shard_keeps_the_other_shards_rows() {
         let refused = cluster
             .peers
             .any()
-            .json(&["resync", &cluster.job.name, "--table", &cluster.filled(table), "--yes"]);
+            .json(&["resync", &cluster.job.name, "--table", &cluster.expand(table), "--yes"]);
         assert!(refused.unwrap_err().contains("PEER1743"), "{table}");
     }
     cluster.job.extra = cluster.job.extra.replace("id < 10", "id < 9");

@@ -12,7 +12,7 @@ use support::compare::assert_equal;
 use support::peers::{PeerGroup, TestPeer};
 use support::servers::servers;
 use support::traffic::Traffic;
-use support::wait::{has_all, until};
+use support::wait::{has_applied, until};
 
 const JOB: &str = "orders";
 const SOON: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ fn await_state(peer: &TestPeer, state: &str) -> Value {
 fn await_equal(peer: &TestPeer, cluster: &TestCluster) {
     let executed = cluster.runtime.block_on(servers().source.executed());
     until("the target has everything", SOON, || {
-        has_all(&status(peer), &executed).then_some(())
+        has_applied(&status(peer), &executed).then_some(())
     });
     cluster.runtime.block_on(assert_equal(
         &servers().source,
@@ -122,7 +122,7 @@ fn p4_fenced_owner_writes_nothing_after_it_unfreezes() {
         .collect();
     assert!(errors.is_empty(), "it stops quietly: {errors:#?}");
     cluster.runtime.block_on(traffic.end());
-    cluster.ask(&["resume", JOB]);
+    cluster.cli(&["resume", JOB]);
     await_state(cluster.peers.any(), "streaming");
     await_equal(cluster.peers.any(), &cluster);
 }

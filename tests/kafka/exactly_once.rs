@@ -28,7 +28,7 @@ fn kills() -> usize {
 
 /// Inserts, updates and deletes rows of `t` while `faults` runs, then compares a consumer's view with the source.
 fn under_load(cluster: &mut TestCluster, faults: impl FnOnce(&mut TestCluster)) {
-    let (stop, source, table) = (CancellationToken::new(), cluster.source, cluster.filled("{}.t"));
+    let (stop, source, table) = (CancellationToken::new(), cluster.source, cluster.expand("{}.t"));
     let stopping = stop.clone().drop_guard();
     let writing = cluster.runtime.spawn(async move {
         let mut conn = source.conn().await;
@@ -54,7 +54,7 @@ fn under_load(cluster: &mut TestCluster, faults: impl FnOnce(&mut TestCluster)) 
 
 /// Returns a record of the meta topic; `null` if it has none.
 fn meta(cluster: &TestCluster, key: &str) -> Value {
-    let topic = cluster.filled("peer.{}");
+    let topic = cluster.expand("peer.{}");
     let values = cluster.runtime.block_on(async {
         cluster
             .broker()
@@ -65,14 +65,14 @@ fn meta(cluster: &TestCluster, key: &str) -> Value {
             .unwrap()
     });
     values
-        .get(&cluster.filled(key))
+        .get(&cluster.expand(key))
         .map_or(Value::Null, |value| serde_json::from_slice(value).unwrap())
 }
 
 /// Returns a producer with this transactional id, whose open transaction has the first record of `t`.
 fn open_transaction(cluster: &TestCluster, id: &str) -> KafkaProducer {
     let settings = ProducerSettings {
-        transactional_id: cluster.filled(id),
+        transactional_id: cluster.expand(id),
         compression: "none",
         transaction_timeout: LIMIT * 10,
         record_bytes_max: 1000,
@@ -80,7 +80,7 @@ fn open_transaction(cluster: &TestCluster, id: &str) -> KafkaProducer {
     let mut other = cluster
         .runtime
         .block_on(async { cluster.broker().client().await.producer(settings).await.unwrap() });
-    let topic = cluster.filled("{}.{}.t");
+    let topic = cluster.expand("{}.{}.t");
     cluster
         .runtime
         .block_on(other.send(&topic.as_str().into(), 0, None, Some("1".into()), Vec::new()))
@@ -96,7 +96,7 @@ fn first_segment(cluster: &TestCluster) -> PathBuf {
     cluster
         .broker()
         .folder
-        .join(cluster.filled("data/{}.{}.t-0/00000000000000000000.log"))
+        .join(cluster.expand("data/{}.{}.t-0/00000000000000000000.log"))
 }
 
 fn delete_topic(cluster: &TestCluster, topic: &str) {
@@ -106,7 +106,7 @@ fn delete_topic(cluster: &TestCluster, topic: &str) {
             .connect()
             .await
             .admin()
-            .delete_topics([cluster.filled(topic)], Default::default())
+            .delete_topics([cluster.expand(topic)], Default::default())
             .await
     };
     cluster.runtime.block_on(deleting).unwrap();
@@ -147,7 +147,7 @@ fn delivery_is_exactly_once_despite_killed_and_frozen_peers() {
         cluster.await_applied();
         let epoch = meta(cluster, "fence")["epoch"].clone();
         frozen.signal("CONT");
-        cluster.await_seen(frozen, "the old owner knows of the new one", |status| {
+        cluster.await_status_on(frozen, "the old owner knows of the new one", |status| {
             status["sink"]["peer"] == owner(cluster)
         });
         cluster.await_applied();
@@ -214,7 +214,7 @@ fn job_survives_the_loss_of_one_of_three_brokers() {
 fn ended_transaction(word: &str, broker: &Broker, is_commit: bool) -> (TestCluster, KafkaProducer) {
     let cluster = TestCluster::builder(word).kafka(broker.clone()).build();
     cluster.start_kafka_job("topics.partitions = 1");
-    cluster.act("pause");
+    cluster.job_command("pause");
     until("the job has given its producer up", LIMIT, || {
         meta(&cluster, "fence")["owner_id"].is_null().then_some(())
     });
@@ -240,7 +240,7 @@ fn lost_transaction_marker_is_rewritten_or_stops_the_job() {
     let (forgotten, mut producer) = ended_transaction("forgotten", &broker, false);
     forgotten.runtime.block_on(async {
         producer
-            .add_partitions(&[(forgotten.filled("peer.{}").into(), 0)])
+            .add_partitions(&[(forgotten.expand("peer.{}").into(), 0)])
             .await
             .unwrap();
         producer.commit().await.unwrap();
@@ -256,11 +256,11 @@ fn lost_transaction_marker_is_rewritten_or_stops_the_job() {
     assert!(committed.read("{}.{}.t").is_empty(), "consumers wait for the marker");
 
     for cluster in [&committed, &aborted, &forgotten] {
-        cluster.act("resume");
+        cluster.job_command("resume");
     }
     committed.records("t", 1);
     forgotten.run_kafka_commands(forgotten.await_error("PEER1512")["fix"].as_str().unwrap());
-    forgotten.act("restart");
+    forgotten.job_command("restart");
     forgotten.await_state("streaming");
     for cluster in [&aborted, &forgotten] {
         cluster.insert_rows(7, 7);
@@ -334,7 +334,7 @@ fn unsplittable_transaction_is_atomic() {
             &cluster.kafka_job_file("large_transactions = \"whole\""),
         ])
         .unwrap();
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_state("streaming");
     cluster.await_consumer_equal();
 }
@@ -369,7 +369,7 @@ fn new_cluster_resumes_from_the_meta_topic_only_with_adopt() {
     cluster.try_cli(&["submit", &cluster.kafka_job_file("")]).unwrap();
     cluster.await_error("PEER1316");
     cluster.try_cli(&["submit", "--adopt", &cluster.kafka_job_file("")]).unwrap();
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_state("streaming");
     cluster.await_consumer_equal();
 }
@@ -382,7 +382,7 @@ fn deleted_meta_topic_stops_the_job() {
     cluster.start_kafka_job("");
     cluster.try_cli(&["stop", "{}", "--fence"]).unwrap();
     delete_topic(&cluster, "peer.{}");
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_error("PEER1507");
     assert_eq!(cluster.read_topic("{}.{}.t").len(), 10);
     for copies in [2, 3] {
@@ -398,11 +398,11 @@ fn resynced_table_still_publishes_its_deletes() {
     let cluster = TestCluster::builder("resync").kafka(Broker::shared()).build();
     cluster.insert_rows(1, 3);
     cluster.start_kafka_job("debezium.tombstones = false");
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.await_state("paused");
     cluster.on_source(&["DELETE FROM {}.t WHERE id = 2", "ALTER TABLE {}.t ADD w INT"]);
     cluster.try_cli(&["resync", "{}", "--table", "{}.t", "--yes"]).unwrap();
-    cluster.act("resume");
+    cluster.job_command("resume");
     let operations = cluster
         .records("t", 6)
         .into_iter()
@@ -435,11 +435,11 @@ fn filter_update_waits_for_a_split_transaction_to_finish() {
     until("a part is committed", LIMIT, || {
         meta(&cluster, "progress")["split"].is_object().then_some(())
     });
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.await_state("paused");
     cluster.job.table_rule = "table = \"t\"\nwhere = \"id = 20000\"";
     cluster.try_cli(&["submit", "--update", &cluster.kafka_job_file("")]).unwrap();
-    cluster.act("resume");
+    cluster.job_command("resume");
     assert_eq!(cluster.records("t", 20_001)[19_999].value["op"], "c");
 }
 
@@ -454,7 +454,7 @@ fn deleted_topic_stops_the_job_until_its_table_is_removed() {
     cluster.await_error("PEER1506");
     cluster.job.table_rule = "table = \"t\"";
     cluster.try_cli(&["submit", "--update", &cluster.kafka_job_file("")]).unwrap();
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_state("streaming");
     cluster.await_consumer_equal();
 }

@@ -51,7 +51,7 @@ fn job_cannot_send_a_secret_in_plaintext_to_arbitrary_brokers() {
     cluster.try_cli(&["check", &cluster.kafka_job_file("")]).unwrap();
     cluster.peers = PeerGroup::new("plain");
     let endpoint = format!("127.0.0.1:{}", cluster.broker().port + 2);
-    cluster.peers.add_knowing(
+    cluster.peers.add_with_env(
         "one",
         "dc1",
         &[
@@ -98,7 +98,7 @@ fn unsafe_and_mysql_only_operations_are_refused() {
         refusal(&cluster, command, "PEER1111");
     }
     for verb in ["grants", "conflicts", "history"] {
-        cluster.act(verb);
+        cluster.job_command(verb);
     }
     cluster
         .try_cli(&["plan", &cluster.kafka_job_file("compression = \"zstd\"")])
@@ -114,7 +114,7 @@ fn kafka_job_supports_plan_move_status_and_alerts() {
             .try_cli(&["plan", &cluster.kafka_job_file("")])
             .unwrap()
             .to_string()
-            .contains(&cluster.filled(r#""topic":"{}.{}.t""#))
+            .contains(&cluster.expand(r#""topic":"{}.{}.t""#))
     );
     cluster.start_kafka_job("");
     cluster.peers.add("two", "beijing", &[]);
@@ -134,7 +134,7 @@ fn kafka_job_supports_plan_move_status_and_alerts() {
 fn peer_copy_writes_a_schema_to_kafka_and_can_be_repeated() {
     let cluster = TestCluster::builder("copied").kafka(Broker::shared()).build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
-    let source = cluster.filled(&format!("mysql://root@127.0.0.1:{}/{{}}", cluster.source.port));
+    let source = cluster.expand(&format!("mysql://root@127.0.0.1:{}/{{}}", cluster.source.port));
     for expected in [2, 4] {
         let mut command = cluster
             .peers

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
-use crate::support::kafka::story;
+use crate::support::kafka::summarize;
 use crate::support::servers;
 
 #[test]
@@ -47,7 +47,7 @@ fn key_changes_and_filters_leave_tombstones_in_a_compacted_topic() {
     let row = |operation, id| format!(r#"{operation} {{"id":{id},"v":"in"}}"#);
     let tombstone = |id| format!(r#"tombstone {{"id":{id}}}"#);
     assert_eq!(
-        story(&records),
+        summarize(&records),
         [
             row("c", 2),
             row("c", 1),
@@ -89,7 +89,10 @@ fn related_rows_stay_ordered_in_one_partition() {
         "DELETE FROM {}.bag WHERE n = 1",
     ]);
     let bag = cluster.records("bag", 4);
-    assert_eq!(story(&bag), [r#"r {"n":1}"#, r#"r {"n":1}"#, r#"u {"n":2}"#, r#"d {"n":1}"#]);
+    assert_eq!(
+        summarize(&bag),
+        [r#"r {"n":1}"#, r#"r {"n":1}"#, r#"u {"n":2}"#, r#"d {"n":1}"#]
+    );
     assert!(
         bag.iter()
             .all(|record| record.key.is_null() && record.partition == bag[0].partition)
@@ -130,7 +133,7 @@ fn oversized_row_blocks_its_transaction_until_a_policy_is_set() {
             &cluster.kafka_job_file(&format!("{small}\noversized = \"skeleton\"")),
         ])
         .unwrap();
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_state("streaming");
     let last = cluster.records("t", 3).remove(2);
     assert_eq!(last.value["after"], json!({ "id": 3, "v": null }));

@@ -2,7 +2,7 @@
 
 use crate::support::broker::Broker;
 use crate::support::cluster::TestCluster;
-use crate::support::kafka::story;
+use crate::support::kafka::summarize;
 use crate::support::servers::servers;
 
 #[test]
@@ -31,7 +31,7 @@ fn the_rows_of_a_dropped_table_are_published(cluster: &TestCluster) {
         if has_vectors {
             sql.to_owned()
         } else {
-            cluster.runtime.block_on(cluster.source.in_its_words(sql))
+            cluster.runtime.block_on(cluster.source.adapt_sql(sql))
         }
     });
     cluster.run_while_paused(&[
@@ -41,7 +41,7 @@ fn the_rows_of_a_dropped_table_are_published(cluster: &TestCluster) {
     ]);
     cluster.on_source(&[&create, &insert]);
     let (kept, gone) = (cluster.records("kept", 1), cluster.records("gone", 1));
-    assert_eq!((&gone[0].raw_key, story(&gone)), (&kept[0].raw_key, story(&kept)));
+    assert_eq!((&gone[0].raw_key, summarize(&gone)), (&kept[0].raw_key, summarize(&kept)));
 }
 
 fn usual_migrations_need_no_metadata(cluster: &TestCluster) {
@@ -57,10 +57,10 @@ fn usual_migrations_need_no_metadata(cluster: &TestCluster) {
         "TRUNCATE n",
         "INSERT INTO n VALUES (30, 3, 300)",
     ]);
-    assert_eq!(story(&cluster.records("m", 2)), [r#"c {"id":1}"#, r#"c {"a":20,"id":2}"#]);
+    assert_eq!(summarize(&cluster.records("m", 2)), [r#"c {"id":1}"#, r#"c {"a":20,"id":2}"#]);
     cluster.run_while_paused(&["USE {}", "ALTER TABLE n DROP a, RENAME COLUMN b TO c", "DELETE FROM n"]);
     assert_eq!(
-        story(&cluster.records("n", 4)),
+        summarize(&cluster.records("n", 4)),
         [
             "t null",
             r#"c {"a":30,"b":300,"id":3}"#,
@@ -85,9 +85,9 @@ fn an_unknown_definition_waits_for_an_operator(cluster: &TestCluster) {
     assert!(cluster.read_topic("{}.{}.t").is_empty());
     let command = error["fix"].as_str().unwrap().split('`').nth(1).unwrap().replace("JOB", "{}");
     cluster.try_cli(&Vec::from_iter(command.split(' ').skip(1))).unwrap();
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_state("streaming");
-    assert_eq!(story(&cluster.records("t", 2)), ["t null", r#"r {"id":1,"x":"a"}"#]);
+    assert_eq!(summarize(&cluster.records("t", 2)), ["t null", r#"r {"id":1,"x":"a"}"#]);
 }
 
 #[test]
@@ -102,12 +102,12 @@ fn swapped_in_table_is_copied_without_missing_changes() {
         "RENAME TABLE t TO _t_old, _t_new TO t",
         "DELETE FROM t WHERE id = 1",
     ]);
-    assert_eq!(story(&cluster.records("t", 2)), [r#"d {"id":1}"#, r#"r {"id":2}"#]);
+    assert_eq!(summarize(&cluster.records("t", 2)), [r#"d {"id":1}"#, r#"r {"id":2}"#]);
     cluster.on_source(&[
         "USE {}",
         "CREATE TABLE u LIKE t",
         "INSERT INTO u VALUES (7)",
         "RENAME TABLE t TO old, u TO t",
     ]);
-    assert_eq!(story(&cluster.records("t", 3))[2], r#"r {"id":7}"#);
+    assert_eq!(summarize(&cluster.records("t", 3))[2], r#"r {"id":7}"#);
 }

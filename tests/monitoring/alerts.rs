@@ -113,7 +113,7 @@ fn alert_is_deduplicated_and_survives_a_killed_sender() {
     assert_eq!(incidents[0], incidents[1]);
 
     timed(&web, "FIRING: peer:a peer_gone", || cluster.peers.peer_mut("a").kill());
-    timed(&web, "RESOLVED: alerts conflict", || drop(cluster.act("stop")));
+    timed(&web, "RESOLVED: alerts conflict", || drop(cluster.job_command("stop")));
     let all = web.messages("");
     assert_eq!(all.len(), 3, "each is sent once: {all:#?}");
     assert_eq!(body(&all[0])["since"], body(&all[2])["since"]);
@@ -130,7 +130,7 @@ fn documented_receivers_get_alerts_after_retries() {
     let web = TestReceiver::https(folder.tls(), vec![(503, SECRET), (200, r#"{"errcode":45009}"#)]);
     let (mail, output) = (TestReceiver::smtp(folder.tls()), folder.write("output", ""));
     let config = folder.examples(&web, &mail, &output);
-    let peer = peers.add_knowing("a", "dc1", &[("PEER_CONFIG", &config), ("PEER_SECRET_DB", SECRET)]);
+    let peer = peers.add_with_env("a", "dc1", &[("PEER_CONFIG", &config), ("PEER_SECRET_DB", SECRET)]);
     ask(peer, "alerts test");
 
     let says_test = |text: &Value| text.as_str().unwrap().contains("This is a test");
@@ -181,7 +181,7 @@ fn webhook_goes_through_the_proxy_unless_its_host_is_exempt() {
         ("HTTP_PROXY", "http://127.0.0.1:1"),
         ("NO_PROXY", "example.com,0.0.0.0"),
     ];
-    let peer = peers.add_knowing("a", "dc1", &variables);
+    let peer = peers.add_with_env("a", "dc1", &variables);
     ask(peer, "alerts test");
 
     remote.await_message("POST /proxied ");
@@ -288,7 +288,7 @@ fn terminated_peer_raises_an_alert_until_it_is_forgotten() {
     for line in ["alerts mute * 0", "alerts set * peer_gone=0", "node leave b"] {
         ask(peers.peer("a"), line);
     }
-    peers.peer_mut("b").await_end();
+    peers.peer_mut("b").await_exit();
     peers.add("c", "dc1", &[]);
     until("a knows c", Duration::from_secs(20), || {
         ask(peers.peer("a"), "members")["members"].get(2).cloned()

@@ -58,7 +58,7 @@ fn log_of_failures(format: &str) -> String {
 
     peer.json(&["node", "log", "error"]).unwrap();
     cluster.on_target(&["UPDATE {}.t SET id = 1"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     assert!(
         cluster
             .await_state("failed")

@@ -107,7 +107,7 @@ fn every_pipeline_stage_updates_its_metrics() {
         "labels are jobs, tasks, states, reasons, health and the version only: {labels:?}"
     );
 
-    cluster.act("pause");
+    cluster.job_command("pause");
     until("the lag of a job that stands still rises", Duration::from_secs(20), || {
         (scrape(peer)[&format!("peer_applier_lag_seconds{{{sink}}}")] > 2.0).then_some(())
     });

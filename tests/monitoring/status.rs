@@ -31,7 +31,7 @@ fn table_lock_is_reported_without_performance_schema() {
     let mut holder: Conn = cluster.runtime.block_on(servers().target.conn());
     cluster
         .runtime
-        .block_on(holder.query_drop(cluster.filled("LOCK TABLES {}.t READ")))
+        .block_on(holder.query_drop(cluster.expand("LOCK TABLES {}.t READ")))
         .unwrap();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     await_status(
@@ -55,13 +55,13 @@ fn status_names_the_blocking_session() {
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     cluster.submit_other("locks-other", (servers().source, target), "\"snapshot\"", "", &[]);
     let peer = cluster.peers.any();
-    cluster.await_other("locks-other", "streaming");
+    cluster.await_job_state("locks-other", "streaming");
     let holder: Conn = cluster.runtime.block_on(target.conn());
     let session = holder.id();
     let mut holder = Some(holder);
     let mut run = |sql: &str| {
         let mut conn = holder.take().expect("it is given back");
-        cluster.runtime.block_on(conn.query_drop(cluster.filled(sql))).expect(sql);
+        cluster.runtime.block_on(conn.query_drop(cluster.expand(sql))).expect(sql);
         holder = Some(conn);
     };
 
@@ -82,7 +82,7 @@ fn status_names_the_blocking_session() {
     cluster.on_source(&["ALTER TABLE {}.t ADD COLUMN w INT"]);
     let status = await_status(peer, "locks-other", "the reader of the table is named", waits_for(session));
     let work = status["sink"]["now"]["what"].as_str().expect("the schema change");
-    assert_eq!(work, cluster.filled("ALTER TABLE {}.t"));
+    assert_eq!(work, cluster.expand("ALTER TABLE {}.t"));
     run("COMMIT");
     await_status(peer, "locks-other", "the table is changed", |status| {
         status["caught_up"] == true
@@ -109,13 +109,13 @@ fn halted_job_shows_its_position_and_growing_lag() {
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     cluster.await_equal(LIMIT);
     cluster.await_status("caught up", |status| status["caught_up"] == true);
-    cluster.act("pause");
+    cluster.job_command("pause");
     let first = cluster.await_status("it stands, and its position is known", |status| {
         status["state"] == "paused" && status["position"]["applied"].is_string() && status["lag_ms"].is_u64()
     });
     let lag = |status: &Value| status["lag_ms"].as_u64().unwrap_or(0);
     cluster.await_status("the lag grows", |status| lag(status) > lag(&first) + 1000);
-    let jobs = cluster.ask(&["jobs"]);
+    let jobs = cluster.cli(&["jobs"]);
     let line = jobs["jobs"]
         .as_array()
         .unwrap()
@@ -130,7 +130,7 @@ fn halted_job_shows_its_position_and_growing_lag() {
         lag_metric(&cluster).filter(|lag| *lag > 1.0)
     });
 
-    cluster.act("resume");
+    cluster.job_command("resume");
     let status = cluster.await_status("caught up again", |status| {
         status["state"] == "streaming" && status["caught_up"] == true
     });
@@ -163,7 +163,7 @@ fn resubmitted_job_does_not_inherit_old_errors() {
     peer.json(&["purge", &cluster.job.name, "--yes"]).unwrap();
     cluster.submit();
     cluster.await_status("the next one is well", |status| status["caught_up"] == true);
-    let history = cluster.act("history");
+    let history = cluster.job_command("history");
     assert!(history["errors"].is_null(), "{history:#}");
 }
 

@@ -20,7 +20,7 @@ fn status_reports_commit_sizes_and_slow_keyless_tables() {
         .build();
     cluster.on_source(&["ALTER TABLE {}.log DROP PRIMARY KEY"]);
     cluster.start_job();
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.await_state("paused");
     let write = |at: u64| {
         let into = |table: &str| format!("INSERT INTO {{}}.{table} VALUES ({at}, 'waits')");
@@ -29,7 +29,7 @@ fn status_reports_commit_sizes_and_slow_keyless_tables() {
     let statements: Vec<String> = (0..WAITING).flat_map(write).collect();
     let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
     cluster.on_source(&statements);
-    cluster.act("resume");
+    cluster.job_command("resume");
     let status = cluster.await_status("all of it is applied and told", |status| {
         status["row_by_row"][0]["rows"] == WAITING && status["caught_up"] == true
     });
@@ -81,8 +81,8 @@ fn copying_over_a_slow_link(word: &str) -> TestCluster {
 }
 
 /// Lets the copy end, and compares.
-fn end_in_a_hurry(cluster: &TestCluster) {
-    cluster.ask(&["set", &cluster.job.name, "link.rate=0"]);
+fn finish_unthrottled(cluster: &TestCluster) {
+    cluster.cli(&["set", &cluster.job.name, "link.rate=0"]);
     cluster.await_state("streaming");
     cluster.await_equal(Duration::from_secs(60));
 }
@@ -110,5 +110,5 @@ fn copy_pauses_while_the_stream_lags() {
     cluster.await_status("more of the copy is there", |status| {
         status["copy"]["rows"].as_u64().unwrap_or(0) > before + 1000
     });
-    end_in_a_hurry(&cluster);
+    finish_unthrottled(&cluster);
 }

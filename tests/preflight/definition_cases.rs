@@ -4,30 +4,30 @@
 use peer::core::job::spec::{JobSpec, Secret};
 use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
 
-use super::fixture::{CheckFixture, On, Seed, seed};
+use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;
 
 /// For a source of version 8.0 and a target from 9.6 on, as the tests have them unless told otherwise.
-pub fn seeds(fixture: &CheckFixture) -> Vec<Seed> {
+pub fn cases(fixture: &CheckFixture) -> Vec<Case> {
     if std::env::var("PEER_TEST_SERVERS").is_ok_and(|servers| servers != "8.0 9.7") {
         return Vec::new();
     }
-    let mut seeds = generated(fixture);
-    seeds.extend(by_hand());
-    seeds.extend(parents_and_names());
-    seeds.extend(others(fixture));
-    seeds
+    let mut cases = generated(fixture);
+    cases.extend(by_hand());
+    cases.extend(parents_and_names());
+    cases.extend(others(fixture));
+    cases
 }
 
 /// A table `c` on the source, instead of the fixture's.
-fn table(name: &'static str, id: &'static str, columns: &str) -> Seed {
-    seed(name, id)
-        .does(
-            On::Source,
+fn table(name: &'static str, id: &'static str, columns: &str) -> Case {
+    case(name, id)
+        .setup(
+            ServerRole::Source,
             &[&format!("CREATE TABLE {{s}}.c (id INT PRIMARY KEY, {columns})")],
         )
-        .undone(On::Source, &["DROP TABLE IF EXISTS {s}.c"])
-        .undone(On::Target, &["DROP DATABASE IF EXISTS {s}"])
+        .teardown(ServerRole::Source, &["DROP TABLE IF EXISTS {s}.c"])
+        .teardown(ServerRole::Target, &["DROP DATABASE IF EXISTS {s}"])
         .spec(|spec| spec.tables[0].table = "c".into())
 }
 
@@ -57,7 +57,7 @@ fn rule(
     }
 }
 
-fn generated(fixture: &CheckFixture) -> Vec<Seed> {
+fn generated(fixture: &CheckFixture) -> Vec<Case> {
     const MD5: &str = "e VARCHAR(50), h CHAR(32) AS (MD5(e)) VIRTUAL, KEY (h)";
     const SHA1: &str = "e VARCHAR(50), h CHAR(40) AS (SHA1(e)) STORED NOT NULL";
     const TEXT: &str = "t VARCHAR(9), n INT AS (t) VIRTUAL";
@@ -73,17 +73,17 @@ fn generated(fixture: &CheckFixture) -> Vec<Seed> {
             .spec(rule(fixture, &[], &["h"]))
             .finds("tested by creating"),
         table("a number made of a text that is none", "PEER2047", TEXT)
-            .does(On::Source, &[ROW])
+            .setup(ServerRole::Source, &[ROW])
             .warns("computing the column raises a warning"),
         table("the same, as a plain one", "PEER2041", TEXT)
-            .does(On::Source, &[ROW])
+            .setup(ServerRole::Source, &[ROW])
             .spec(rule(fixture, &[], &["n"]))
             .finds("tested by creating"),
         table("a plain column, and images without it", "PEER2048", TEXT)
-            .sets(On::Source, "binlog_row_image", "'MINIMAL'", "'FULL'")
+            .set_global(ServerRole::Source, "binlog_row_image", "'MINIMAL'", "'FULL'")
             .spec(rule(fixture, &[], &["n"]))
             .fails("binlog_row_image = MINIMAL")
-            .fixed(On::Source),
+            .fixed(ServerRole::Source),
         table("a date made of a TIMESTAMP", "PEER2046", ZONED).warns("`d` of {s}.c"),
         table(
             "a check of a TIMESTAMP",
@@ -95,7 +95,7 @@ fn generated(fixture: &CheckFixture) -> Vec<Seed> {
 }
 
 /// What only a table of the operator's own can leave out.
-fn by_hand() -> Vec<Seed> {
+fn by_hand() -> Vec<Case> {
     const PLAIN: [&str; 2] = [
         "CREATE DATABASE {s}",
         "CREATE TABLE {s}.c (id INT PRIMARY KEY, e VARCHAR(50))",
@@ -104,7 +104,7 @@ fn by_hand() -> Vec<Seed> {
         [
             table(name, "PEER2041", columns).fails(says),
             table("the same, with a table made by hand", "PEER2041", columns)
-                .does(On::Target, &PLAIN)
+                .setup(ServerRole::Target, &PLAIN)
                 .finds("the target has every table"),
         ]
     };
@@ -122,33 +122,39 @@ fn by_hand() -> Vec<Seed> {
     .collect()
 }
 
-fn parents_and_names() -> Vec<Seed> {
+fn parents_and_names() -> Vec<Case> {
     const CHILD: &str = "p INT, CONSTRAINT up FOREIGN KEY (p) REFERENCES parent (id)";
     let child = |name: &'static str, id: &'static str| {
-        let mut child = seed(name, id)
-            .does(On::Source, &["CREATE TABLE {s}.parent (id INT PRIMARY KEY)"])
-            .undone(On::Source, &["DROP TABLE IF EXISTS {s}.c", "DROP TABLE IF EXISTS {s}.parent"])
-            .undone(On::Target, &["DROP DATABASE IF EXISTS {s}"])
+        let mut child = case(name, id)
+            .setup(ServerRole::Source, &["CREATE TABLE {s}.parent (id INT PRIMARY KEY)"])
+            .teardown(
+                ServerRole::Source,
+                &["DROP TABLE IF EXISTS {s}.c", "DROP TABLE IF EXISTS {s}.parent"],
+            )
+            .teardown(ServerRole::Target, &["DROP DATABASE IF EXISTS {s}"])
             .spec(|spec| spec.tables[0].table = "c".into());
-        child = child.does(On::Source, &[&format!("CREATE TABLE {{s}}.c (id INT PRIMARY KEY, {CHILD})")]);
+        child = child.setup(
+            ServerRole::Source,
+            &[&format!("CREATE TABLE {{s}}.c (id INT PRIMARY KEY, {CHILD})")],
+        );
         child
     };
     vec![
         child("a parent of the target with another type", "PEER2041")
-            .does(
-                On::Target,
+            .setup(
+                ServerRole::Target,
                 &["CREATE DATABASE {s}", "CREATE TABLE {s}.parent (id BIGINT PRIMARY KEY)"],
             )
             .fails("foreign key constraint 'up' are incompatible"),
         child("a parent that the target has", "PEER2041")
-            .does(
-                On::Target,
+            .setup(
+                ServerRole::Target,
                 &["CREATE DATABASE {s}", "CREATE TABLE {s}.parent (id INT PRIMARY KEY)"],
             )
             .finds("tested by creating"),
         child("an old copy that kept the name of a constraint", "PEER2044")
-            .does(
-                On::Target,
+            .setup(
+                ServerRole::Target,
                 &[
                     "CREATE DATABASE {s}",
                     "CREATE TABLE {s}.parent (id INT PRIMARY KEY)",
@@ -156,11 +162,11 @@ fn parents_and_names() -> Vec<Seed> {
                 ],
             )
             .fails("{s}.c_old")
-            .fixed(On::Target),
+            .fixed(ServerRole::Target),
     ]
 }
 
-fn others(fixture: &CheckFixture) -> Vec<Seed> {
+fn others(fixture: &CheckFixture) -> Vec<Case> {
     let user = fixture.user.clone();
     let as_user = move |spec: &mut JobSpec| {
         spec.tables[0].table = "c".into();
@@ -174,27 +180,27 @@ fn others(fixture: &CheckFixture) -> Vec<Seed> {
     };
     const ROWS: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, INDEX, DROP";
     let vector = |name: &'static str| {
-        seed(name, "PEER2041")
-            .does(
-                On::Target,
+        case(name, "PEER2041")
+            .setup(
+                ServerRole::Target,
                 &[
                     "CREATE DATABASE IF NOT EXISTS {s}",
                     "CREATE TABLE {s}.c (id INT PRIMARY KEY, v VECTOR(3))",
                 ],
             )
-            .undone(On::Target, &["DROP DATABASE IF EXISTS {s}"])
+            .teardown(ServerRole::Target, &["DROP DATABASE IF EXISTS {s}"])
     };
     let to_older = rule(fixture, &["id"], &[]);
     vec![
         table("a table in a tablespace", "PEER2041", "v INT")
-            .does(
-                On::Source,
+            .setup(
+                ServerRole::Source,
                 &[
                     "CREATE TABLESPACE {s}_space ADD DATAFILE '{s}_space.ibd' ENGINE = InnoDB",
                     "ALTER TABLE {s}.c TABLESPACE {s}_space",
                 ],
             )
-            .undone(On::Source, &["DROP TABLESPACE {s}_space"])
+            .teardown(ServerRole::Source, &["DROP TABLESPACE {s}_space"])
             .finds("tested by creating"),
         vector("a VECTOR for a server that has none")
             .spec(move |spec| {
@@ -213,8 +219,8 @@ fn others(fixture: &CheckFixture) -> Vec<Seed> {
             "PEER2043",
             "p INT, FOREIGN KEY (p) REFERENCES c (id)",
         )
-        .does(
-            On::Target,
+        .setup(
+            ServerRole::Target,
             &[
                 "CREATE USER {u} IDENTIFIED BY 'right'",
                 &format!("GRANT {ROWS} ON {{s}}.* TO {{u}}"),
@@ -222,22 +228,22 @@ fn others(fixture: &CheckFixture) -> Vec<Seed> {
                 "GRANT ALL ON {m}_shadow.* TO {u}",
             ],
         )
-        .undone(On::Target, &["DROP USER IF EXISTS {u}"])
+        .teardown(ServerRole::Target, &["DROP USER IF EXISTS {u}"])
         .spec(as_user.clone())
         .fails("cannot create foreign keys that refer to {s}.c")
-        .fixed(On::Target),
+        .fixed(ServerRole::Target),
         table("an account that may not try definitions", "PEER2042", "v INT")
-            .does(
-                On::Target,
+            .setup(
+                ServerRole::Target,
                 &[
                     "CREATE USER {u} IDENTIFIED BY 'right'",
                     "GRANT ALL ON {s}.* TO {u}",
                     "GRANT ALL ON {m}.* TO {u}",
                 ],
             )
-            .undone(On::Target, &["DROP USER IF EXISTS {u}"])
+            .teardown(ServerRole::Target, &["DROP USER IF EXISTS {u}"])
             .spec(as_user)
             .warns("not tested: ")
-            .fixed(On::Target),
+            .fixed(ServerRole::Target),
     ]
 }

@@ -27,7 +27,7 @@ async fn inspect(spec: &JobSpec, source: SourceFacts) -> CheckReport {
     check_target(spec.sink.as_mysql().unwrap(), &question, &now_us).await.unwrap()
 }
 
-fn of_id<'a>(findings: &'a [Finding], id: &str) -> Vec<&'a Finding> {
+fn finding_with_code<'a>(findings: &'a [Finding], id: &str) -> Vec<&'a Finding> {
     findings.iter().filter(|finding| finding.id == id).collect()
 }
 
@@ -56,7 +56,7 @@ async fn family(word: &str, tables: usize) -> CheckFixture {
 }
 
 /// Schemas and tables of tries, of this fixture.
-async fn left_behind(fixture: &CheckFixture) -> u64 {
+async fn leftover_tables(fixture: &CheckFixture) -> u64 {
     let sql = format!(
         "SELECT COUNT(*) FROM information_schema.tables WHERE table_schema IN ('{0}_shadow', '{1}')",
         fixture.schema.meta, fixture.schema.base
@@ -71,14 +71,14 @@ async fn concurrent_dry_runs_leave_no_tables_behind() {
     let source = facts(&fixture.spec).await;
     let inspections = (0..4).map(|_| inspect(&fixture.spec, source.clone()));
     for report in futures_util::future::join_all(inspections).await {
-        let tried = of_id(&report.findings, "PEER2041");
+        let tried = finding_with_code(&report.findings, "PEER2041");
         assert!(tried.len() == 1 && tried[0].severity == Severity::Ok, "{tried:#?}");
         // A machine with much else to do may not come to all of them.
-        for left in of_id(&report.findings, "PEER2042") {
+        for left in finding_with_code(&report.findings, "PEER2042") {
             assert!(left.found.ends_with("too many for one check"), "{left:#?}");
         }
     }
-    assert_eq!(left_behind(&fixture).await, 0);
+    assert_eq!(leftover_tables(&fixture).await, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,7 +91,7 @@ async fn next_check_drops_tables_left_by_a_crashed_peer() {
         async move { inspect(&spec, source).await }
     });
     let start = Instant::now();
-    while left_behind(&fixture).await < 10 {
+    while leftover_tables(&fixture).await < 10 {
         assert!(start.elapsed() < LIMIT && !dying.is_finished(), "it made no tables");
     }
     dying.abort();
@@ -99,8 +99,12 @@ async fn next_check_drops_tables_left_by_a_crashed_peer() {
     // The server ends the session when it looks at the connection again.
     loop {
         let report = inspect(&fixture.spec, source.clone()).await;
-        assert_eq!(of_id(&report.findings, "PEER2041")[0].severity, Severity::Ok, "{report:#?}");
-        let left = left_behind(&fixture).await;
+        assert_eq!(
+            finding_with_code(&report.findings, "PEER2041")[0].severity,
+            Severity::Ok,
+            "{report:#?}"
+        );
+        let left = leftover_tables(&fixture).await;
         if left == 0 {
             break;
         }
@@ -121,14 +125,14 @@ fn job_replicates_tables_that_passed_the_dry_run() {
         "SET sql_mode = '', time_zone = '+08:00'; INSERT INTO {}.t (id, e, at) VALUES (1, 'abc', '2020-01-01 00:30:00')",
     ]);
     let rule = "[[tables]]\nschema = \"{}\"\ntable = \"t\"\n";
-    cluster.job.extra = cluster.filled(rule);
+    cluster.job.extra = cluster.expand(rule);
     let refused = cluster.peers.any().cli(&["submit", &cluster.file()]);
     let talk = String::from_utf8_lossy(&refused.stderr).into_owned();
     println!("{talk}");
     for word in ["PEER2041", "disallowed function: `md5`", "plain_columns = [\"h\"]"] {
         assert!(talk.contains(word), "it does not say {word}: {talk}");
     }
-    cluster.job.extra = cluster.filled(&format!("{rule}to = {{ plain_columns = [\"h\", \"n\", \"d\"] }}\n"));
+    cluster.job.extra = cluster.expand(&format!("{rule}to = {{ plain_columns = [\"h\", \"n\", \"d\"] }}\n"));
     cluster.start_job();
     cluster.on_source(&[
         "SET sql_mode = '', time_zone = '+08:00'; INSERT INTO {}.t (id, e, at) VALUES (2, 'def', '2020-01-01 07:59:59'), (3, '7', NULL)",
@@ -170,14 +174,14 @@ fn rejected_row_error_names_the_table_and_a_fix() {
     let failed = cluster.await_state("failed");
     let text = failed["errors"][0].to_string();
     println!("{text}");
-    let fix = cluster.filled("ALTER TABLE `{}`.`t` ALTER CHECK `few` NOT ENFORCED");
-    for word in [cluster.filled("table {}.t"), fix.clone()] {
+    let fix = cluster.expand("ALTER TABLE `{}`.`t` ALTER CHECK `few` NOT ENFORCED");
+    for word in [cluster.expand("table {}.t"), fix.clone()] {
         assert!(text.contains(&word), "it does not say {word}: {text}");
     }
     assert!(!text.contains("manual"), "{text}");
     cluster.on_target(&[&fix]);
     let job = failed["name"].as_str().unwrap();
-    cluster.ask(&["restart", job]);
+    cluster.cli(&["restart", job]);
     let start = Instant::now();
     while cluster.target_number("SELECT COUNT(*) FROM {}.t") == 0 {
         assert!(start.elapsed() < LIMIT, "{:#}", cluster.status());

@@ -1,4 +1,4 @@
-//! A job between the two servers, and seeds that spoil something of it for a moment.
+//! A job between the two servers, and cases that spoil something of it for a moment.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -29,34 +29,34 @@ pub const REPLICA_UUID: &str = "0f0f0f0f-0000-8000-a000-0f0f0f0f0f0f";
 
 /// Which of the two servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum On {
+pub enum ServerRole {
     Source,
     Target,
 }
 
 /// One misconfiguration. `{s}` in statements is the job's schema, `{m}` its meta schema.
-pub struct Seed {
+pub struct Case {
     pub name: &'static str,
     pub id: &'static str,
     pub severity: Severity,
     pub says: String,
-    pub before: Vec<(On, String)>,
-    pub after: Vec<(On, String)>,
+    pub before: Vec<(ServerRole, String)>,
+    pub after: Vec<(ServerRole, String)>,
     pub spec: Box<dyn Fn(&mut JobSpec) + Send + Sync>,
     pub facts: Box<dyn Fn(&mut SourceFacts) + Send + Sync>,
     /// Its fix is run, there, and then nothing of the number is bad any more.
     pub is_fixed: bool,
-    pub fixed_on: On,
+    pub fixed_on: ServerRole,
 }
 
-impl Default for Seed {
+impl Default for Case {
     fn default() -> Self {
-        seed("nothing", "PEER0000")
+        case("nothing", "PEER0000")
     }
 }
 
-pub fn seed(name: &'static str, id: &'static str) -> Seed {
-    Seed {
+pub fn case(name: &'static str, id: &'static str) -> Case {
+    Case {
         name,
         id,
         severity: Severity::Fail,
@@ -66,26 +66,26 @@ pub fn seed(name: &'static str, id: &'static str) -> Seed {
         spec: Box::new(|_| {}),
         facts: Box::new(|_| {}),
         is_fixed: false,
-        fixed_on: On::Source,
+        fixed_on: ServerRole::Source,
     }
 }
 
-impl Seed {
-    pub fn does(mut self, on: On, statements: &[&str]) -> Self {
+impl Case {
+    pub fn setup(mut self, on: ServerRole, statements: &[&str]) -> Self {
         self.before.extend(statements.iter().map(|one| (on, (*one).to_owned())));
         self
     }
 
-    pub fn undone(mut self, on: On, statements: &[&str]) -> Self {
+    pub fn teardown(mut self, on: ServerRole, statements: &[&str]) -> Self {
         self.after.extend(statements.iter().map(|one| (on, (*one).to_owned())));
         self
     }
 
     /// A global variable gets a value, and its old one and no persisted one afterwards.
-    pub fn sets(self, on: On, name: &str, value: &str, old: &str) -> Self {
+    pub fn set_global(self, on: ServerRole, name: &str, value: &str, old: &str) -> Self {
         let (set, reset) = (format!("SET GLOBAL {name} = {value}"), format!("SET GLOBAL {name} = {old}"));
-        self.does(on, &[&set])
-            .undone(on, &[&reset, &format!("RESET PERSIST IF EXISTS {name}")])
+        self.setup(on, &[&set])
+            .teardown(on, &[&reset, &format!("RESET PERSIST IF EXISTS {name}")])
     }
 
     pub fn spec(mut self, change: impl Fn(&mut JobSpec) + Send + Sync + 'static) -> Self {
@@ -114,7 +114,7 @@ impl Seed {
         self
     }
 
-    pub fn fixed(mut self, on: On) -> Self {
+    pub fn fixed(mut self, on: ServerRole) -> Self {
         (self.is_fixed, self.fixed_on) = (true, on);
         self
     }
@@ -149,33 +149,33 @@ impl CheckFixture {
         Self { schema, spec, user }
     }
 
-    pub async fn run(&self, on: On, statements: &[String]) -> Result<(), String> {
+    pub async fn run(&self, on: ServerRole, statements: &[String]) -> Result<(), String> {
         use mysql_async::prelude::Queryable;
         let mut conn = self.server(on).conn().await;
         for statement in statements {
-            let sql = self.filled(statement);
+            let sql = self.expand(statement);
             conn.query_drop(&sql).await.map_err(|error| format!("{sql}: {error}"))?;
         }
         conn.disconnect().await.map_err(|error| error.to_string())
     }
 
-    pub fn filled(&self, text: &str) -> String {
+    pub fn expand(&self, text: &str) -> String {
         text.replace("{s}", &self.schema.base)
             .replace("{m}", &self.schema.meta)
             .replace("{u}", &self.user)
     }
 
-    fn server(&self, on: On) -> Server {
+    fn server(&self, on: ServerRole) -> Server {
         match on {
-            On::Source => servers().source,
-            On::Target => servers().target,
+            ServerRole::Source => servers().source,
+            ServerRole::Target => servers().target,
         }
     }
 
-    /// Everything that both sides tell with the seed's job and facts.
-    pub async fn check(&self, seed: &Seed) -> Vec<Finding> {
+    /// Everything that both sides tell with the case's job and facts.
+    pub async fn check(&self, case: &Case) -> Vec<Finding> {
         let mut spec = self.spec.clone();
-        (seed.spec)(&mut spec);
+        (case.spec)(&mut spec);
         let question = CheckQuestion {
             replica: Some(ReplicaIds {
                 server_id: REPLICA_NUMBER,
@@ -186,7 +186,7 @@ impl CheckFixture {
         let report = check_source(&question, &now_us).await.expect("a look at the source");
         let mut findings = report.findings;
         let source = report.source.map(|mut facts| {
-            (seed.facts)(&mut facts);
+            (case.facts)(&mut facts);
             facts
         });
         let question = CheckQuestion {
@@ -199,10 +199,10 @@ impl CheckFixture {
     }
 
     /// Seeds the misconfiguration, checks, applies the fix, checks again, and cleans up. Returns the finding, or what is wrong with it.
-    pub async fn verdict(&self, seed: &Seed) -> Result<Finding, String> {
-        let outcome = self.tried(seed).await;
+    pub async fn verdict(&self, case: &Case) -> Result<Finding, String> {
+        let outcome = self.tried(case).await;
         let mut undone = Ok(());
-        for (on, statement) in &seed.after {
+        for (on, statement) in &case.after {
             // The rest is undone all the same.
             let one = self.run(*on, std::slice::from_ref(statement)).await;
             undone = undone.and(one);
@@ -210,31 +210,31 @@ impl CheckFixture {
         outcome.and_then(|finding| undone.map(|()| finding))
     }
 
-    async fn tried(&self, seed: &Seed) -> Result<Finding, String> {
-        for (on, statement) in &seed.before {
+    async fn tried(&self, case: &Case) -> Result<Finding, String> {
+        for (on, statement) in &case.before {
             self.run(*on, std::slice::from_ref(statement)).await?;
         }
-        let findings = self.check(seed).await;
-        let says = self.filled(&seed.says);
+        let findings = self.check(case).await;
+        let says = self.expand(&case.says);
         let is_it = |finding: &&Finding| {
-            finding.id == seed.id
-                && finding.severity == seed.severity
+            finding.id == case.id
+                && finding.severity == case.severity
                 && (finding.found.reveal().contains(&says) || finding.object.contains(&says))
         };
         let Some(found) = findings.iter().find(is_it) else {
-            let of_id: Vec<&Finding> = findings.iter().filter(|finding| finding.id == seed.id).collect();
-            return Err(format!("nothing of {:?} that says `{says}`: {of_id:?}", seed.severity));
+            let finding_with_code: Vec<&Finding> = findings.iter().filter(|finding| finding.id == case.id).collect();
+            return Err(format!("nothing of {:?} that says `{says}`: {of_id:?}", case.severity));
         };
         if found.severity > Severity::Ok && (found.expected.is_empty() || found.fix.is_empty()) {
             return Err(format!("without what is expected or a fix: {found:?}"));
         }
-        if seed.is_fixed {
+        if case.is_fixed {
             let fix: Vec<String> = statements(found.fix.reveal()).into_iter().map(str::to_owned).collect();
-            self.run(seed.fixed_on, &fix).await?;
-            let findings = self.check(seed).await;
+            self.run(case.fixed_on, &fix).await?;
+            let findings = self.check(case).await;
             if let Some(still) = findings
                 .iter()
-                .find(|one| one.id == seed.id && one.object == found.object && one.severity > Severity::Ok)
+                .find(|one| one.id == case.id && one.object == found.object && one.severity > Severity::Ok)
             {
                 return Err(format!("after `{}` it is still {still:?}", found.fix));
             }

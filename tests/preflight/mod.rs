@@ -1,6 +1,6 @@
 //! `peer check`: each misconfiguration seeded on real servers is reported with its code, and the suggested statement fixes it.
 //!
-//! Every seed is undone before its verdict counts, so that one that fails leaves the servers as they were. The table of all seeds
+//! Every case is undone before its verdict counts, so that one that fails leaves the servers as they were. The table of all cases
 //! is printed: number, severity, what was seeded, what was told.
 
 use crate::support;
@@ -14,7 +14,7 @@ mod source_cases;
 mod target_cases;
 mod unsupported_servers;
 
-use fixture::{CheckFixture, Seed, seed};
+use fixture::{Case, CheckFixture, case};
 use peer::core::check::cluster;
 use peer::core::check::finding::{Finding, Severity};
 use peer::core::check::report::{CheckQuestion, ClockReading, Part};
@@ -28,7 +28,7 @@ const EXPECTED_WARNINGS: [&str; 3] = ["PEER1802", "PEER1814", "PEER1827"];
 #[ignore = "needs MySQL"]
 async fn well_configured_servers_pass_all_checks() {
     let fixture = CheckFixture::new("fine").await;
-    let findings = fixture.check(&Seed::default()).await;
+    let findings = fixture.check(&Case::default()).await;
     let is_target_older = servers::servers().target.is_before_9().await && !servers::servers().source.is_before_9().await;
     let bad: Vec<&Finding> = findings
         .iter()
@@ -45,13 +45,13 @@ async fn well_configured_servers_pass_all_checks() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
 async fn each_misconfiguration_is_detected_and_its_fix_works() {
-    let fixture = CheckFixture::new("seeds").await;
-    let mut seeds = source_cases::seeds(&fixture);
-    seeds.extend(target_cases::seeds(&fixture));
-    seeds.extend(definition_cases::seeds(&fixture));
+    let fixture = CheckFixture::new("cases").await;
+    let mut cases = source_cases::cases(&fixture);
+    cases.extend(target_cases::cases(&fixture));
+    cases.extend(definition_cases::cases(&fixture));
     let mut faults = Vec::new();
     println!("{:<9} {:<5} {:<46} found", "id", "", "seeded");
-    for one in &seeds {
+    for one in &cases {
         match fixture.verdict(one).await {
             Ok(finding) => println!(
                 "{:<9} {:<5} {:<46} {}: {}{}",
@@ -73,9 +73,9 @@ async fn each_misconfiguration_is_detected_and_its_fix_works() {
         }
     }
     println!(
-        "{} seeds, {} fixed by the suggested statement",
-        seeds.len(),
-        seeds.iter().filter(|one| one.is_fixed).count()
+        "{} cases, {} fixed by the suggested statement",
+        cases.len(),
+        cases.iter().filter(|one| one.is_fixed).count()
     );
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
@@ -142,7 +142,7 @@ async fn all_missing_source_startup_options_are_reported() {
             .any(|finding| finding.id == id && finding.severity > Severity::Ok)
     };
     assert!(!bad("PEER1354"), "{findings:#?}");
-    let as_target = seed("a target without a binlog", "PEER1816").spec(move |spec| spec.sink.endpoint_mut().port = odd.port);
+    let as_target = case("a target without a binlog", "PEER1816").spec(move |spec| spec.sink.endpoint_mut().port = odd.port);
     let finding = fixture.verdict(&as_target.warns("OFF")).await.unwrap();
     println!(
         "{:<9} {:<5} {:<46} {}: {}",

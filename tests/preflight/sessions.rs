@@ -8,10 +8,10 @@ use peer::core::job::spec::Secret;
 use peer::core::stream::gtid_set::GtidSet;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
 
-use super::fixture::{CheckFixture, On, REPLICA_NUMBER, REPLICA_UUID, Seed, statements};
+use super::fixture::{Case, CheckFixture, REPLICA_NUMBER, REPLICA_UUID, ServerRole, statements};
 use crate::support::servers::servers;
 
-fn of_id<'a>(findings: &'a [Finding], id: &str) -> &'a Finding {
+fn finding_with_code<'a>(findings: &'a [Finding], id: &str) -> &'a Finding {
     findings
         .iter()
         .find(|finding| finding.id == id)
@@ -42,23 +42,26 @@ async fn replica_with_the_same_uuid_or_server_id_is_reported() {
         let reader = BinlogReader::open(&fixture.spec.source.endpoint, options, Scope::new(Vec::new()))
             .await
             .unwrap();
-        let findings = fixture.check(&Seed::default()).await;
+        let findings = fixture.check(&Case::default()).await;
         reader.close().await;
-        let found = of_id(&findings, "PEER1832");
+        let found = finding_with_code(&findings, "PEER1832");
         tell(name, found);
         assert_eq!(found.severity, severity, "{found:?}");
         assert!(found.found.contains(says) && !found.fix.is_empty(), "{found:?}");
         // The server forgets a replica when it next writes to it.
         for _ in 0..600 {
-            let findings = fixture.check(&Seed::default()).await;
-            if of_id(&findings, "PEER1832").severity == Severity::Ok {
+            let findings = fixture.check(&Case::default()).await;
+            if finding_with_code(&findings, "PEER1832").severity == Severity::Ok {
                 break;
             }
-            fixture.run(On::Source, &["FLUSH BINARY LOGS".to_owned()]).await.unwrap();
+            fixture
+                .run(ServerRole::Source, &["FLUSH BINARY LOGS".to_owned()])
+                .await
+                .unwrap();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         assert_eq!(
-            of_id(&fixture.check(&Seed::default()).await, "PEER1832").severity,
+            finding_with_code(&fixture.check(&Case::default()).await, "PEER1832").severity,
             Severity::Ok
         );
     }
@@ -70,7 +73,7 @@ async fn missing_privilege_to_kill_other_sessions_is_reported() {
     let fixture = CheckFixture::new("sessions").await;
     let run = async |statements: &[&str]| {
         let statements: Vec<String> = statements.iter().map(|one| (*one).to_owned()).collect();
-        fixture.run(On::Target, &statements).await.unwrap();
+        fixture.run(ServerRole::Target, &statements).await.unwrap();
     };
     run(&[
         "CREATE USER {u} IDENTIFIED BY 'right'",
@@ -99,22 +102,22 @@ async fn missing_privilege_to_kill_other_sessions_is_reported() {
     .await;
     let user = fixture.user.clone();
     let certificate = servers().target.certificate();
-    let seed = super::fixture::seed("a session of another account", "PEER1831").spec(move |spec| {
+    let case = super::fixture::case("a session of another account", "PEER1831").spec(move |spec| {
         spec.sink.endpoint_mut().user = user.clone();
         spec.sink.endpoint_mut().tls = peer::core::job::spec::TlsMode::Required;
         spec.sink.endpoint_mut().tls_certificate = Some(certificate.clone());
         spec.sink.endpoint_mut().password = Secret::Text("right".into());
         spec.sink.endpoint_mut().tls_certificate = Some(servers().target.certificate());
     });
-    let findings = fixture.check(&seed).await;
-    let found = of_id(&findings, "PEER1831");
-    tell(seed.name, found);
+    let findings = fixture.check(&case).await;
+    let found = finding_with_code(&findings, "PEER1831");
+    tell(case.name, found);
     let mut new = as_user(&fixture.user).await.unwrap();
     let refused = new.query_drop(format!("KILL CONNECTION {}", old.id())).await.is_err();
     run(&statements(&found.fix)).await;
     new.disconnect().await.unwrap();
-    let after = fixture.check(&seed).await;
-    let after = of_id(&after, "PEER1831").clone();
+    let after = fixture.check(&case).await;
+    let after = finding_with_code(&after, "PEER1831").clone();
     let mut new = as_user(&fixture.user).await.unwrap();
     let killed = new.query_drop(format!("KILL CONNECTION {}", old.id())).await;
     new.disconnect().await.unwrap();
@@ -132,19 +135,19 @@ async fn missing_privilege_to_kill_other_sessions_is_reported() {
 async fn history_list_length_grows_with_an_open_snapshot() {
     let fixture = CheckFixture::new("history").await;
     let length = async || {
-        let findings = fixture.check(&Seed::default()).await;
-        let found = of_id(&findings, "PEER1833").found.clone();
+        let findings = fixture.check(&Case::default()).await;
+        let found = finding_with_code(&findings, "PEER1833").found.clone();
         let (number, _) = found.split_once(' ').unwrap();
         number.parse::<u64>().unwrap_or_else(|_| panic!("{found}"))
     };
     let mut view = servers().source.conn().await;
     view.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.unwrap();
     fixture
-        .run(On::Source, &["INSERT INTO {s}.a VALUES (0)".to_owned()])
+        .run(ServerRole::Source, &["INSERT INTO {s}.a VALUES (0)".to_owned()])
         .await
         .unwrap();
     let updates: Vec<String> = (0..200).map(|n| format!("UPDATE {{s}}.a SET id = {} ", n + 1)).collect();
-    fixture.run(On::Source, &updates).await.unwrap();
+    fixture.run(ServerRole::Source, &updates).await.unwrap();
     let grown = length().await;
     view.disconnect().await.unwrap();
     assert!(grown >= 200, "{grown} after 200 transactions behind a view");

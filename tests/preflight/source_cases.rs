@@ -6,7 +6,7 @@ use peer::core::stream::gtid_set::GtidSet;
 use peer::core::stream::position::BinlogPosition;
 use peer::core::table::schema::TableName;
 
-use super::fixture::{CheckFixture, On, Seed, seed};
+use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;
 
 const GRANTED: [&str; 2] = ["CREATE USER {u} IDENTIFIED BY 'right'", "GRANT SELECT ON {s}.* TO {u}"];
@@ -56,76 +56,76 @@ fn as_user(fixture: &CheckFixture, password: &'static str) -> impl Fn(&mut JobSp
     }
 }
 
-pub fn seeds(fixture: &CheckFixture) -> Vec<Seed> {
-    let mut seeds = access(fixture);
-    seeds.extend(settings());
-    seeds.extend(starts());
-    seeds.extend(tables(fixture));
-    seeds
+pub fn cases(fixture: &CheckFixture) -> Vec<Case> {
+    let mut cases = access(fixture);
+    cases.extend(settings());
+    cases.extend(starts());
+    cases.extend(tables(fixture));
+    cases
 }
 
-fn access(fixture: &CheckFixture) -> Vec<Seed> {
+fn access(fixture: &CheckFixture) -> Vec<Case> {
     vec![
-        seed("a wrong password", "PEER1351")
-            .does(On::Source, &GRANTED)
-            .undone(On::Source, &GONE)
+        case("a wrong password", "PEER1351")
+            .setup(ServerRole::Source, &GRANTED)
+            .teardown(ServerRole::Source, &GONE)
             .spec(as_user(fixture, "wrong"))
             .fails("{u}"),
-        seed("an account that may not replicate", "PEER1360")
-            .does(On::Source, &GRANTED)
-            .undone(On::Source, &GONE)
+        case("an account that may not replicate", "PEER1360")
+            .setup(ServerRole::Source, &GRANTED)
+            .teardown(ServerRole::Source, &GONE)
             .spec(as_user(fixture, "right"))
             .fails("no REPLICATION SLAVE, REPLICATION CLIENT")
-            .fixed(On::Source),
-        seed("an account that may not ask for the position", "PEER1361")
-            .does(On::Source, &GRANTED)
-            .undone(On::Source, &GONE)
+            .fixed(ServerRole::Source),
+        case("an account that may not ask for the position", "PEER1361")
+            .setup(ServerRole::Source, &GRANTED)
+            .teardown(ServerRole::Source, &GONE)
             .spec(as_user(fixture, "right"))
             .fails("1227")
-            .fixed(On::Source),
-        seed("a table that the account may not read", "PEER1362")
-            .does(
-                On::Source,
+            .fixed(ServerRole::Source),
+        case("a table that the account may not read", "PEER1362")
+            .setup(
+                ServerRole::Source,
                 &[
                     "CREATE USER {u} IDENTIFIED BY 'right'",
                     "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {u}",
                 ],
             )
-            .undone(On::Source, &GONE)
+            .teardown(ServerRole::Source, &GONE)
             .spec(as_user(fixture, "right"))
             .fails("does not exist on the source or is not visible"),
-        seed("a role that is granted and not active", "PEER1360")
-            .does(On::Source, &GRANTED)
-            .does(
-                On::Source,
+        case("a role that is granted and not active", "PEER1360")
+            .setup(ServerRole::Source, &GRANTED)
+            .setup(
+                ServerRole::Source,
                 &[
                     "CREATE ROLE {u}_role",
                     "GRANT REPLICATION SLAVE, REPLICATION CLIENT, XA_RECOVER_ADMIN ON *.* TO {u}_role",
                     "GRANT {u}_role TO {u}",
                 ],
             )
-            .undone(On::Source, &GONE)
-            .undone(On::Source, &["DROP ROLE IF EXISTS {u}_role"])
+            .teardown(ServerRole::Source, &GONE)
+            .teardown(ServerRole::Source, &["DROP ROLE IF EXISTS {u}_role"])
             .spec(as_user(fixture, "right"))
             .fails("no REPLICATION SLAVE"),
-        seed("a table without a key that is too large", "PEER1834")
-            .does(
-                On::Source,
+        case("a table without a key that is too large", "PEER1834")
+            .setup(
+                ServerRole::Source,
                 &[
                     "CREATE TABLE {s}.large (v LONGBLOB)",
                     "INSERT INTO {s}.large SELECT REPEAT('x', 10485760) FROM (VALUES ROW(1), ROW(2), ROW(3), ROW(4), ROW(5), ROW(6), ROW(7)) v",
                     "ANALYZE TABLE {s}.large",
                 ],
             )
-            .undone(On::Source, &["DROP TABLE {s}.large"])
+            .teardown(ServerRole::Source, &["DROP TABLE {s}.large"])
             .spec(table(fixture, "large"))
             .warns("{s}.large (about")
-            .fixed(On::Source),
-        seed("an account that may not lock", "PEER1829")
-            .does(On::Source, &GRANTED)
-            .does(On::Source, &["CREATE TABLE {s}.k (v INT)"])
-            .undone(On::Source, &GONE)
-            .undone(On::Source, &["DROP TABLE {s}.k"])
+            .fixed(ServerRole::Source),
+        case("an account that may not lock", "PEER1829")
+            .setup(ServerRole::Source, &GRANTED)
+            .setup(ServerRole::Source, &["CREATE TABLE {s}.k (v INT)"])
+            .teardown(ServerRole::Source, &GONE)
+            .teardown(ServerRole::Source, &["DROP TABLE {s}.k"])
             .spec({
                 let (user, keyless) = (as_user(fixture, "right"), table(fixture, "k"));
                 move |spec| {
@@ -134,26 +134,27 @@ fn access(fixture: &CheckFixture) -> Vec<Seed> {
                 }
             })
             .warns("not granted for these tables without a key: {s}.k")
-            .fixed(On::Source),
+            .fixed(ServerRole::Source),
         // An address that is this machine's own, written so that it does not look it.
-        seed("a connection without TLS", "PEER1801")
+        case("a connection without TLS", "PEER1801")
             .spec(|spec| {
                 spec.source.endpoint.host = "127.1".into();
                 spec.source.endpoint.tls = TlsMode::Disabled;
             })
             .warns("not encrypted"),
-        seed("a password in the job's text", "PEER1802")
-            .does(On::Source, &GRANTED)
-            .undone(On::Source, &GONE)
+        case("a password in the job's text", "PEER1802")
+            .setup(ServerRole::Source, &GRANTED)
+            .teardown(ServerRole::Source, &GONE)
             .spec(as_user(fixture, "right"))
             .warns("in plain text in the job"),
     ]
 }
 
-fn settings() -> Vec<Seed> {
-    let sets = |name, id, variable: &str, value: &str, old: &str| seed(name, id).sets(On::Source, variable, value, old);
+fn settings() -> Vec<Case> {
+    let sets =
+        |name, id, variable: &str, value: &str, old: &str| case(name, id).set_global(ServerRole::Source, variable, value, old);
     vec![
-        sets(
+        set_global(
             "statements in the binlog",
             "PEER1356",
             "binlog_format",
@@ -161,8 +162,8 @@ fn settings() -> Vec<Seed> {
             "'ROW'",
         )
         .fails("STATEMENT")
-        .fixed(On::Source),
-        sets(
+        .fixed(ServerRole::Source),
+        set_global(
             "parts of rows in the binlog",
             "PEER1357",
             "binlog_row_image",
@@ -170,8 +171,8 @@ fn settings() -> Vec<Seed> {
             "'FULL'",
         )
         .warns("MINIMAL")
-        .fixed(On::Source),
-        sets(
+        .fixed(ServerRole::Source),
+        set_global(
             "changes of JSON documents in the binlog",
             "PEER1358",
             "binlog_row_value_options",
@@ -179,22 +180,22 @@ fn settings() -> Vec<Seed> {
             "''",
         )
         .warns("PARTIAL_JSON")
-        .fixed(On::Source),
-        sets("binlog_order_commits off", "PEER1359", "binlog_order_commits", "OFF", "ON")
+        .fixed(ServerRole::Source),
+        set_global("binlog_order_commits off", "PEER1359", "binlog_order_commits", "OFF", "ON")
             .fails("OFF")
-            .fixed(On::Source),
-        sets("a binlog without checksums", "PEER1803", "binlog_checksum", "NONE", "CRC32")
+            .fixed(ServerRole::Source),
+        set_global("a binlog without checksums", "PEER1803", "binlog_checksum", "NONE", "CRC32")
             .warns("NONE")
-            .fixed(On::Source),
-        seed("server_id 0", "PEER1804")
-            .does(On::Source, &["SET @@GLOBAL.server_id = 0"])
-            .undone(
-                On::Source,
+            .fixed(ServerRole::Source),
+        case("server_id 0", "PEER1804")
+            .setup(ServerRole::Source, &["SET @@GLOBAL.server_id = 0"])
+            .teardown(
+                ServerRole::Source,
                 &["SET GLOBAL server_id = 4000000001", "RESET PERSIST IF EXISTS server_id"],
             )
             .fails("0")
-            .fixed(On::Source),
-        sets(
+            .fixed(ServerRole::Source),
+        set_global(
             "a binlog that is kept for a minute",
             "PEER1806",
             "binlog_expire_logs_seconds",
@@ -202,20 +203,20 @@ fn settings() -> Vec<Seed> {
             "86400",
         )
         .warns("60 s")
-        .fixed(On::Source),
+        .fixed(ServerRole::Source),
     ]
 }
 
-fn starts() -> Vec<Seed> {
+fn starts() -> Vec<Case> {
     let gtid = |text: &str| {
         let set = GtidSet::parse(text).expect("a set");
         move |spec: &mut JobSpec| spec.source.start = StartPoint::Gtid(set.clone())
     };
     vec![
-        seed("a set that the source never executed", "PEER1807")
+        case("a set that the source never executed", "PEER1807")
             .spec(gtid("11111111-1111-1111-1111-111111111111:1-7"))
             .fails("(11111111-1111-1111-1111-111111111111:1-7) that this server has not executed"),
-        seed("a binlog file that is not there", "PEER1807")
+        case("a binlog file that is not there", "PEER1807")
             .spec(|spec| {
                 spec.source.start = StartPoint::File(BinlogPosition {
                     file: "binlog.999999".into(),
@@ -224,9 +225,9 @@ fn starts() -> Vec<Seed> {
             })
             .fails("no file binlog.999999"),
         // The other way round: purging the target's binlog hurts nobody.
-        seed("a start whose binlog is purged", "PEER1807")
-            .does(
-                On::Target,
+        case("a start whose binlog is purged", "PEER1807")
+            .setup(
+                ServerRole::Target,
                 &[
                     "CREATE DATABASE {s}",
                     "CREATE TABLE {s}.a (id INT PRIMARY KEY)",
@@ -235,101 +236,110 @@ fn starts() -> Vec<Seed> {
                     "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY",
                 ],
             )
-            .undone(On::Target, &["DROP DATABASE IF EXISTS {s}"])
+            .teardown(ServerRole::Target, &["DROP DATABASE IF EXISTS {s}"])
             .spec(move |spec| {
                 gtid("")(spec);
                 std::mem::swap(&mut spec.source.endpoint, spec.sink.endpoint_mut());
             })
             .fails("has been purged"),
-        seed("a prepared transaction", "PEER1808")
-            .does(
-                On::Source,
+        case("a prepared transaction", "PEER1808")
+            .setup(
+                ServerRole::Source,
                 &["XA START 'left'; INSERT INTO {s}.a VALUES (77); XA END 'left'; XA PREPARE 'left'"],
             )
-            .undone(On::Source, &["XA ROLLBACK 'left'"])
+            .teardown(ServerRole::Source, &["XA ROLLBACK 'left'"])
             .warns("X'6c656674',X'',1"),
     ]
 }
 
-fn tables(fixture: &CheckFixture) -> Vec<Seed> {
+fn tables(fixture: &CheckFixture) -> Vec<Case> {
     vec![
-        seed("a table that is not there", "PEER1121")
+        case("a table that is not there", "PEER1121")
             .spec(table(fixture, "nowhere"))
             .warns("no matching table"),
-        seed("what was not looked at", "PEER1828")
-            .does(On::Source, &["CREATE TABLE {s}.hole (id INT PRIMARY KEY) ENGINE=BLACKHOLE"])
-            .undone(On::Source, &["DROP TABLE {s}.hole"])
+        case("what was not looked at", "PEER1828")
+            .setup(
+                ServerRole::Source,
+                &["CREATE TABLE {s}.hole (id INT PRIMARY KEY) ENGINE=BLACKHOLE"],
+            )
+            .teardown(ServerRole::Source, &["DROP TABLE {s}.hole"])
             .spec(table(fixture, "hole"))
             .warns("1 of the job's tables"),
-        seed("an engine without transactions", "PEER2076")
-            .does(On::Source, &["CREATE TABLE {s}.old (id INT PRIMARY KEY) ENGINE=MyISAM"])
-            .undone(On::Source, &["DROP TABLE {s}.old"])
+        case("an engine without transactions", "PEER2076")
+            .setup(
+                ServerRole::Source,
+                &["CREATE TABLE {s}.old (id INT PRIMARY KEY) ENGINE=MyISAM"],
+            )
+            .teardown(ServerRole::Source, &["DROP TABLE {s}.old"])
             .spec(table(fixture, "old"))
             .warns("MyISAM"),
-        seed("an engine without rows", "PEER1362")
-            .does(On::Source, &["CREATE TABLE {s}.hole (id INT PRIMARY KEY) ENGINE=BLACKHOLE"])
-            .undone(On::Source, &["DROP TABLE {s}.hole"])
+        case("an engine without rows", "PEER1362")
+            .setup(
+                ServerRole::Source,
+                &["CREATE TABLE {s}.hole (id INT PRIMARY KEY) ENGINE=BLACKHOLE"],
+            )
+            .teardown(ServerRole::Source, &["DROP TABLE {s}.hole"])
             .spec(table(fixture, "hole"))
             .fails("BLACKHOLE")
-            .fixed(On::Source),
-        seed("a table without a key", "PEER1362")
-            .does(On::Source, &["CREATE TABLE {s}.k (v INT)"])
-            .undone(On::Source, &["DROP TABLE {s}.k"])
+            .fixed(ServerRole::Source),
+        case("a table without a key", "PEER1362")
+            .setup(ServerRole::Source, &["CREATE TABLE {s}.k (v INT)"])
+            .teardown(ServerRole::Source, &["DROP TABLE {s}.k"])
             .spec(table(fixture, "k"))
             .warns("no key")
-            .fixed(On::Source),
-        seed("a trigger on the source", "PEER1809")
-            .does(
-                On::Source,
+            .fixed(ServerRole::Source),
+        case("a trigger on the source", "PEER1809")
+            .setup(
+                ServerRole::Source,
                 &["CREATE TRIGGER {s}.before_a BEFORE INSERT ON {s}.a FOR EACH ROW SET NEW.id = NEW.id"],
             )
-            .undone(On::Source, &["DROP TRIGGER {s}.before_a"])
+            .teardown(ServerRole::Source, &["DROP TRIGGER {s}.before_a"])
             .warns("trigger {s}.before_a"),
-        seed("an event on the source", "PEER1809")
-            .does(
-                On::Source,
+        case("an event on the source", "PEER1809")
+            .setup(
+                ServerRole::Source,
                 &["CREATE EVENT {s}.nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DISABLE DO DELETE FROM {s}.a"],
             )
-            .undone(On::Source, &["DROP EVENT {s}.nightly"])
+            .teardown(ServerRole::Source, &["DROP EVENT {s}.nightly"])
             .warns("event {s}.nightly"),
-        seed("a parent outside of the job", "PEER1810")
-            .does(
-                On::Source,
+        case("a parent outside of the job", "PEER1810")
+            .setup(
+                ServerRole::Source,
                 &["CREATE TABLE {s}.child (id INT PRIMARY KEY, a INT, FOREIGN KEY (a) REFERENCES {s}.a (id))"],
             )
-            .undone(On::Source, &["DROP TABLE {s}.child"])
+            .teardown(ServerRole::Source, &["DROP TABLE {s}.child"])
             .spec(table(fixture, "child"))
             .warns("{s}.child refers to {s}.a"),
-        seed("what an online schema change left behind", "PEER1830")
-            .does(On::Source, &["CREATE TABLE {s}._a_old (id INT PRIMARY KEY)"])
-            .undone(On::Source, &["DROP TABLE {s}._a_old"])
+        case("what an online schema change left behind", "PEER1830")
+            .setup(ServerRole::Source, &["CREATE TABLE {s}._a_old (id INT PRIMARY KEY)"])
+            .teardown(ServerRole::Source, &["DROP TABLE {s}._a_old"])
             .spec(whole_schema(fixture))
             .warns("{s}._a_old"),
-        seed("a source that is a target itself", "PEER1811")
-            .does(
-                On::Source,
+        case("a source that is a target itself", "PEER1811")
+            .setup(
+                ServerRole::Source,
                 &[
                     "CREATE DATABASE {m}",
                     "CREATE TABLE {m}.fence (job INT) COMMENT = 'peer-meta version 1'",
                 ],
             )
-            .undone(On::Source, &["DROP DATABASE IF EXISTS {m}"])
+            .teardown(ServerRole::Source, &["DROP DATABASE IF EXISTS {m}"])
             .finds("{m}"),
-        seed("jobs on the source that the account may not see", "PEER1811")
-            .does(On::Source, &ONE_TABLE)
-            .undone(On::Source, &GONE)
+        case("jobs on the source that the account may not see", "PEER1811")
+            .setup(ServerRole::Source, &ONE_TABLE)
+            .teardown(ServerRole::Source, &GONE)
             .spec(as_user(fixture, "right"))
             .fails("not visible to this account")
-            .fixed(On::Source),
-        seed("triggers of the source that the account may not see", "PEER1809")
-            .does(On::Source, &ONE_TABLE)
-            .undone(On::Source, &GONE)
+            .fixed(ServerRole::Source),
+        case("triggers of the source that the account may not see", "PEER1809")
+            .setup(ServerRole::Source, &ONE_TABLE)
+            .teardown(ServerRole::Source, &GONE)
             .spec(as_user(fixture, "right"))
             .warns("not visible to this account")
-            .fixed(On::Source),
-        seed("tables of a whole schema of which the account sees one", "PEER2061")
-            .does(On::Source, &ONE_TABLE)
-            .undone(On::Source, &GONE)
+            .fixed(ServerRole::Source),
+        case("tables of a whole schema of which the account sees one", "PEER2061")
+            .setup(ServerRole::Source, &ONE_TABLE)
+            .teardown(ServerRole::Source, &GONE)
             .spec({
                 let (user, whole) = (as_user(fixture, "right"), whole_schema(fixture));
                 move |spec| {
@@ -338,11 +348,11 @@ fn tables(fixture: &CheckFixture) -> Vec<Seed> {
                 }
             })
             .warns("not visible to this account")
-            .fixed(On::Source),
-        seed("one address on both sides", "PEER1364")
+            .fixed(ServerRole::Source),
+        case("one address on both sides", "PEER1364")
             .spec(|spec| spec.sink.endpoint_mut().port = servers().source.port)
             .fails("both 127.0.0.1"),
-        seed("one server under two names", "PEER1365")
+        case("one server under two names", "PEER1365")
             .spec(|spec| {
                 spec.sink.endpoint_mut().port = servers().source.port;
                 spec.sink.endpoint_mut().host = "127.1".into();

@@ -3,20 +3,20 @@
 use peer::core::job::spec::{JobSpec, Secret, TlsMode};
 use peer::core::scope::selection::{NamePattern, Renaming, TablePattern, TableRule};
 
-use super::fixture::{CheckFixture, On, Seed, seed};
+use super::fixture::{Case, CheckFixture, ServerRole, case};
 use crate::support::servers::servers;
 
 const MADE: [&str; 2] = ["CREATE DATABASE {s}", "CREATE TABLE {s}.a (id INT PRIMARY KEY)"];
 const GONE: [&str; 1] = ["DROP DATABASE IF EXISTS {s}"];
 
-pub fn seeds(fixture: &CheckFixture) -> Vec<Seed> {
-    let mut seeds = server(fixture);
-    seeds.extend(pair());
-    seeds.extend(tables(fixture));
-    seeds
+pub fn cases(fixture: &CheckFixture) -> Vec<Case> {
+    let mut cases = server(fixture);
+    cases.extend(pair());
+    cases.extend(tables(fixture));
+    cases
 }
 
-fn server(fixture: &CheckFixture) -> Vec<Seed> {
+fn server(fixture: &CheckFixture) -> Vec<Case> {
     let (user, certificate) = (fixture.user.clone(), servers().target.certificate());
     let as_user = move |spec: &mut JobSpec| {
         spec.sink.endpoint_mut().user = user.clone();
@@ -26,26 +26,26 @@ fn server(fixture: &CheckFixture) -> Vec<Seed> {
         spec.sink.endpoint_mut().tls_certificate = Some(servers().target.certificate());
     };
     vec![
-        seed("a target that is read only", "PEER1363")
-            .does(On::Target, &["SET GLOBAL super_read_only = ON"])
-            .undone(
-                On::Target,
+        case("a target that is read only", "PEER1363")
+            .setup(ServerRole::Target, &["SET GLOBAL super_read_only = ON"])
+            .teardown(
+                ServerRole::Target,
                 &["SET GLOBAL super_read_only = OFF", "SET GLOBAL read_only = OFF"],
             )
             .fails("super_read_only = ON")
-            .fixed(On::Target),
-        seed("an account that may read only", "PEER1366")
-            .does(
-                On::Target,
+            .fixed(ServerRole::Target),
+        case("an account that may read only", "PEER1366")
+            .setup(
+                ServerRole::Target,
                 &["CREATE USER {u} IDENTIFIED BY 'right'", "GRANT SELECT ON *.* TO {u}"],
             )
-            .undone(On::Target, &["DROP USER IF EXISTS {u}"])
+            .teardown(ServerRole::Target, &["DROP USER IF EXISTS {u}"])
             .spec(as_user.clone())
             .fails("no INSERT, UPDATE, DELETE, CREATE")
-            .fixed(On::Target),
-        seed("an account that may not try a schema change", "PEER1366")
-            .does(
-                On::Target,
+            .fixed(ServerRole::Target),
+        case("an account that may not try a schema change", "PEER1366")
+            .setup(
+                ServerRole::Target,
                 &[
                     "CREATE USER {u} IDENTIFIED BY 'right'",
                     "GRANT ALL ON {s}.* TO {u}",
@@ -53,160 +53,160 @@ fn server(fixture: &CheckFixture) -> Vec<Seed> {
                     "GRANT REPLICATION CLIENT ON *.* TO {u}",
                 ],
             )
-            .undone(On::Target, &["DROP USER IF EXISTS {u}"])
+            .teardown(ServerRole::Target, &["DROP USER IF EXISTS {u}"])
             .spec(as_user.clone())
             .warns("no CREATE, ALTER, INDEX, DROP, REFERENCES")
-            .fixed(On::Target),
+            .fixed(ServerRole::Target),
         hidden("triggers that the account may not see", "PEER1823", "")
             .spec(as_user.clone())
             .fails("not visible to this account")
-            .fixed(On::Target),
+            .fixed(ServerRole::Target),
         hidden("events that the account may not see", "PEER1813", "TRIGGER, ")
             .spec(as_user.clone())
             .warns("not visible to this account")
-            .fixed(On::Target),
+            .fixed(ServerRole::Target),
         hidden("replication that the account may not see", "PEER1815", "TRIGGER, EVENT, ")
             .spec(as_user)
             .warns("not visible to this account")
-            .fixed(On::Target),
-        seed("an event that is enabled", "PEER1813")
-            .does(On::Target, &MADE)
-            .does(
-                On::Target,
+            .fixed(ServerRole::Target),
+        case("an event that is enabled", "PEER1813")
+            .setup(ServerRole::Target, &MADE)
+            .setup(
+                ServerRole::Target,
                 &["CREATE EVENT {s}.nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM {s}.a"],
             )
-            .undone(On::Target, &GONE)
+            .teardown(ServerRole::Target, &GONE)
             .warns("{s}.nightly enabled")
-            .fixed(On::Target),
+            .fixed(ServerRole::Target),
         // As scripts/mysql starts them.
-        seed("commits that a crash may lose", "PEER1814")
-            .undone(
-                On::Target,
+        case("commits that a crash may lose", "PEER1814")
+            .teardown(
+                ServerRole::Target,
                 &[
                     "SET GLOBAL innodb_flush_log_at_trx_commit = 2",
                     "RESET PERSIST IF EXISTS innodb_flush_log_at_trx_commit",
                 ],
             )
             .warns("innodb_flush_log_at_trx_commit")
-            .fixed(On::Target),
-        seed("a target that replicates", "PEER1815")
-            .does(
-                On::Target,
+            .fixed(ServerRole::Target),
+        case("a target that replicates", "PEER1815")
+            .setup(
+                ServerRole::Target,
                 &[
                     "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = 1, SOURCE_USER = 'none'",
                     "START REPLICA",
                 ],
             )
-            .undone(On::Target, &["STOP REPLICA", "RESET REPLICA ALL"])
+            .teardown(ServerRole::Target, &["STOP REPLICA", "RESET REPLICA ALL"])
             .warns("the target replicates from another server")
-            .fixed(On::Target),
-        seed("keys that the target wants and a table has not", "PEER1817")
-            .does(On::Source, &["CREATE TABLE {s}.k (v INT)"])
-            .undone(On::Source, &["DROP TABLE {s}.k"])
-            .sets(On::Target, "sql_require_primary_key", "ON", "OFF")
+            .fixed(ServerRole::Target),
+        case("keys that the target wants and a table has not", "PEER1817")
+            .setup(ServerRole::Source, &["CREATE TABLE {s}.k (v INT)"])
+            .teardown(ServerRole::Source, &["DROP TABLE {s}.k"])
+            .set_global(ServerRole::Target, "sql_require_primary_key", "ON", "OFF")
             .spec(|spec| spec.tables[0].table = "k".into())
             .fails("no key in {s}.k")
-            .fixed(On::Target),
-        seed("keys that the target makes itself", "PEER1817")
-            .does(On::Source, &["CREATE TABLE {s}.k (v INT)"])
-            .undone(On::Source, &["DROP TABLE {s}.k"])
-            .sets(On::Target, "sql_generate_invisible_primary_key", "ON", "OFF")
+            .fixed(ServerRole::Target),
+        case("keys that the target makes itself", "PEER1817")
+            .setup(ServerRole::Source, &["CREATE TABLE {s}.k (v INT)"])
+            .teardown(ServerRole::Source, &["DROP TABLE {s}.k"])
+            .set_global(ServerRole::Target, "sql_generate_invisible_primary_key", "ON", "OFF")
             .spec(|spec| spec.tables[0].table = "k".into())
             .warns("no key in {s}.k")
-            .fixed(On::Target),
+            .fixed(ServerRole::Target),
     ]
 }
 
 /// An account that writes the job's tables, and what more is said of its rights.
-fn hidden(name: &'static str, id: &'static str, more: &str) -> Seed {
+fn hidden(name: &'static str, id: &'static str, more: &str) -> Case {
     let rights = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, INDEX, DROP, REFERENCES";
-    seed(name, id)
-        .does(On::Target, &MADE)
-        .does(
-            On::Target,
+    case(name, id)
+        .setup(ServerRole::Target, &MADE)
+        .setup(
+            ServerRole::Target,
             &[
                 "CREATE USER {u} IDENTIFIED BY 'right'",
                 &format!("GRANT {more}{rights} ON {{s}}.* TO {{u}}"),
                 &format!("GRANT {rights} ON {{m}}.* TO {{u}}"),
             ],
         )
-        .undone(On::Target, &GONE)
-        .undone(On::Target, &["DROP USER IF EXISTS {u}"])
+        .teardown(ServerRole::Target, &GONE)
+        .teardown(ServerRole::Target, &["DROP USER IF EXISTS {u}"])
 }
 
-fn pair() -> Vec<Seed> {
+fn pair() -> Vec<Case> {
     vec![
-        seed("one server_id for both", "PEER1818")
-            .sets(On::Source, "server_id", "4000000001", "4000000001")
-            .sets(On::Target, "server_id", "4000000001", "4000000002")
+        case("one server_id for both", "PEER1818")
+            .set_global(ServerRole::Source, "server_id", "4000000001", "4000000001")
+            .set_global(ServerRole::Target, "server_id", "4000000001", "4000000002")
             .warns("both 4000000001")
-            .fixed(On::Target),
-        seed("a source newer than the target", "PEER1819")
+            .fixed(ServerRole::Target),
+        case("a source newer than the target", "PEER1819")
             .facts(|facts| facts.server.version = "99.1.0".into())
             .warns("99.1.0 to"),
-        seed("a target that takes small packets", "PEER1820")
-            .sets(On::Target, "max_allowed_packet", "1048576", "67108864")
+        case("a target that takes small packets", "PEER1820")
+            .set_global(ServerRole::Target, "max_allowed_packet", "1048576", "67108864")
             .warns("1048576")
-            .fixed(On::Target),
-        seed("names in another case, folded there", "PEER1821")
+            .fixed(ServerRole::Target),
+        case("names in another case, folded there", "PEER1821")
             .facts(|facts| {
                 facts.server.lower_case_table_names = 2;
                 facts.tables[0].target.table = "A".into();
             })
             .warns("2 on the source, 0 on the target"),
-        seed("a collation that the target lacks", "PEER1822")
+        case("a collation that the target lacks", "PEER1822")
             .facts(|facts| facts.tables[0].collation = Some("utf8mb4_thai_520_w2".into()))
             .fails("does not support utf8mb4_thai_520_w2 of {s}.a"),
-        seed("a zone that the target does not know", "PEER1827")
+        case("a zone that the target does not know", "PEER1827")
             .facts(|facts| {
                 facts.server.time_zone = "Mars/Olympus".into();
                 facts.server.steady_offset = None;
             })
             .warns("Mars/Olympus"),
-        seed("a schema whose new tables get another collation", "PEER2011")
-            .does(
-                On::Target,
+        case("a schema whose new tables get another collation", "PEER2011")
+            .setup(
+                ServerRole::Target,
                 &["CREATE DATABASE {s} COLLATE latin1_bin", "CREATE TABLE {s}.other (id INT)"],
             )
-            .undone(On::Target, &GONE)
+            .teardown(ServerRole::Target, &GONE)
             .warns("{s} latin1_bin"),
     ]
 }
 
-fn tables(fixture: &CheckFixture) -> Vec<Seed> {
+fn tables(fixture: &CheckFixture) -> Vec<Case> {
     vec![
-        seed("rows where the copy shall go", "PEER1824")
-            .does(On::Target, &MADE)
-            .does(On::Target, &["INSERT INTO {s}.a VALUES (1)"])
-            .undone(On::Target, &GONE)
-            .undone(On::Target, &["DROP DATABASE IF EXISTS {s}_before_peer"])
+        case("rows where the copy shall go", "PEER1824")
+            .setup(ServerRole::Target, &MADE)
+            .setup(ServerRole::Target, &["INSERT INTO {s}.a VALUES (1)"])
+            .teardown(ServerRole::Target, &GONE)
+            .teardown(ServerRole::Target, &["DROP DATABASE IF EXISTS {s}_before_peer"])
             .fails("existing rows")
-            .fixed(On::Target),
-        seed("a table of another form", "PEER1824")
-            .does(
-                On::Target,
+            .fixed(ServerRole::Target),
+        case("a table of another form", "PEER1824")
+            .setup(
+                ServerRole::Target,
                 &["CREATE DATABASE {s}", "CREATE TABLE {s}.a (id SMALLINT PRIMARY KEY, v INT)"],
             )
-            .undone(On::Target, &GONE)
-            .undone(On::Target, &["DROP DATABASE IF EXISTS {s}_before_peer"])
+            .teardown(ServerRole::Target, &GONE)
+            .teardown(ServerRole::Target, &["DROP DATABASE IF EXISTS {s}_before_peer"])
             .fails("column `id` of type smallint, although its type on the source is int")
-            .fixed(On::Target),
-        seed("a trigger on the target", "PEER1823")
-            .does(On::Target, &MADE)
-            .does(
-                On::Target,
+            .fixed(ServerRole::Target),
+        case("a trigger on the target", "PEER1823")
+            .setup(ServerRole::Target, &MADE)
+            .setup(
+                ServerRole::Target,
                 &["CREATE TRIGGER {s}.twice BEFORE INSERT ON {s}.a FOR EACH ROW SET NEW.id = NEW.id + 1"],
             )
-            .undone(On::Target, &GONE)
+            .teardown(ServerRole::Target, &GONE)
             .fails("{s}.twice")
-            .fixed(On::Target),
-        seed("a child outside of the job", "PEER1825")
-            .does(On::Target, &MADE)
-            .does(
-                On::Target,
+            .fixed(ServerRole::Target),
+        case("a child outside of the job", "PEER1825")
+            .setup(ServerRole::Target, &MADE)
+            .setup(
+                ServerRole::Target,
                 &["CREATE TABLE {s}.own (id INT PRIMARY KEY, a INT, FOREIGN KEY (a) REFERENCES {s}.a (id))"],
             )
-            .undone(On::Target, &GONE)
+            .teardown(ServerRole::Target, &GONE)
             .warns("{s}.own refer to tables of the job"),
         other("another job in the same table", "{m}", "{}").fails("job other writes to {s}.a from {s}.a"),
         other("another job, of a schema of its own", "{m}_b", "{}").warns("different meta schema, wrote to {s}.a"),
@@ -223,10 +223,10 @@ fn tables(fixture: &CheckFixture) -> Vec<Seed> {
 const BELOW_TEN: &str = r#"{"name":{"schema":"{s}","table":"a"},"columns":[],"create_sql":"","has_secondary_unique":false,"map":{"to":{"schema":"{s}","table":"a"},"filter":"id < 10"}}"#;
 
 /// The tables of another job in a schema of peer's.
-fn other(name: &'static str, meta: &str, definition: &str) -> Seed {
-    seed(name, "PEER1826")
-        .does(
-            On::Target,
+fn other(name: &'static str, meta: &str, definition: &str) -> Case {
+    case(name, "PEER1826")
+        .setup(
+            ServerRole::Target,
             &[
                 &format!("CREATE DATABASE {meta}"),
                 &format!("CREATE TABLE {meta}.fence (job VARCHAR(64)) COMMENT = 'peer-meta version 1'"),
@@ -236,7 +236,7 @@ fn other(name: &'static str, meta: &str, definition: &str) -> Seed {
                 &format!("INSERT INTO {meta}.table_definition VALUES ('other', '{{s}}', 'a', '{definition}')"),
             ],
         )
-        .undone(On::Target, &[&format!("DROP DATABASE IF EXISTS {meta}")])
+        .teardown(ServerRole::Target, &[&format!("DROP DATABASE IF EXISTS {meta}")])
 }
 
 /// A job of `a` with a filter.

@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::fixture::{CheckFixture, now_us};
 
 /// A text with its length in front, as the protocol has it; short ones only.
-fn counted(text: &str) -> Vec<u8> {
+fn length_prefixed(text: &str) -> Vec<u8> {
     let mut bytes = vec![u8::try_from(text.len()).unwrap()];
     bytes.extend(text.as_bytes());
     bytes
@@ -76,12 +76,12 @@ async fn serve(mut stream: TcpStream, version: &'static str, has_uuid: bool) {
         let mut number = 2;
         for _ in &values {
             let names = [
-                counted("def"),
-                counted(""),
-                counted(""),
-                counted(""),
-                counted("c"),
-                counted(""),
+                length_prefixed("def"),
+                length_prefixed(""),
+                length_prefixed(""),
+                length_prefixed(""),
+                length_prefixed("c"),
+                length_prefixed(""),
             ]
             .concat();
             let column = [&names[..], &[12, 33, 0, 255, 0, 0, 0, 253, 0, 0, 0, 0, 0]].concat();
@@ -89,7 +89,7 @@ async fn serve(mut stream: TcpStream, version: &'static str, has_uuid: bool) {
             number += 1;
         }
         send(&mut stream, number, &END).await;
-        let row: Vec<u8> = values.iter().flat_map(|value| counted(value)).collect();
+        let row: Vec<u8> = values.iter().flat_map(|value| length_prefixed(value)).collect();
         send(&mut stream, number + 1, &row).await;
         send(&mut stream, number + 2, &END).await;
     }

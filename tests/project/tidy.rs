@@ -138,7 +138,7 @@ fn assert_clean(rule: &str, breaches: &[String]) {
 }
 
 /// One breach per code line on which `find` names something.
-fn breaches_in(sources: &[Source], find: impl Fn(&Source, &str) -> Vec<String>) -> Vec<String> {
+fn violations_in(sources: &[Source], find: impl Fn(&Source, &str) -> Vec<String>) -> Vec<String> {
     let mut breaches = Vec::new();
     for source in sources {
         for (at, line) in source.code.iter().enumerate() {
@@ -150,7 +150,7 @@ fn breaches_in(sources: &[Source], find: impl Fn(&Source, &str) -> Vec<String>) 
     breaches
 }
 
-fn files_that(are_breaches: impl Fn(&Source) -> bool) -> Vec<String> {
+fn files_matching(are_breaches: impl Fn(&Source) -> bool) -> Vec<String> {
     let sources = sources();
     let found = sources.iter().filter(|source| are_breaches(source));
     found.map(|source| format!("src/{}", source.path)).collect()
@@ -179,7 +179,7 @@ fn names_crate(line: &str, krate: &str) -> bool {
 
 #[test]
 fn layers_import_only_lower_layers() {
-    let breaches = breaches_in(&sources(), |source, line| {
+    let breaches = violations_in(&sources(), |source, line| {
         let is_inside = |folder: &str| source.path.strip_prefix(folder).is_some_and(|rest| rest.starts_with('/'));
         let layers = LAYERS.iter().filter(|(folder, _)| is_inside(folder));
         let Some((_, allowed)) = layers.max_by_key(|(folder, _)| folder.len()) else {
@@ -196,7 +196,7 @@ fn layers_import_only_lower_layers() {
 
 #[test]
 fn core_is_pure() {
-    let breaches = breaches_in(&sources(), |source, line| {
+    let breaches = violations_in(&sources(), |source, line| {
         let banned = if source.folder() == "core" { BANNED_IN_CORE } else { &[] };
         named(line, banned)
     });
@@ -208,7 +208,7 @@ fn core_is_pure() {
 
 #[test]
 fn client_crates_are_confined_to_their_folders() {
-    let breaches = breaches_in(&sources(), |source, line| {
+    let breaches = violations_in(&sources(), |source, line| {
         let foreign = OWNED_CRATES
             .iter()
             .filter(|(krate, folders)| names_crate(line, krate) && !folders.contains(&source.folder()));
@@ -222,7 +222,7 @@ fn client_crates_are_confined_to_their_folders() {
 /// `println!` and `eprintln!` panic when their reader has gone or the disk is full: a peer would end for a line that nobody reads.
 #[test]
 fn only_the_output_module_prints() {
-    let breaches = breaches_in(&sources(), |_, line| named(line, &["println!(", "eprint!(", "print!("]));
+    let breaches = violations_in(&sources(), |_, line| named(line, &["println!(", "eprint!(", "print!("]));
     assert_clean(
         "what cannot be written ends nothing: print through `telemetry::terminal`",
         &breaches,
@@ -231,7 +231,7 @@ fn only_the_output_module_prints() {
 
 #[test]
 fn source_sessions_are_opened_with_timeouts() {
-    let breaches = breaches_in(&sources(), |source, line| {
+    let breaches = violations_in(&sources(), |source, line| {
         let is_of_source = source.path.starts_with("mysql/source/") || line.contains("source.endpoint");
         let is_plain = is_of_source && source.path != "mysql/source/session.rs" && line.contains("Session::connect");
         is_plain.then(|| "`Session::connect`".to_owned()).into_iter().collect()
@@ -254,14 +254,14 @@ fn code_has_no_todos_or_banned_calls() {
 
 #[test]
 fn every_file_has_a_module_comment() {
-    let breaches = files_that(|source| !source.text.starts_with("//! "));
+    let breaches = files_matching(|source| !source.text.starts_with("//! "));
     assert_clean("each file opens with a //! header", &breaches);
 }
 
 #[test]
 fn no_file_has_a_catch_all_name() {
     let drawers = ["util.rs", "utils.rs", "helper.rs", "helpers.rs", "common.rs", "misc.rs"];
-    let breaches = files_that(|source| drawers.contains(&source.path.rsplit('/').next().unwrap()));
+    let breaches = files_matching(|source| drawers.contains(&source.path.rsplit('/').next().unwrap()));
     assert_clean("a file is named after its concept", &breaches);
 }
 

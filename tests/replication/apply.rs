@@ -129,7 +129,7 @@ impl Mirror {
         let group = self.cut(statements).await;
         self.target.apply_group(&group).await.expect("applied");
         self.compare().await;
-        self.nothing_was_refused();
+        self.assert_no_fallback();
         row_events_seen().await - before
     }
 
@@ -152,11 +152,11 @@ impl Mirror {
         let before = row_events_seen().await;
         self.apply_large(statements).await;
         self.compare().await;
-        self.nothing_was_refused();
+        self.assert_no_fallback();
         row_events_seen().await - before
     }
 
-    fn nothing_was_refused(&mut self) {
+    fn assert_no_fallback(&mut self) {
         let change = self.target.tables().minimal_change();
         assert!(
             change.as_ref().is_none_or(|tables| !tables.is_empty()),
@@ -198,7 +198,7 @@ async fn run_on_source(fixture: &TargetFixture, statements: &[&str]) {
         .expect("settings");
     for statement in statements {
         let sql = statement.replace("S.", &format!("{}.", fixture.schema.base));
-        let sql = servers().source.in_its_words(&sql).await;
+        let sql = servers().source.adapt_sql(&sql).await;
         conn.query_drop(&sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
     conn.disconnect().await.expect("disconnects");

@@ -19,7 +19,7 @@ use peer::mysql::error::Error;
 use peer::mysql::schema::inspect;
 use peer::mysql::session::Session;
 use peer::mysql::source::binlog::reader::{BinlogReader, ReaderOptions, Scope};
-use support::fake_server::WordRelay;
+use support::fake_server::RewritingProxy;
 use support::schema::TestSchema;
 use support::servers::servers;
 use tokio::time::timeout;
@@ -67,7 +67,7 @@ async fn open(from: GtidSet, table: TableSchema, id: u32) -> BinlogReader {
 async fn run(statements: &[String]) {
     let mut known = Vec::new();
     for statement in statements {
-        known.push(servers().source.in_its_words(statement).await);
+        known.push(servers().source.adapt_sql(statement).await);
     }
     let known: Vec<_> = known.iter().map(String::as_str).collect();
     servers().source.run(&known).await;
@@ -840,7 +840,7 @@ async fn large_event_on_a_slow_link_does_not_time_out() {
     let from = executed().await;
     run(&[format!("INSERT INTO {base}.t VALUES (1, REPEAT('x', 12 << 20))")]).await;
     // Pieces of at most 1 MiB: 6 s and more, with a limit of 3.
-    let relay = WordRelay::slow(servers().source.port, Duration::from_millis(500));
+    let relay = RewritingProxy::slow(servers().source.port, Duration::from_millis(500));
     let slow = DatabaseSpec {
         port: relay.port,
         tls: TlsMode::Disabled,

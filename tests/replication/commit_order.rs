@@ -12,7 +12,10 @@ use peer::flow::sink::Sink;
 use peer::mysql::sink::target::Target;
 use peer::mysql::sink::writer::commit_queue::Work;
 
-use support::target::{TargetFixture, complete, delete, dirty, fold, gtids, insert, mismatch, part, submit, until_dirty, update};
+use support::target::{
+    TargetFixture, await_uncommitted_value, complete, delete, fold, gtids, insert, mismatch, part, read_uncommitted, submit,
+    update,
+};
 
 fn group(fixture: &TargetFixture, number: u64, changes: Vec<Change>) -> Work {
     Work::Group(fold(&[fixture.table()], vec![part(number, changes)]))
@@ -36,7 +39,7 @@ async fn second_ran_first(fixture: &TargetFixture) -> (Target, Conn) {
     let blocked = holder(fixture, 1).await;
     submit(&mut target, group(fixture, 12, vec![update(1, 0, 1)])).await;
     submit(&mut target, group(fixture, 13, vec![update(2, 0, 1)])).await;
-    until_dirty(fixture, 2, 1).await;
+    await_uncommitted_value(fixture, 2, 1).await;
     (target, blocked)
 }
 
@@ -109,7 +112,7 @@ async fn p1_only_dependent_rows_wait_for_the_previous_group() {
     submit(&mut target, group(&fixture, 12, vec![update(1, 0, 1), insert(5, 5)])).await;
     submit(&mut target, group(&fixture, 13, vec![update(5, 5, 6), insert(8, 8)])).await;
     submit(&mut target, group(&fixture, 14, vec![update(5, 6, 7)])).await;
-    until_dirty(&fixture, 8, 8).await;
+    await_uncommitted_value(&fixture, 8, 8).await;
     blocked.query_drop("ROLLBACK").await.unwrap();
     assert_eq!(complete(&mut target).await.unwrap(), [Seq(3), Seq(4), Seq(5)]);
     assert_eq!(fixture.rows().await, [(1, 1), (5, 7), (8, 8)].into());
@@ -126,7 +129,7 @@ async fn p4_takeover_aborts_groups_in_flight() {
     blocked.query_drop("ROLLBACK").await.unwrap();
     assert_eq!(newer.progress().executed, gtids("1-11"));
     assert_eq!(fixture.rows().await, [(1, 0), (2, 0)].into());
-    assert_eq!(dirty(&fixture, 2).await, Some(0), "nothing of it is left");
+    assert_eq!(read_uncommitted(&fixture, 2).await, Some(0), "nothing of it is left");
 }
 
 #[tokio::test]

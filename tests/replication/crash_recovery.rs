@@ -20,7 +20,7 @@ use support::job::JobFile;
 use support::peers::PeerGroup;
 use support::schema::TestSchema;
 use support::servers::{self, Dialect, servers};
-use support::wait::{has_all, until};
+use support::wait::{has_applied, until};
 
 /// Table, definition, an INSERT's columns and values for key number `k` and filler `f`, the column an UPDATE sets.
 struct Table {
@@ -310,7 +310,7 @@ async fn assert_ends_equal(peers: &PeerGroup, schema: &TestSchema) {
     let executed = servers().source.executed().await;
     tokio::task::block_in_place(|| {
         await_status(peers, "kills", "the target has everything", Duration::from_secs(60), |s| {
-            has_all(s, &executed)
+            has_applied(s, &executed)
         });
     });
     assert_equal(&servers().source, &servers().target, &schema.base, &table_names()).await;

@@ -9,7 +9,7 @@ use crate::support::cluster::TestCluster;
 use crate::support::compare::schema_difference;
 use crate::support::peers::PeerGroup;
 use crate::support::servers::{self, Dialect, servers};
-use crate::support::wait::{has_all, until};
+use crate::support::wait::{has_applied, until};
 use crate::support::{accounts, guard};
 
 /// One peer between two private servers, and a source with the table `t (id INT PRIMARY KEY, v TEXT)`.
@@ -29,7 +29,7 @@ fn schema_file(cluster: &TestCluster, edits: &[(&str, &str)]) -> String {
 }
 
 fn stream(cluster: &TestCluster) {
-    cluster.ask(&["submit", &schema_file(cluster, &[])]);
+    cluster.cli(&["submit", &schema_file(cluster, &[])]);
     await_applied(cluster);
 }
 
@@ -37,7 +37,7 @@ fn await_applied(cluster: &TestCluster) -> Value {
     let executed = cluster.runtime.block_on(cluster.source.executed());
     cluster.await_status("the job has applied everything", |status| {
         assert!(status["failure"].is_null(), "{status:#}");
-        status["state"] == "streaming" && has_all(status, &executed)
+        status["state"] == "streaming" && has_applied(status, &executed)
     })
 }
 
@@ -47,7 +47,7 @@ fn assert_equal(cluster: &TestCluster) {
     await_applied(cluster);
     let difference = schema_difference(&cluster.source, &servers().target, &cluster.schema.base);
     assert_eq!(cluster.runtime.block_on(difference), None);
-    cluster.act("verify");
+    cluster.job_command("verify");
 }
 
 #[track_caller]
@@ -95,7 +95,7 @@ fn mariadb_migrates_to_mysql() {
         assert_mentions(&cluster.refusal(&["check", &file]), &[table, reason]);
         cluster.on_source(&[&format!("DROP TABLE {{}}.{table}")]);
     }
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     assert_equal(&cluster);
     cluster.on_source(&[
         &insert_orders(20),
@@ -120,15 +120,15 @@ fn mariadb_migrates_to_mysql() {
     cluster.on_target(&["UPDATE {}.orders SET client = INET6_ATON('::1') WHERE total = 100"]);
     assert_mentions(&cluster.refusal(&["verify", "flavors"]), &["client"]);
     cluster.on_source(&["UPDATE {}.orders SET client = '::1' WHERE total = 100"]);
-    accounts::grant_printed(
-        &cluster.ask(&["grants", "flavors", "--switch"]),
+    accounts::run_printed_grants(
+        &cluster.cli(&["grants", "flavors", "--switch"]),
         [cluster.source, servers().target],
     );
     assert_mentions(
         &cluster.refusal(&["switch", "flavors", "--no-failback"]),
         &["--wait-for-quiet"],
     );
-    cluster.ask(&["switch", "flavors", "--no-failback", "--wait-for-quiet"]);
+    cluster.cli(&["switch", "flavors", "--no-failback", "--wait-for-quiet"]);
     cluster.on_target(&["INSERT INTO {}.orders (total) VALUES (999)"]);
     let defaults = "SELECT CONCAT_WS(' ', LENGTH(id), INET6_NTOA(host), note, made IS NOT NULL) FROM {}.orders WHERE total = 999";
     assert_eq!(target_text(&cluster, defaults), "16 10.0.0.1 none 1");
@@ -178,16 +178,16 @@ fn mariadb_resumes_a_multi_server_domain_and_refuses_reused_gtids() {
     let write = |server_id: u32, sql: &str| cluster.on_source(&[&format!("SET server_id = {server_id}"), sql]);
     cluster.on_source(&["CREATE DATABASE other", "CREATE TABLE other.t (id INT)"]);
     stream(&cluster);
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.on_target(&["INSERT INTO {}.t VALUES (2, 'conflict')"]);
     write(1, "INSERT INTO {}.t VALUES (1, 'a')");
     write(2, "INSERT INTO {}.t VALUES (2, 'a')");
     write(1, "INSERT INTO other.t VALUES (1)");
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_status("the conflict stops the job", |status| !status["failure"].is_null());
     cluster.on_target(&["DELETE FROM {}.t WHERE id = 2"]);
     write(2, "INSERT INTO {}.t VALUES (3, 'a')");
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_rows(servers().target, "1a,2a,3a");
 
     cluster.on_source(&[
@@ -203,15 +203,15 @@ fn mariadb_resumes_a_multi_server_domain_and_refuses_reused_gtids() {
     });
     assert!(paused["failure"].is_null(), "{paused:#}");
 
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.on_source(&["SET server_id = 1, gtid_seq_no = 1", "INSERT INTO other.t VALUES (2)"]);
     write(1, "INSERT INTO {}.t VALUES (4, 'a')");
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_rows(servers().target, "4a");
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.on_source(&["SET server_id = 1, gtid_seq_no = 2", "INSERT INTO {}.t VALUES (5, 'a')"]);
     write(1, "INSERT INTO {}.t VALUES (6, 'a')");
-    cluster.act("resume");
+    cluster.job_command("resume");
     assert_mentions(&cluster.await_state("failed").to_string(), &["0-1-2", "gtid_strict_mode"]);
 }
 
@@ -221,12 +221,12 @@ fn mariadb_resumes_a_multi_server_domain_and_refuses_reused_gtids() {
 fn table_without_a_key_is_copied_under_continuous_writes() {
     let cluster = between("mariadb-11", "8.4");
     cluster.on_source(&["CREATE TABLE {}.bag (n INT)", "INSERT INTO {}.bag VALUES (0)"]);
-    let (source, update) = (cluster.source, cluster.filled("UPDATE {}.bag SET n = n + 1; DO SLEEP(0.001)"));
+    let (source, update) = (cluster.source, cluster.expand("UPDATE {}.bag SET n = n + 1; DO SLEEP(0.001)"));
     let writing = cluster.runtime.spawn(async move {
         let mut conn = source.conn().await;
         while conn.query_drop(&update).await.is_ok() {}
     });
-    cluster.ask(&["submit", &schema_file(&cluster, &[])]);
+    cluster.cli(&["submit", &schema_file(&cluster, &[])]);
     cluster.await_state("streaming");
     writing.abort();
     cluster.await_same_schema(Duration::from_secs(60));
@@ -241,7 +241,7 @@ fn start_from_before_gtids_were_enabled_skips_nothing() {
     for mode in ["OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"] {
         cluster.on_source(&[&format!("SET GLOBAL gtid_mode = {mode}")]);
     }
-    cluster.ask(&[
+    cluster.cli(&[
         "submit",
         &schema_file(
             &cluster,
@@ -250,7 +250,7 @@ fn start_from_before_gtids_were_enabled_skips_nothing() {
     ]);
     assert_mentions(&cluster.await_state("failed").to_string(), &["ON_PERMISSIVE"]);
     cluster.on_source(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_rows(servers().target, "1a");
 }
 
@@ -275,7 +275,7 @@ fn mysql_5_7_keeps_json_types_collations_and_newly_reserved_names() {
         "CREATE TABLE {}.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES {}.later (id))",
     ]);
     // The statement is logged with its error: it drops the first table, and fails at the second.
-    let drop = cluster.filled("DROP TABLE {}.t, {}.later");
+    let drop = cluster.expand("DROP TABLE {}.t, {}.later");
     cluster
         .runtime
         .block_on(async { cluster.source.conn().await.query_drop(drop).await.unwrap_err() });
@@ -297,7 +297,7 @@ fn job_continues_without_a_new_copy_when_gtids_are_enabled() {
     // A new copy would remove it.
     cluster.on_target(&["INSERT INTO {}.t VALUES (0, 'target')"]);
     cluster.on_source(&["SET GLOBAL enforce_gtid_consistency = ON", "INSERT INTO {}.t VALUES (1, 'a')"]);
-    cluster.act("pause");
+    cluster.job_command("pause");
     for (id, mode) in (2..).zip(["OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"]) {
         cluster.on_source(&[
             &format!("SET GLOBAL gtid_mode = {mode}"),
@@ -305,22 +305,22 @@ fn job_continues_without_a_new_copy_when_gtids_are_enabled() {
         ]);
     }
     // The operator has not waited for the job, and the server no longer sends transactions without GTIDs.
-    cluster.act("resume");
+    cluster.job_command("resume");
     assert_mentions(&cluster.await_state("failed").to_string(), &["set gtid_mode = ON_PERMISSIVE"]);
     cluster.on_source(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_rows(servers().target, "0target,1a,2a,3a,4a");
     cluster.on_source(&["SET GLOBAL gtid_mode = ON"]);
     cluster.peers.restart_all();
     cluster.on_source(&["CREATE TABLE {}.later SELECT 1 AS id", "INSERT INTO {}.t VALUES (5, 'b')"]);
     cluster.await_rows(servers().target, "0target,1a,2a,3a,4a,5b");
     cluster.on_target(&["DELETE FROM {}.t WHERE id = 0"]);
-    cluster.act("verify");
+    cluster.job_command("verify");
 }
 
 /// The commit is in the binary log, and waits there for a replica's acknowledgement. The stream drops its row, which the copy has yet
 /// to reach, so the copy must wait until the row is visible.
-fn a_copy_waits_for_a_logged_commit(source: &str, plugin: &str) {
+fn assert_copy_waits_for_commit(source: &str, plugin: &str) {
     let cluster = between_with(source, &["--sync-binlog=1"], source);
     cluster.on_source(&[
         plugin,
@@ -328,16 +328,16 @@ fn a_copy_waits_for_a_logged_commit(source: &str, plugin: &str) {
         "INSERT INTO {}.t VALUES (1, 'a')",
     ]);
     let file = schema_file(&cluster, &[]);
-    cluster.ask(&["check", &file]);
+    cluster.cli(&["check", &file]);
     cluster.runtime.block_on(cluster.source.log_queries());
     cluster.on_source(&["SET GLOBAL rpl_semi_sync_master_enabled = ON"]);
-    let (server, insert) = (cluster.source, cluster.filled("INSERT INTO {}.t VALUES (2, 'held')"));
+    let (server, insert) = (cluster.source, cluster.expand("INSERT INTO {}.t VALUES (2, 'held')"));
     let held = cluster.runtime.spawn(async move { server.run(&[&insert]).await });
     let waiting = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for semi-sync ACK%'";
     until("the commit waits", Duration::from_secs(20), || {
         (cluster.text(&server, waiting) == "1").then_some(())
     });
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     // The job polls one of these status variables for as long as a logged commit is invisible.
     cluster
         .runtime
@@ -351,7 +351,7 @@ fn a_copy_waits_for_a_logged_commit(source: &str, plugin: &str) {
 #[test]
 #[ignore = "needs MySQL"]
 fn copy_waits_for_a_logged_commit_without_gtids() {
-    a_copy_waits_for_a_logged_commit(
+    assert_copy_waits_for_commit(
         "5.7-nogtid",
         "INSTALL PLUGIN rpl_semi_sync_master SONAME 'semisync_master.so'",
     );
@@ -360,11 +360,11 @@ fn copy_waits_for_a_logged_commit_without_gtids() {
 #[test]
 #[ignore = "needs MariaDB"]
 fn copy_waits_for_a_logged_commit_on_mariadb() {
-    a_copy_waits_for_a_logged_commit("mariadb-10.11", "DO 0");
+    assert_copy_waits_for_commit("mariadb-10.11", "DO 0");
 }
 
 /// Prepared transactions leave holes in the position, a skip names one transaction, and a start names a time.
-fn positions_serve_every_command(source: &str) {
+fn assert_commands_accept_positions(source: &str) {
     let mut cluster = between(source, source);
     cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'backup')",
@@ -382,7 +382,7 @@ fn positions_serve_every_command(source: &str) {
         &cluster.refusal(&["check", &starting_at("2001-01-01T00:00:00Z")]),
         &["2001-01-01"],
     );
-    cluster.ask(&["submit", &starting_at(&time)]);
+    cluster.cli(&["submit", &starting_at(&time)]);
     cluster.await_state("streaming");
     cluster.await_rows(servers().target, "3a");
 
@@ -404,7 +404,7 @@ fn positions_serve_every_command(source: &str) {
         .await_status("the missing row stops the job", |status| !status["failure"].is_null())
         .to_string();
     let (_, rest) = failed.split_once("peer skip flavors ").unwrap_or_else(|| panic!("{failed}"));
-    cluster.ask(&[
+    cluster.cli(&[
         "skip",
         "flavors",
         rest.split(' ').next().unwrap(),
@@ -413,7 +413,7 @@ fn positions_serve_every_command(source: &str) {
     ]);
     cluster.peers.any().cli(&["resume", "flavors"]);
     cluster.on_source(&["FLUSH BINARY LOGS"]);
-    cluster.ask(&[
+    cluster.cli(&[
         "wait",
         "flavors",
         "--gtid",
@@ -425,7 +425,7 @@ fn positions_serve_every_command(source: &str) {
     );
 
     // The new history grows past the job's position.
-    cluster.act("pause");
+    cluster.job_command("pause");
     let is_mysql_8 = cluster.runtime.block_on(cluster.source.dialect()) == Dialect::MySql;
     cluster.on_source(&[if is_mysql_8 {
         "RESET BINARY LOGS AND GTIDS"
@@ -438,7 +438,7 @@ fn positions_serve_every_command(source: &str) {
             "FLUSH BINARY LOGS",
         ]);
     }
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_state("failed");
     cluster.await_rows(servers().target, "3a,4xa,6a,7a,8a");
 }
@@ -446,19 +446,19 @@ fn positions_serve_every_command(source: &str) {
 #[test]
 #[ignore = "needs MySQL"]
 fn every_command_accepts_a_file_position() {
-    positions_serve_every_command("8.4-nogtid");
+    assert_commands_accept_positions("8.4-nogtid");
 }
 
 #[test]
 #[ignore = "needs MariaDB"]
 fn every_command_accepts_a_mariadb_position() {
-    positions_serve_every_command("mariadb-11");
+    assert_commands_accept_positions("mariadb-11");
 }
 
 #[test]
 #[ignore = "needs MySQL"]
 fn every_command_accepts_a_mysql_5_7_gtid_set() {
-    positions_serve_every_command("5.7");
+    assert_commands_accept_positions("5.7");
 }
 
 #[test]
@@ -479,7 +479,7 @@ fn job_runs_under_amazon_rds_restrictions() {
     std::fs::create_dir_all(&basedir).unwrap();
     let mut cluster = between_with("8.0-nogtid", &[&format!("--basedir={}", basedir.display())], "8.4");
     let file = schema_file(&cluster, &[]);
-    accounts::granted_for_file(&[&file]);
+    accounts::grant_for_job_file(&[&file]);
     cluster.on_source(&[
         "CREATE TABLE mysql.rds_configuration SELECT 'binlog retention hours' AS name, CAST(NULL AS CHAR(9)) AS value, '' AS description",
         "CREATE TABLE mysql.rds_heartbeat2 (id INT PRIMARY KEY, value BIGINT)",
@@ -487,7 +487,7 @@ fn job_runs_under_amazon_rds_restrictions() {
         "CREATE PROCEDURE mysql.rds_set_configuration(n TEXT, v INT) UPDATE mysql.rds_configuration SET value = v",
         "SET GLOBAL binlog_format = MIXED",
     ]);
-    let grants = cluster.ask(&["grants", &file]);
+    let grants = cluster.cli(&["grants", &file]);
     let mut statements = grants["source"]["statements"]
         .as_array()
         .unwrap()
@@ -510,7 +510,7 @@ fn job_runs_under_amazon_rds_restrictions() {
     cluster.refusal(&["check", &file]);
     let (folder, port) = (cluster.source.data_folder(), cluster.source.port);
     cluster.peers = PeerGroup::new("certificate");
-    cluster.peers.add_knowing(
+    cluster.peers.add_with_env(
         "one",
         "dc1",
         &[
@@ -529,7 +529,7 @@ fn job_runs_under_amazon_rds_restrictions() {
     let login = format!("user = \"{}\"\npassword = {{ secret = \"rds\" }}\n", accounts::SOURCE);
     let text = accounts::with_login(&std::fs::read_to_string(&file).unwrap(), accounts::SOURCE, &login);
     std::fs::write(&file, text).unwrap();
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     await_applied(&cluster);
     cluster.on_source(&[
         "SET binlog_format = STATEMENT",

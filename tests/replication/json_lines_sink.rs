@@ -365,7 +365,7 @@ fn part(number: u64, is_first: bool, is_last: bool) -> Item {
 }
 
 /// The beginning of a job: its one table, copied whole with the rows 1 and 2.
-fn beginning() -> [Item; 3] {
+fn initial_items() -> [Item; 3] {
     let id = SchemaId(0);
     [
         Item::Table { id, table: table() },
@@ -395,7 +395,7 @@ async fn custom_sink_copies_streams_and_resumes() {
     let mut harness = start(&folder);
     let mut source = harness.subscribed().await;
     assert!(source.progress.is_fresh());
-    source.send(&beginning()).await;
+    source.send(&initial_items()).await;
     source.send(&[part(11, true, true), part(12, true, false)]).await;
     assert_eq!(harness.until_applied(&set(11)).await.phase, SinkPhase::Streaming);
     // The stream breaks in the middle of transaction 12, which comes again as a whole.
@@ -415,7 +415,7 @@ async fn custom_sink_stops_when_fenced() {
     let folder = tempfile::tempdir().unwrap();
     let mut harness = start(&folder);
     let mut source = harness.subscribed().await;
-    source.send(&beginning()).await;
+    source.send(&initial_items()).await;
     harness.until_applied(&set(10)).await;
     let request = AcquireRequest {
         job: harness.args.job.clone(),

@@ -16,7 +16,7 @@ const LIMIT_MIB: u64 = 64;
 /// What a peer may have at most: code, stacks, tables of the allocator and of the connections, and its limit.
 const PEAK_MIB_MAX: u64 = LIMIT_MIB + 126;
 /// For what takes seconds on a quiet machine, per 100,000 rows or 100 MiB.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A size from the environment, or that of the suite.
 fn size(name: &str, otherwise: u64) -> u64 {
@@ -67,15 +67,15 @@ fn transaction(cluster: &TestCluster, session: &str, statements: &[String]) {
 }
 
 /// Waits for all of the source's rows on the target, which come at once, and says what the peers needed.
-fn arrived(cluster: &TestCluster, what: &str, units: u64) {
+fn assert_applied_in_bounded_memory(cluster: &TestCluster, what: &str, units: u64) {
     let rows = "SELECT COUNT(*) FROM {}.t";
     let wanted: u64 = cluster
-        .source_text(&cluster.filled(&rows.replace("COUNT(*)", "CAST(COUNT(*) AS CHAR)")))
+        .source_text(&cluster.expand(&rows.replace("COUNT(*)", "CAST(COUNT(*) AS CHAR)")))
         .parse()
         .unwrap();
     let start = Instant::now();
     let (mut seen, mut bytes) = (0, 0);
-    until(what, PATIENCE * u32::try_from(units.max(1)).unwrap(), || {
+    until(what, TIMEOUT * u32::try_from(units.max(1)).unwrap(), || {
         let found = cluster.target_number(rows);
         assert!(found == 0 || found == wanted, "{found} of {wanted} rows are visible");
         let status = cluster.status();
@@ -122,7 +122,7 @@ fn memory_is_bounded_for_a_transaction_with_many_rows() {
     let cluster = streaming("bigrows");
     let rows = size("PEER_TEST_BIG_ROWS", 150_000);
     transaction(&cluster, "DO 0", &[insert(1, rows, 32)]);
-    arrived(&cluster, "narrow rows", rows / 100_000);
+    assert_applied_in_bounded_memory(&cluster, "narrow rows", rows / 100_000);
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn memory_is_bounded_for_a_transaction_with_large_rows() {
     let cluster = streaming("bigbytes");
     let mib = size("PEER_TEST_BIG_MIB", 220);
     transaction(&cluster, "DO 0", &[insert(1, mib * 16, 64 << 10)]);
-    arrived(&cluster, "rows of 64 KiB", mib / 100);
+    assert_applied_in_bounded_memory(&cluster, "rows of 64 KiB", mib / 100);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn memory_is_bounded_for_a_compressed_transaction() {
     let mib = size("PEER_TEST_BIG_MIB", 220);
     let session = "SET SESSION binlog_transaction_compression = ON";
     transaction(&cluster, session, &[insert(1, mib * 16, 64 << 10)]);
-    arrived(&cluster, "compressed rows of 64 KiB", mib / 100);
+    assert_applied_in_bounded_memory(&cluster, "compressed rows of 64 KiB", mib / 100);
 }
 
 #[test]
@@ -170,6 +170,6 @@ fn p7_memory_is_bounded_while_the_target_stalls() {
         );
     }
     let sum = "SELECT CAST(SUM(CRC32(v)) AS UNSIGNED) FROM {}.t";
-    let of_source = cluster.runtime.block_on(cluster.source.number(&cluster.filled(sum)));
+    let of_source = cluster.runtime.block_on(cluster.source.number(&cluster.expand(sum)));
     assert_eq!(cluster.target_number(sum), of_source, "sum of checksums");
 }

@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// Loads `text` as a file of the client's, with `settings` set before.
 fn load(cluster: &TestCluster, settings: &str, text: &str, sql: &str) {
-    let (sql, data) = (cluster.filled(sql), Bytes::copy_from_slice(text.as_bytes()));
+    let (sql, data) = (cluster.expand(sql), Bytes::copy_from_slice(text.as_bytes()));
     let loading = async {
         let mut conn = cluster.source.conn().await;
         conn.query_drop("SET GLOBAL local_infile = ON").await.unwrap();

@@ -37,14 +37,14 @@ fn p2_backlog_of_dependent_transactions_is_applied_correctly() {
     let mut cluster = TestCluster::builder("parallel").tables(&["t"]).one_peer().build();
     cluster.job.extra = "[link]\ncompression = \"zstd\"\n[apply]\ngroup_transactions = 3\n".into();
     cluster.on_source(&TABLES);
-    cluster.ask(&["submit", &cluster.edited_file(&[("table = \"t\"\n", "")])]);
+    cluster.cli(&["submit", &cluster.edited_file(&[("table = \"t\"\n", "")])]);
     cluster.await_state("streaming");
-    cluster.act("stop");
+    cluster.job_command("stop");
     cluster.await_state("stopped");
     let mut random = Random(33);
     let backlog: Vec<String> = (0..3000).map(|_| statement(&mut random)).collect();
     cluster.on_source(&[&backlog.join(";")]);
-    cluster.act("resume");
+    cluster.job_command("resume");
     cluster.await_same_schema(Duration::from_secs(120));
     assert!(cluster.status()["failure"].is_null());
 }

@@ -38,12 +38,12 @@ fn contents(folder: &Path) -> Vec<Vec<u8>> {
 fn await_recorded(sites: &TestCluster) -> PathBuf {
     let folder = sites.peers.any().run_file().with_file_name("relay/0-1.1");
     let executed = sites.runtime.block_on(sites.servers[0].executed());
-    let has_all = |index: &Vec<u8>| {
+    let has_applied = |index: &Vec<u8>| {
         serde_json::from_slice::<RelaySegment>(index)
             .is_ok_and(|segment| executed.subtract(&segment.from).is_subset_of(&segment.gtids))
     };
     until("the relay log has it all", LIMIT, || {
-        contents(&folder).iter().any(has_all).then_some(())
+        contents(&folder).iter().any(has_applied).then_some(())
     });
     folder
 }
@@ -57,7 +57,7 @@ fn p3_job_resumes_from_its_encrypted_size_limited_relay_log() {
     sites.on_site(0, &["INSERT INTO {}.bag VALUES (0, 'applied')"]);
     sites.await_site_equal(&sites.servers[1]);
     await_recorded(&sites);
-    sites.ask(&["stop", "0-1", "--fence"]);
+    sites.cli(&["stop", "0-1", "--fence"]);
     sites.on_site(
         0,
         &[
@@ -86,19 +86,19 @@ fn p3_job_resumes_from_its_encrypted_size_limited_relay_log() {
     );
     purge(&sites);
     sites.on_site(0, &["INSERT INTO {}.bag VALUES (0, 'live')"]);
-    sites.ask(&["resume", "0-1"]);
+    sites.cli(&["resume", "0-1"]);
     sites.await_site_equal(&sites.servers[1]);
 
-    sites.ask(&["pause", "0-1"]);
-    sites.await_other("0-1", "paused");
+    sites.cli(&["pause", "0-1"]);
+    sites.await_job_state("0-1", "paused");
     sites.on_site(0, &[MANY_ROWS, MANY_ROWS]);
     until("the status warns, and says that the relay log is full", LIMIT, || {
-        Some(sites.ask(&["status", "0-1"])).filter(|status| {
+        Some(sites.cli(&["status", "0-1"])).filter(|status| {
             status["headline"].to_string().contains("may purge binary logs")
                 && status["binlog"]["relay_fault"] == "the relay log is full"
         })
     });
     assert!(contents(&folder).concat().len() <= 5 << 20);
-    sites.ask(&["purge", "0-1", "--yes"]);
+    sites.cli(&["purge", "0-1", "--yes"]);
     until("the relay log is deleted", LIMIT, || (!folder.exists()).then_some(()));
 }

@@ -32,7 +32,7 @@ fn blob_of_60_mib_arrives_in_copy_and_in_stream() {
         "CREATE TABLE {}.t (id INT PRIMARY KEY, b LONGBLOB, u LONGTEXT, v INT)",
         "INSERT INTO {}.t VALUES (1, REPEAT(x'00ff275c', 15 << 20), 'u', 1)",
     ]);
-    cluster.job.extra = cluster.filled("[[tables]]\nschema = \"{}\"\n");
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\n");
     cluster.start_job();
     let sum =
         "SELECT CONCAT_WS(' ', COUNT(*), SUM(LENGTH(b)), GROUP_CONCAT(SHA2(b, 256), SHA2(u, 256), v ORDER BY id)) FROM {}.t";
@@ -55,7 +55,7 @@ fn json_document_of_10_mb_arrives_in_copy_and_in_stream() {
         "CREATE TABLE {}.t (id INT PRIMARY KEY, j JSON)",
         "INSERT INTO {}.t VALUES (1, CAST(CONCAT('[0', REPEAT(CONCAT(',{\"key\": [1.5, \"', REPEAT('ä', 250), '\", null]}'), 20000), ']') AS JSON))",
     ]);
-    cluster.job.extra = cluster.filled("[[tables]]\nschema = \"{}\"\n");
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\n");
     cluster.start_job();
     let sum = "SELECT GROUP_CONCAT(id, ' ', LENGTH(j), ' ', SHA2(j, 256) ORDER BY id) FROM {}.t";
     await_same(&cluster, sum);
@@ -90,7 +90,7 @@ fn transaction_of_many_rows_arrives_whole_in_bounded_memory() {
 fn row_image_without_the_filter_column_stops_the_job() {
     let mut cluster = TestCluster::builder("lacking").one_peer().build();
     cluster.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))"]);
-    cluster.job.extra = cluster.filled("[[tables]]\nschema = \"{}\"\ntable = \"t\"\nwhere = \"v <> 'secret'\"\n");
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"{}\"\ntable = \"t\"\nwhere = \"v <> 'secret'\"\n");
     cluster.start_job();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
     cluster.on_source(&["SET SESSION binlog_row_image = MINIMAL", "DELETE FROM {}.t WHERE id = 1"]);
@@ -122,7 +122,7 @@ fn target_triggers_are_refused_and_source_triggers_are_not_copied() {
         assert!(text.contains(part), "{part} is not in {text}");
     }
     cluster.on_target(&["DROP TRIGGER {}.twice"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_state("streaming");
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b')"]);
     await_same(

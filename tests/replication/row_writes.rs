@@ -96,7 +96,7 @@ fn deep_cascades_are_complete_on_every_path() {
     ]);
     cluster.await_equal(LIMIT);
 
-    cluster.ask(&["set", &cluster.job.name, "apply.check=image"]);
+    cluster.cli(&["set", &cluster.job.name, "apply.check=image"]);
     cluster.on_target(&["UPDATE {}.a SET v = 'different' WHERE id = 6"]);
     cluster.on_source(&[&cascade(5), &cascade(6)]);
     cluster.await_equal(LIMIT);
@@ -137,7 +137,7 @@ fn deep_cascades_are_refused_without_row_event_support() {
         refusal.contains("PEER2049") && refusal.contains("REPLICATION_APPLIER"),
         "{refusal}"
     );
-    cluster.ask(&["submit", &file, "--no-check"]);
+    cluster.cli(&["submit", &file, "--no-check"]);
     cluster.await_state("streaming");
     cluster.on_source(&["DELETE FROM {}.tree WHERE id = 1"]);
     let failed = cluster.await_state("failed");
@@ -205,7 +205,7 @@ fn excluded_virtual_column_is_not_read() {
     let file = edited_file(&cluster, |text| {
         text.replace("table = \"t\"\n", "table = \"t\"\ncolumns = [\"id\", \"v\"]\n")
     });
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     cluster.await_rows(servers().target, "1a");
 }
@@ -246,7 +246,7 @@ fn logged_kinds(cluster: &TestCluster, server: Server) -> Vec<String> {
             let events: Vec<Event> = conn.query(format!("SHOW BINLOG EVENTS IN '{file}'")).await.unwrap();
             for (_, _, kind, _, _, info) in events {
                 match kind.as_str() {
-                    "Table_map" => is_ours = String::from_utf8_lossy(&info).contains(&cluster.filled("({}.t)")),
+                    "Table_map" => is_ours = String::from_utf8_lossy(&info).contains(&cluster.expand("({}.t)")),
                     _ if is_ours && kind.ends_with("_rows") => kinds.push(kind),
                     _ => {}
                 }
@@ -335,12 +335,12 @@ fn two_way_keeps_updates_and_isolates_a_concurrent_change() {
     cluster.await_equal(LIMIT);
     let before = savepoints(cluster);
     for job in ["0-1", "1-0"] {
-        sites.ask(&["stop", job, "--fence"]);
+        sites.cli(&["stop", job, "--fence"]);
     }
     sites.on_site(1, &["UPDATE {}.t SET v = 'older' WHERE id = 5000"]);
     sites.on_site(0, &["UPDATE {}.t SET v = 'newer'"]);
     for job in ["0-1", "1-0"] {
-        sites.ask(&["resume", job]);
+        sites.cli(&["resume", job]);
     }
     cluster.await_equal(LIMIT);
     assert_eq!(
@@ -364,7 +364,7 @@ fn large_transaction_with_conflicts_finishes_without_a_takeover() {
     let file = edited_file(&cluster, |text| {
         text.replace(&format!("port = {port}\n"), &format!("port = {}\n", line.port))
     });
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     let epoch = format!("SELECT MAX(epoch) FROM {}.fence", cluster.schema.meta);
     let (epoch_before, savepoints_before) = (cluster.target_number(&epoch), savepoints(&cluster));

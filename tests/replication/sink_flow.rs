@@ -49,7 +49,7 @@ async fn start(group_bytes: u64) -> (TargetFixture, SinkHarness) {
 /// Waits until the table is copied and the sink follows the source.
 async fn streaming(fixture: &TargetFixture, harness: &mut SinkHarness) -> Source {
     let mut source = harness.subscribed().await;
-    source.send(&beginning(fixture)).await;
+    source.send(&initial_items(fixture)).await;
     harness.until("the copy", |status| status.phase == SinkPhase::Streaming).await;
     source
 }
@@ -61,7 +61,7 @@ fn start_as(harness: &mut SinkHarness, generation: u64) {
 }
 
 /// The peer's process is killed, and its next start takes the job.
-async fn die_and_start_as(harness: &mut SinkHarness, generation: u64) {
+async fn crash_and_restart(harness: &mut SinkHarness, generation: u64) {
     harness.flow.abort();
     drop((&mut harness.flow).await);
     start_as(harness, generation);
@@ -91,7 +91,7 @@ fn txn_part(number: u64, is_first: bool, is_last: bool, changes: Vec<Change>) ->
 }
 
 /// The beginning of a job: its one table, copied whole with the rows 1 to 3.
-fn beginning(fixture: &TargetFixture) -> Vec<Item> {
+fn initial_items(fixture: &TargetFixture) -> Vec<Item> {
     vec![
         Item::Table {
             id: SchemaId(0),
@@ -137,7 +137,7 @@ async fn stream_interrupted_mid_transaction_resumes_exactly_once() {
     let mut source = harness.subscribed().await;
     assert!(source.progress.is_fresh());
     assert_eq!((source.subscribe.epoch.0, source.subscribe.src_epoch.0), (1, 1));
-    source.send(&beginning(&fixture)).await;
+    source.send(&initial_items(&fixture)).await;
     source
         .send(&[
             txn(11, vec![added(4)]),
@@ -192,7 +192,7 @@ async fn job_start_is_delayed_after_two_consecutive_crashes() {
     let (fixture, mut harness) = start(GROUP_BYTES).await;
     for generation in 2..=3 {
         drop(harness.subscribed().await);
-        die_and_start_as(&mut harness, generation).await;
+        crash_and_restart(&mut harness, generation).await;
     }
     let held = |status: &SinkStatus| {
         status
@@ -214,7 +214,7 @@ async fn job_start_is_delayed_after_two_consecutive_crashes() {
     start_as(&mut harness, 3);
     streaming(&fixture, &mut harness).await;
     for generation in 4..=6 {
-        die_and_start_as(&mut harness, generation).await;
+        crash_and_restart(&mut harness, generation).await;
         let mut source = harness.subscribed().await;
         source.send(&[txn(generation + 7, vec![added(generation as i32)])]).await;
         harness.until_applied(&executed(generation + 7)).await;
@@ -232,7 +232,7 @@ async fn job_start_is_delayed_after_two_consecutive_crashes() {
 async fn large_transaction_becomes_visible_atomically() {
     let (fixture, mut harness) = start(10_000).await;
     let mut source = harness.subscribed().await;
-    source.send(&beginning(&fixture)).await;
+    source.send(&initial_items(&fixture)).await;
     for at in 0..20 {
         let changes = (0..100).map(|row| added(100 + at * 100 + row)).collect();
         source.send(&[txn_part(11, at == 0, false, changes)]).await;
@@ -252,7 +252,7 @@ async fn large_transaction_becomes_visible_atomically() {
 async fn p1_interrupted_large_transaction_is_rolled_back() {
     let (fixture, mut harness) = start(10_000).await;
     let mut source = harness.subscribed().await;
-    source.send(&beginning(&fixture)).await;
+    source.send(&initial_items(&fixture)).await;
     let parts = |is_whole: bool| {
         let changes = |at: i32| (0..100).map(|row| added(100 + at * 100 + row)).collect();
         let part = |at: i32| txn_part(11, at == 0, is_whole && at == 19, changes(at));
@@ -275,7 +275,7 @@ async fn p1_interrupted_large_transaction_is_rolled_back() {
 async fn transactions_are_grouped_only_under_backlog() {
     let (fixture, mut harness) = start(GROUP_BYTES).await;
     let mut source = harness.subscribed().await;
-    source.send(&beginning(&fixture)).await;
+    source.send(&initial_items(&fixture)).await;
     for number in 11..=20 {
         source.send(&[txn(number, vec![added(number as i32)])]).await;
         harness.until_applied(&executed(number)).await;
@@ -407,7 +407,7 @@ async fn slow_statement_on_a_healthy_target_does_not_time_out() {
 #[ignore = "needs MySQL"]
 async fn sink_relocates_when_it_cannot_reach_a_source() {
     let fixture = TargetFixture::new("relocate").await;
-    let mut harness = SinkHarness::start_beside::<Target>(spec(&fixture, GROUP_BYTES), mysql_sink, Some("bj-1"));
+    let mut harness = SinkHarness::start_with_peer::<Target>(spec(&fixture, GROUP_BYTES), mysql_sink, Some("bj-1"));
     let _source = streaming(&fixture, &mut harness).await;
     harness.source.shutdown().await;
     // Two tries of 5 s.

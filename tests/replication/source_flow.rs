@@ -51,7 +51,7 @@ struct Subscription {
 
 /// What comes over the stream.
 #[derive(Debug)]
-enum Came {
+enum Received {
     Item(Item),
     Failed(ErrorReport),
 }
@@ -91,7 +91,7 @@ async fn subscribe(spec: JobSpec, progress: Progress) -> Subscription {
 }
 
 impl Subscription {
-    async fn next(&mut self) -> Came {
+    async fn next(&mut self) -> Received {
         while self.waiting.is_empty() {
             let frame = timeout(Duration::from_secs(20), self.frames.recv_frame())
                 .await
@@ -100,16 +100,16 @@ impl Subscription {
             if frame.kind == DATA {
                 self.waiting = decode_batch(frame.body).expect("decodes");
             } else if let SourceToSink::Failed { report, .. } = SourceToSink::from_frame(&frame).expect("decodes") {
-                return Came::Failed(report.into_inner());
+                return Received::Failed(report.into_inner());
             }
         }
-        Came::Item(self.waiting.remove(0))
+        Received::Item(self.waiting.remove(0))
     }
 
     async fn item(&mut self) -> Item {
         match self.next().await {
-            Came::Item(item) => item,
-            Came::Failed(report) => panic!("failed: {report:?}"),
+            Received::Item(item) => item,
+            Received::Failed(report) => panic!("failed: {report:?}"),
         }
     }
 
@@ -126,7 +126,7 @@ impl Subscription {
 
     async fn failure(&mut self) -> ErrorReport {
         loop {
-            if let Came::Failed(report) = self.next().await {
+            if let Received::Failed(report) = self.next().await {
                 return report;
             }
         }
@@ -307,10 +307,10 @@ async fn ddl_is_sent_after_all_preceding_changes() {
     let mut changes = 0;
     let ddl = loop {
         match subscription.next().await {
-            Came::Item(Item::Txn(part)) => changes += part.changes.len(),
-            Came::Item(Item::Ddl(ddl)) => break ddl,
-            Came::Item(_) => {}
-            Came::Failed(report) => panic!("{report:?}"),
+            Received::Item(Item::Txn(part)) => changes += part.changes.len(),
+            Received::Item(Item::Ddl(ddl)) => break ddl,
+            Received::Item(_) => {}
+            Received::Failed(report) => panic!("{report:?}"),
         }
     };
     assert_eq!((changes, ddl.excerpt().reveal()), (1, alter.as_str()));
@@ -339,7 +339,7 @@ async fn table_created_during_discovery_is_included() {
     let mut job = JobFile::new("orders");
     job.extra = every;
     let next = parse_job(&job.text(&schema, &[])).expect("a valid job");
-    accounts::granted(&next);
+    accounts::grant_for_job(&next);
     let lookup = ScopeLookup::begin(
         spec.clone(),
         next.scope(),

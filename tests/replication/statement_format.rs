@@ -52,7 +52,7 @@ fn p11_pt_table_checksum_does_not_stop_a_job() {
         "INSERT INTO {}.child SELECT UNHEX(HEX(0xff0000 + id * 39)), id FROM {}.t",
         "ANALYZE TABLE {}.t, {}.child",
     ]);
-    cluster.job.extra = cluster.filled("[[tables]]\nschema = \"/{}|percona/\"\n");
+    cluster.job.extra = cluster.expand("[[tables]]\nschema = \"/{}|percona/\"\n");
     cluster.start_job();
     // Both programs are in the same package.
     let program = tool(&["pt-online-schema-change"]).with_file_name("pt-table-checksum");
@@ -91,14 +91,14 @@ fn statement_that_only_reads_replicated_tables_is_skipped() {
     grant(&cluster);
     as_statement(&cluster, "DELETE FROM {}_out.x WHERE id IN (SELECT id FROM {}.t)");
     cluster.on_source(&["FLUSH BINARY LOGS", "TRUNCATE {}_out.x", "INSERT INTO {}.t VALUES (2, 'b')"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     cluster.await_rows(servers().target, "1a,2b");
     cluster.on_source(&["CREATE TRIGGER {}_out.hidden AFTER INSERT ON {}_out.x FOR EACH ROW INSERT INTO {}.t VALUES (3, 'c')"]);
     as_statement(&cluster, "INSERT INTO {}_out.x VALUES (1, 'a')");
     await_failure(&cluster, "has a trigger");
     // The catalogue no longer shows the trigger, but the log does.
     cluster.on_source(&["FLUSH BINARY LOGS", "DROP TRIGGER {}_out.hidden"]);
-    cluster.act("restart");
+    cluster.job_command("restart");
     await_failure(&cluster, "may have changed since");
     cluster.on_source(&["DROP DATABASE {}_out"]);
 }

@@ -18,9 +18,9 @@ use tokio::runtime::Runtime;
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// Rolls back what a test that fails leaves prepared: nobody could drop its tables.
-struct EndAll(Server);
+struct XaCleanup(Server);
 
-impl Drop for EndAll {
+impl Drop for XaCleanup {
     fn drop(&mut self) {
         Runtime::new().unwrap().block_on(end_all(self.0));
     }
@@ -94,7 +94,7 @@ fn rows(cluster: &TestCluster, table: &str, ids: &str) -> u64 {
 #[ignore = "needs MySQL"]
 fn xa_rows_arrive_on_commit_and_never_on_rollback() {
     let cluster = TestCluster::streaming("xaorder", &["t", "u"]);
-    let _ends = EndAll(cluster.source);
+    let _ends = XaCleanup(cluster.source);
     cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')",
         "CREATE TABLE {}.elsewhere (id INT PRIMARY KEY)",
@@ -145,7 +145,7 @@ fn xa_rows_arrive_on_commit_and_never_on_rollback() {
 #[ignore = "needs MySQL"]
 fn interleaved_xids_and_ddl_are_replicated() {
     let cluster = TestCluster::streaming("xanames", &["t", "u"]);
-    let _ends = EndAll(cluster.source);
+    let _ends = XaCleanup(cluster.source);
     let names = [
         "'it''s'",
         "'it''s','b'",
@@ -192,7 +192,7 @@ fn own_server(bed_name: &str, verb: &str) {
 #[ignore = "needs MySQL"]
 fn prepared_transaction_survives_source_and_peer_restarts() {
     let mut cluster = TestCluster::builder("xakill").tables(&["t"]).private_source(&[]).build();
-    let _ends = EndAll(cluster.source);
+    let _ends = XaCleanup(cluster.source);
     for name in ["a", "b"] {
         cluster.peers.add(name, "dc1", &[]);
     }
@@ -257,7 +257,7 @@ fn prepared_transaction_survives_source_and_peer_restarts() {
 #[ignore = "needs MySQL"]
 fn transactions_prepared_before_the_job_starts_arrive_on_commit() {
     let mut cluster = TestCluster::builder("xabefore").tables(&["t", "u"]).build();
-    let _ends = EndAll(cluster.source);
+    let _ends = XaCleanup(cluster.source);
     cluster.peers.add("one", "dc1", &[]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one'), (2, 'two')"]);
     prepare(
@@ -290,7 +290,7 @@ fn transactions_prepared_before_the_job_starts_arrive_on_commit() {
 #[ignore = "needs MySQL"]
 fn job_waits_for_a_prepared_transaction_purged_from_the_binlog() {
     let mut cluster = TestCluster::builder("xapurged").tables(&["t"]).private_source(&[]).build();
-    let _ends = EndAll(cluster.source);
+    let _ends = XaCleanup(cluster.source);
     cluster.peers.add("one", "dc1", &[]);
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     prepare(&cluster, "'old'", &["INSERT INTO {}.t VALUES (2, 'xa')"]);
@@ -315,7 +315,7 @@ fn job_waits_for_a_prepared_transaction_purged_from_the_binlog() {
 #[ignore = "needs MySQL"]
 fn added_table_receives_previously_prepared_rows() {
     let mut cluster = TestCluster::streaming("xalate", &["t", "u"]);
-    let _ends = EndAll(cluster.source);
+    let _ends = XaCleanup(cluster.source);
     cluster.peers.kill_all();
     cluster.on_source(&[
         "DROP TABLE {}.u",
@@ -346,7 +346,7 @@ fn added_table_receives_previously_prepared_rows() {
 #[ignore = "needs MySQL"]
 fn start_position_between_prepare_and_commit_is_refused() {
     let mut cluster = TestCluster::builder("xastart").tables(&["t"]).build();
-    let _ends = EndAll(cluster.source);
+    let _ends = XaCleanup(cluster.source);
     cluster.peers.add("one", "dc1", &[]);
     prepare(&cluster, "'early'", &["INSERT INTO {}.t VALUES (1, 'xa')"]);
     let executed = cluster.source_text("SELECT @@GLOBAL.gtid_executed").replace('\n', "");
@@ -357,7 +357,7 @@ fn start_position_between_prepare_and_commit_is_refused() {
     let text = std::fs::read_to_string(&path).unwrap();
     let text = text.replace("start = \"now\"", &format!("start = {{ gtid = \"{executed}\" }}"));
     std::fs::write(&path, text).unwrap();
-    cluster.ask(&["submit", &path]);
+    cluster.cli(&["submit", &path]);
     let text = failure(&cluster);
     assert!(
         text.contains("XA COMMIT X'6561726c79',X'',1") && text.contains("copy the tables again"),
@@ -369,7 +369,7 @@ fn start_position_between_prepare_and_commit_is_refused() {
 #[ignore = "needs MySQL"]
 fn copy_is_exact_under_concurrent_xa_transactions() {
     let mut cluster = TestCluster::builder("xacopy").tables(&["t"]).build();
-    let _ends = EndAll(cluster.source);
+    let _ends = XaCleanup(cluster.source);
     cluster.peers.add("one", "dc1", &[]);
     cluster.on_source(&["SET SESSION cte_max_recursion_depth = 100000; INSERT INTO {}.t \
          WITH RECURSIVE n AS (SELECT 1 i UNION ALL SELECT i + 1 FROM n WHERE i < 40000) SELECT i * 10, REPEAT('v', 200) FROM n"]);
@@ -394,7 +394,7 @@ fn copy_is_exact_under_concurrent_xa_transactions() {
 async fn write_xa(cluster: &TestCluster, writer: u32, stop: &AtomicBool) {
     let mut first = servers().source.conn().await;
     let mut second = servers().source.conn().await;
-    let table = cluster.filled("{}.t");
+    let table = cluster.expand("{}.t");
     let mut number = writer * 7919;
     while !stop.load(Ordering::Relaxed) {
         support::traffic::pace().await;
@@ -446,7 +446,7 @@ fn sum_of(cluster: &TestCluster, server: &Server) -> String {
 #[ignore = "needs MySQL"]
 fn xa_transaction_larger_than_memory_survives_crashes() {
     let mut cluster = TestCluster::streaming("xalarge", &["t"]);
-    let _ends = EndAll(cluster.source);
+    let _ends = XaCleanup(cluster.source);
     // 115 MB of rows.
     let session = "SET SESSION cte_max_recursion_depth = 100000";
     prepare(&cluster, "'large'", &["USE {}", session, &large_rows(10_001, 11_900)]);

@@ -76,13 +76,13 @@ fn revoked_peer_exits_and_its_job_moves() {
     let key = cluster.peers.peer_key("two");
     cluster.peers.add("two", "dc1", &["--key-file", &key]);
     cluster.peers.await_members(2);
-    cluster.await_seen(cluster.peers.peer("two"), "the second peer knows the job", |status| {
+    cluster.await_status_on(cluster.peers.peer("two"), "the second peer knows the job", |status| {
         status["state"] == "streaming"
     });
     let answer = cluster.peers.peer("two").cli(&["node", "revoke", "one"]);
     let text = String::from_utf8_lossy(&answer.stdout);
     assert!(text.contains("Warning: the peer's machine has the cluster key"), "{text}");
-    assert_eq!(cluster.peers.peer_mut("one").await_end().code(), Some(1));
+    assert_eq!(cluster.peers.peer_mut("one").await_exit().code(), Some(1));
     assert!(cluster.peers.peer("one").log().contains("PEER1210"));
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'after')"]);
     cluster.await_equal(Duration::from_secs(60));

@@ -12,13 +12,13 @@ use peer::mysql::session::Session;
 
 use support::accounts;
 use support::compare::assert_equal;
-use support::fake_server::{FalseServer, WordRelay};
+use support::fake_server::{FakeServer, RewritingProxy};
 use support::job::JobFile;
 use support::peers::PeerGroup;
 use support::relay::Relay;
 use support::schema::TestSchema;
 use support::servers::servers;
-use support::wait::{has_all, until};
+use support::wait::{has_applied, until};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
@@ -56,7 +56,7 @@ async fn p8_packet_capture_contains_no_plaintext_rows() {
     let executed = servers().source.executed().await;
     tokio::task::block_in_place(|| {
         until("the target has everything", Duration::from_secs(20), || {
-            has_all(&peers.any().status("secrecy").ok()?, &executed).then_some(())
+            has_applied(&peers.any().status("secrecy").ok()?, &executed).then_some(())
         });
     });
     assert_equal(&servers().source, &servers().target, base, &["t"]).await;
@@ -76,7 +76,7 @@ async fn p8_packet_capture_contains_no_plaintext_rows() {
 const PASSWORD: &str = "NobodyElseMayHearThis";
 
 /// An empty password is what a server that is not proven gets, so that it takes the end of the login for one.
-fn hears_password(server: &FalseServer) -> bool {
+fn received_password(server: &FakeServer) -> bool {
     let heard = server.heard();
     heard.windows(PASSWORD.len()).any(|word| word == PASSWORD.as_bytes())
 }
@@ -103,11 +103,11 @@ async fn unverified_server_does_not_get_the_password() {
         (false, TlsMode::Preferred),
         (false, TlsMode::Disabled),
     ] {
-        let server = FalseServer::start(has_tls);
+        let server = FakeServer::start(has_tls);
         let refused = Session::connect(&endpoint(server.port, tls))
             .await
             .expect_err("nobody is let in");
-        assert!(!hears_password(&server), "TLS {has_tls}, {tls:?}: it heard the password");
+        assert!(!received_password(&server), "TLS {has_tls}, {tls:?}: it heard the password");
         assert_eq!(refused.code(), "PEER2085", "{refused}");
         assert_eq!(
             refused.fix().starts_with("certificate = \"sha256:"),
@@ -121,7 +121,7 @@ async fn unverified_server_does_not_get_the_password() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_downgrade_is_refused() {
-    let server = FalseServer::start(true);
+    let server = FakeServer::start(true);
     let database = endpoint(server.port, TlsMode::Preferred);
     let refused = Session::connect(&database).await.expect_err("nobody is let in");
     assert_eq!(refused.code(), "PEER2085", "{refused}");
@@ -217,7 +217,7 @@ async fn job_cannot_override_the_certificate_pinned_by_a_secret() {
     let mut peers = PeerGroup::new("known");
     let peer = peers.add("one", "anywhere", &[]);
     let data = peer.run_file().parent().expect("a folder").display().to_string();
-    let (real, thief) = (servers().source, FalseServer::start(true));
+    let (real, thief) = (servers().source, FakeServer::start(true));
     let user = format!("known_{}", std::process::id());
     let create = format!("CREATE USER {user} IDENTIFIED WITH caching_sha2_password BY '{PASSWORD}'");
     real.run(&[&create, &format!("GRANT ALL ON *.* TO {user}")]).await;
@@ -254,11 +254,11 @@ async fn job_cannot_override_the_certificate_pinned_by_a_secret() {
     );
     let found = check(thief.port, &format!("certificate = \"sha256:{}\"\n", thief.certificate()));
     assert!(found.contains("peer secret trust known"), "{found}");
-    assert!(!hears_password(&thief), "it heard the password");
+    assert!(!received_password(&thief), "it heard the password");
     secret(&data, &["trust", "known"]);
     assert!(secret(&data, &["list"]).contains(&thief.port.to_string()));
     check(thief.port, "");
-    assert!(hears_password(&thief), "whoever is trusted hears the password");
+    assert!(received_password(&thief), "whoever is trusted hears the password");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -267,7 +267,7 @@ async fn p13_secret_is_sent_only_to_its_own_endpoint() {
     let mut peers = PeerGroup::new("named");
     let peer = peers.add("one", "anywhere", &[]);
     let data = peer.run_file().parent().expect("a folder").display().to_string();
-    let thief = FalseServer::start(true);
+    let thief = FakeServer::start(true);
     let set = |arguments: &[&str]| secret(&data, arguments);
     set(&["set", "orders-src", "--for", "10.0.0.9:3306"]);
     assert!(set(&["list"]).contains("10.0.0.9:3306"));
@@ -299,7 +299,7 @@ async fn p13_secret_is_sent_only_to_its_own_endpoint() {
             String::from_utf8_lossy(&output.stderr)
         );
         assert!(!output.status.success() && talk.contains(code), "{password}: {talk}");
-        assert!(!hears_password(&thief), "{password}: it heard the password");
+        assert!(!received_password(&thief), "{password}: it heard the password");
         assert!(!talk.contains(PASSWORD) && !peers.any().log().contains(PASSWORD));
     }
 }
@@ -338,7 +338,7 @@ async fn submit_with_false_options(word: &str, evil: &str) -> String {
         .source
         .run(&[&format!("CREATE TABLE {base}.t (id INT PRIMARY KEY){honest}")])
         .await;
-    let relay = WordRelay::start(servers().source.port, &honest, evil);
+    let relay = RewritingProxy::start(servers().source.port, &honest, evil);
 
     let mut peers = PeerGroup::new("injected");
     peers.add("one", "anywhere", &[]);

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::support::cluster::TestCluster;
-use crate::support::fake_server::WordRelay;
+use crate::support::fake_server::RewritingProxy;
 use crate::support::servers::servers;
 use crate::support::wait::until;
 use crate::support::{accounts, guard};
@@ -46,7 +46,7 @@ fn two_sites(word: &str) -> (TestCluster, String) {
     ];
     let secret = secret.map(|(suffix, value)| (format!("PEER_SECRET_SRC{suffix}"), value.to_owned()));
     cluster.peers.add("bj", "beijing", &[]);
-    cluster.peers.add_knowing(
+    cluster.peers.add_with_env(
         "sh",
         "shanghai",
         &Vec::from_iter(secret.iter().map(|(name, value)| (name.as_str(), value.as_str()))),
@@ -54,7 +54,7 @@ fn two_sites(word: &str) -> (TestCluster, String) {
     cluster.peers.await_members(2);
     let login = format!("user = \"{user}\"\npassword = {{ secret = \"src\" }}\n");
     let file = cluster.edited_file(&[(&accounts::login(source, accounts::SOURCE), &login)]);
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     (cluster, std::fs::read_to_string(file).unwrap())
 }
@@ -139,8 +139,8 @@ fn p13_forged_requests_cannot_write_to_the_source_or_read_other_schemas() {
 fn p13_forged_job_cannot_write_to_the_source_or_read_other_schemas() {
     let (cluster, text) = two_sites("turned");
     cluster.on_source(&["CREATE DATABASE {}_hr", "CREATE TABLE {}_hr.t (id INT PRIMARY KEY)"]);
-    let base = cluster.filled("schema = \"{}\"");
-    let reading = text.replace(&base, &cluster.filled("schema = \"{}_hr\""));
+    let base = cluster.expand("schema = \"{}\"");
+    let reading = text.replace(&base, &cluster.expand("schema = \"{}_hr\""));
     let (source, sink) = (
         &text[text.find("[source]").unwrap()..text.find("[[tables]]").unwrap()],
         &text[text.find("[sink]").unwrap()..],
@@ -162,7 +162,7 @@ fn p13_forged_job_cannot_write_to_the_source_or_read_other_schemas() {
     for (name, text) in [("reading", reading), ("writing", writing)] {
         let file = guard::folder().join(format!("{name}.toml"));
         std::fs::write(&file, text.replace("name = \"turned\"", &format!("name = \"{name}\""))).unwrap();
-        cluster.ask(&["submit", file.to_str().unwrap(), "--no-check"]);
+        cluster.cli(&["submit", file.to_str().unwrap(), "--no-check"]);
         until(name, LIMIT, || {
             cluster
                 .peers
@@ -199,8 +199,8 @@ fn p13_read_only_secret_is_refused_for_a_target() {
         ("PEER_SECRET_DST_FOR", &endpoint),
         ("PEER_SECRET_DST_CERTIFICATE", &certificate),
     ];
-    cluster.peers.add_knowing("one", "dc1", &secret);
-    cluster.ask(&["check", &cluster.file()]);
+    cluster.peers.add_with_env("one", "dc1", &secret);
+    cluster.cli(&["check", &cluster.file()]);
     let login = format!("user = \"{}\"\npassword = {{ secret = \"dst\" }}\n", accounts::TARGET);
     let refusal = cluster.refusal(&[
         "submit",
@@ -213,16 +213,16 @@ fn p13_read_only_secret_is_refused_for_a_target() {
 #[ignore = "needs MySQL"]
 fn pinned_secret_is_not_used_without_tls() {
     let mut cluster = TestCluster::builder("stripped").tables(&["t"]).build();
-    let relay = WordRelay::slow(cluster.source.port, Duration::ZERO);
+    let relay = RewritingProxy::slow(cluster.source.port, Duration::ZERO);
     let (endpoint, certificate) = (format!("127.0.0.1:{}", relay.port), format!("sha256:{}", "0".repeat(64)));
     let secret = [
         ("PEER_SECRET_SRC", accounts::PASSWORD),
         ("PEER_SECRET_SRC_FOR", &endpoint),
         ("PEER_SECRET_SRC_CERTIFICATE", &certificate),
     ];
-    cluster.peers.add_knowing("one", "dc1", &secret);
+    cluster.peers.add_with_env("one", "dc1", &secret);
     // The server now knows the account, and would accept it without TLS.
-    cluster.ask(&["check", &cluster.file()]);
+    cluster.cli(&["check", &cluster.file()]);
     let direct = format!(
         "port = {}\n{}",
         cluster.source.port,
@@ -241,7 +241,7 @@ fn pinned_secret_is_not_used_without_tls() {
 #[ignore = "needs MySQL"]
 fn hostile_job_file_cannot_exhaust_memory_or_inject_sql() {
     let mut cluster = TestCluster::builder("hostile").tables(&["t"]).one_peer().build();
-    let (before, schema) = (cluster.peers.any().peak_mib(), cluster.filled("schema = \"{}\""));
+    let (before, schema) = (cluster.peers.any().peak_mib(), cluster.expand("schema = \"{}\""));
     for (name, words) in [
         (format!("'/{}/'", r"\w".repeat(125_000)), "longer than"),
         ("\"a\\nDROP DATABASE b; --\"".to_owned(), "control character"),
@@ -251,7 +251,7 @@ fn hostile_job_file_cannot_exhaust_memory_or_inject_sql() {
         assert!(refusal.contains(words), "{refusal:.500}");
     }
     assert!(cluster.peers.any().peak_mib() < before + 100);
-    let printed = cluster.ask(&["grants", &cluster.file()]);
+    let printed = cluster.cli(&["grants", &cluster.file()]);
     assert!(
         printed["source"]["statements"][0]["sql"]
             .as_str()

@@ -57,7 +57,7 @@ pub fn at_server(text: &str, one: Server, other: Server) -> String {
 }
 
 /// Gives a job's accounts their rights, where they are those of the tests.
-pub fn granted(spec: &JobSpec) {
+pub fn grant_for_job(spec: &JobSpec) {
     let grants = JobGrants::of(spec);
     let sources = spec.source.servers();
     let sources = sources.iter().map(|server| (server, &grants.source));
@@ -69,13 +69,13 @@ pub fn granted(spec: &JobSpec) {
 }
 
 /// The same for the first argument that is a job file; a text with faults is the peer's to refuse.
-pub fn granted_for_file(args: &[&str]) {
+pub fn grant_for_job_file(args: &[&str]) {
     let file = args
         .iter()
         .find(|arg| Path::new(arg).extension().is_some_and(|end| end == "toml"));
     let text = file.and_then(|path| std::fs::read_to_string(path).ok());
     if let Some(spec) = text.and_then(|text| parse_job(&text).ok()) {
-        granted(&spec);
+        grant_for_job(&spec);
     }
 }
 
@@ -135,7 +135,7 @@ fn run(endpoint: &DatabaseSpec, account: &AccountGrants) {
 }
 
 /// Runs what `peer grants --json` has printed on the source and the target, except what only `--objects` needs.
-pub fn grant_printed(printed: &serde_json::Value, servers: [Server; 2]) {
+pub fn run_printed_grants(printed: &serde_json::Value, servers: [Server; 2]) {
     for (side, server) in ["source", "target"].into_iter().zip(servers) {
         let statements = printed[side]["statements"].as_array().expect("statements").iter();
         let wanted = statements.filter(|statement| !statement["reason"].to_string().contains("only for --objects"));
@@ -147,7 +147,7 @@ pub fn grant_printed(printed: &serde_json::Value, servers: [Server; 2]) {
 }
 
 /// Whether a DBA would run this statement of `peer grants` on a self-managed server, after reading the comment above it.
-pub fn is_meant_for(sql: &str, dialect: Dialect) -> bool {
+pub fn applies_to(sql: &str, dialect: Dialect) -> bool {
     !sql.contains("mysql.rds_") && (dialect == Dialect::MySql57 || !sql.starts_with("GRANT SUPER "))
 }
 
@@ -161,7 +161,7 @@ fn run_all(server: Server, statements: &[String]) -> Vec<String> {
         conn.query_drop("SET SESSION sql_log_bin = 0").await.expect("root may");
         let (mut done, dialect) = (Vec::new(), server.dialect().await);
         for sql in statements {
-            match conn.query_drop(if is_meant_for(sql, dialect) { sql } else { "DO 0" }).await {
+            match conn.query_drop(if applies_to(sql, dialect) { sql } else { "DO 0" }).await {
                 Ok(()) => done.push(sql.clone()),
                 Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_TABLE => {}
                 Err(error) => panic!("{sql}: {error}"),

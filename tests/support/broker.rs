@@ -22,7 +22,7 @@ pub struct Broker {
 
 /// One committed record. A key or value that is absent is `null`.
 #[derive(Clone, Debug)]
-pub struct Consumed {
+pub struct ConsumedRecord {
     pub partition: i32,
     pub key: Value,
     pub value: Value,
@@ -110,7 +110,7 @@ impl Broker {
     }
 
     /// Returns what is committed in a topic up to its first open transaction, partition after partition.
-    pub async fn read(&self, topic: &str) -> Vec<Consumed> {
+    pub async fn read(&self, topic: &str) -> Vec<ConsumedRecord> {
         let kafka = self.connect().await;
         let described = kafka.admin().describe_topics([topic], Default::default()).await.unwrap();
         let Some(Ok(described)) = described.into_values().next() else {
@@ -133,7 +133,7 @@ pub fn script(arguments: impl Iterator<Item = impl AsRef<OsStr>>) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-async fn read_partition(kafka: &Kafka, topic: &str, partition: i32) -> krafka::Result<Vec<Consumed>> {
+async fn read_partition(kafka: &Kafka, topic: &str, partition: i32) -> krafka::Result<Vec<ConsumedRecord>> {
     let question = [(TopicPartition::new(topic, partition), OffsetSpec::Latest)];
     let ends = kafka
         .admin()
@@ -155,7 +155,7 @@ async fn read_partition(kafka: &Kafka, topic: &str, partition: i32) -> krafka::R
     let mut records = Vec::new();
     while consumer.position(topic, partition).await.unwrap_or(0) < end {
         records.extend(consumer.poll(Duration::from_millis(5)).await?.into_iter().map(|record| {
-            Consumed {
+            ConsumedRecord {
                 partition,
                 key: json(record.key.as_deref()),
                 value: json(record.value.as_deref()),

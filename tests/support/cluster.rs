@@ -18,7 +18,7 @@ use super::peers::{PeerGroup, TestPeer};
 use super::relay::Relay;
 use super::schema::TestSchema;
 use super::servers::{Server, servers};
-use super::wait::{has_all, until};
+use super::wait::{has_applied, until};
 
 /// Returns a number that is unique within this process.
 pub(super) fn next_id() -> u32 {
@@ -27,12 +27,12 @@ pub(super) fn next_id() -> u32 {
 }
 
 /// A lock on a table, released when dropped.
-pub struct Locked {
+pub struct LockGuard {
     conn: Option<Conn>,
     runtime: Handle,
 }
 
-impl Drop for Locked {
+impl Drop for LockGuard {
     fn drop(&mut self) {
         let conn = self.conn.take().expect("dropped once");
         let _ = self.runtime.block_on(conn.disconnect());
@@ -83,8 +83,8 @@ impl TestCluster {
             extra: format!("[[sink.constraint]]\nattribute = \"${{node.unique.name}}\"\nvalue = \"{sink_peer}\"\n"),
             ..JobFile::new(&name)
         };
-        self.ask(&["submit", &self.write_job(&job, &[&name])]);
-        self.await_other(&name, "streaming");
+        self.cli(&["submit", &self.write_job(&job, &[&name])]);
+        self.await_job_state(&name, "streaming");
         self.on_source(&[&format!("INSERT INTO {{}}.{name} VALUES (1)")]);
         until("the control job has streamed a row", Duration::from_secs(30), || {
             (self.target_number(&format!("SELECT COUNT(*) FROM {{}}.{name}")) == 1).then_some(())
@@ -101,12 +101,12 @@ impl TestCluster {
     }
 
     pub fn run(&self, server: &Server, statements: &[&str]) {
-        let statements: Vec<String> = statements.iter().map(|sql| self.filled(sql)).collect();
+        let statements: Vec<String> = statements.iter().map(|sql| self.expand(sql)).collect();
         let statements: Vec<&str> = statements.iter().map(String::as_str).collect();
         self.runtime.block_on(server.run(&statements));
     }
 
-    pub fn filled(&self, sql: &str) -> String {
+    pub fn expand(&self, sql: &str) -> String {
         sql.replace("{}", &self.schema.base)
     }
 
@@ -133,12 +133,12 @@ impl TestCluster {
 
     /// One number from the target.
     pub fn target_number(&self, sql: &str) -> u64 {
-        self.runtime.block_on(servers().target.number(&self.filled(sql)))
+        self.runtime.block_on(servers().target.number(&self.expand(sql)))
     }
 
     /// One text from a server; empty when there is none.
     pub fn text(&self, server: &Server, sql: &str) -> String {
-        let sql = self.filled(sql);
+        let sql = self.expand(sql);
         self.runtime.block_on(async {
             let mut conn = server.conn().await;
             let found: Option<Option<String>> = conn.query_first(&sql).await.expect(&sql);
@@ -159,24 +159,24 @@ impl TestCluster {
     }
 
     /// Locks a table of the target until dropped.
-    pub fn lock_on_target(&self, table: &str) -> Locked {
+    pub fn lock_on_target(&self, table: &str) -> LockGuard {
         self.locked(&format!("LOCK TABLES {{}}.{table} WRITE"))
     }
 
     /// Reads a table of the target in a transaction that is open until dropped: rows are written beside it, definitions wait.
-    pub fn read_on_target(&self, table: &str) -> Locked {
+    pub fn read_on_target(&self, table: &str) -> LockGuard {
         self.locked(&format!("BEGIN; SELECT id FROM {{}}.{table} LIMIT 1"))
     }
 
     /// Runs statements on the target in a session that lasts until dropped.
-    pub fn locked(&self, sql: &str) -> Locked {
+    pub fn locked(&self, sql: &str) -> LockGuard {
         let locking = async {
             let mut conn = servers().target.conn().await;
-            let sql = self.filled(sql);
+            let sql = self.expand(sql);
             conn.query_drop(&sql).await.expect(&sql);
             conn
         };
-        Locked {
+        LockGuard {
             conn: Some(self.runtime.block_on(locking)),
             runtime: self.runtime.handle().clone(),
         }
@@ -202,17 +202,17 @@ impl TestCluster {
 
     /// Submits through any peer.
     pub fn submit(&self) -> Value {
-        self.ask(&["submit", &self.file()])
+        self.cli(&["submit", &self.file()])
     }
 
     /// The same without the check, for what the tasks shall refuse.
     pub fn submit_unchecked(&self) -> Value {
-        self.ask(&["submit", &self.file(), "--no-check"])
+        self.cli(&["submit", &self.file(), "--no-check"])
     }
 
     /// The same with only some of the tables.
     pub fn submit_tables(&self, tables: &[&str]) -> Value {
-        self.ask(&["submit", &self.file_of(tables)])
+        self.cli(&["submit", &self.file_of(tables)])
     }
 
     /// Submits another job over table `t`, which begins at `start`. `rule` is one more line of its table.
@@ -230,7 +230,7 @@ impl TestCluster {
         );
         let path = guard::folder().join(format!("{base}-{name}.toml"));
         std::fs::write(&path, job).expect("job file");
-        self.ask(&[&["submit", path.to_str().expect("UTF-8")], flags].concat());
+        self.cli(&[&["submit", path.to_str().expect("UTF-8")], flags].concat());
     }
 
     /// Writes the job's file with every `from` replaced by its `to`, and returns its path.
@@ -258,19 +258,19 @@ impl TestCluster {
     }
 
     /// A command about the job, `peer VERB JOB`.
-    pub fn act(&self, verb: &str) -> Value {
-        self.ask(&[verb, &self.job.name])
+    pub fn job_command(&self, verb: &str) -> Value {
+        self.cli(&[verb, &self.job.name])
     }
 
     /// Runs a command on any peer; `{}` in an argument is the schema. The error contains the command's output.
     pub fn try_cli(&self, args: &[&str]) -> Result<Value, String> {
-        let args: Vec<String> = args.iter().map(|arg| self.filled(arg)).collect();
+        let args: Vec<String> = args.iter().map(|arg| self.expand(arg)).collect();
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
         self.peers.any().json(&args)
     }
 
     /// Runs a command that must succeed.
-    pub fn ask(&self, args: &[&str]) -> Value {
+    pub fn cli(&self, args: &[&str]) -> Value {
         self.peers
             .any()
             .json(args)
@@ -284,7 +284,7 @@ impl TestCluster {
     }
 
     /// Waits until a peer sees the job so; fails with the last status.
-    pub fn await_seen(&self, peer: &TestPeer, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
+    pub fn await_status_on(&self, peer: &TestPeer, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         Self::await_job(peer, &self.job.name, what, wanted)
     }
 
@@ -301,7 +301,7 @@ impl TestCluster {
     }
 
     pub fn await_status(&self, what: &str, wanted: impl Fn(&Value) -> bool) -> Value {
-        self.await_seen(self.peers.any(), what, wanted)
+        self.await_status_on(self.peers.any(), what, wanted)
     }
 
     /// Like `await_status`, but panics as soon as the job fails.
@@ -315,7 +315,7 @@ impl TestCluster {
     /// Waits until the job reports that it has caught up with the source. These tables must then be equal immediately.
     pub fn await_caught_up(&self, tables: &[&str]) {
         let executed = self.runtime.block_on(self.source.executed());
-        self.await_progress("the job has caught up", |status| has_all(status, &executed));
+        self.await_progress("the job has caught up", |status| has_applied(status, &executed));
         self.runtime
             .block_on(assert_equal(&self.source, &servers().target, &self.schema.base, tables));
     }
@@ -325,7 +325,7 @@ impl TestCluster {
     }
 
     /// The same of another job.
-    pub fn await_other(&self, job: &str, state: &str) -> Value {
+    pub fn await_job_state(&self, job: &str, state: &str) -> Value {
         let is_so = |status: &Value| status["state"] == state;
         Self::await_job(self.peers.any(), job, &format!("{job} is {state}"), is_so)
     }
@@ -374,7 +374,7 @@ impl TestCluster {
                     self.peers
                         .any()
                         .status(&self.job.name)
-                        .unwrap_or_else(|_| self.ask(&["jobs"]))
+                        .unwrap_or_else(|_| self.cli(&["jobs"]))
                 };
                 assert!(start.elapsed() < limit, "after {limit:?}: {difference}\n{:#}", statuses());
                 std::thread::sleep(Duration::from_millis(200));

@@ -155,7 +155,7 @@ impl CopyFixture {
         let text = JobFile::new("copy").text(&schema, &["t"]);
         let mut spec = parse_job(&text).expect("a valid job");
         spec.source.endpoint = accounts::endpoint(server, accounts::SOURCE);
-        accounts::granted(&spec);
+        accounts::grant_for_job(&spec);
         let source = spec.source.endpoint;
         let mut session = Session::connect(&source).await.expect("connects");
         let name = TableName::new(&schema.base, "t");
@@ -209,13 +209,13 @@ impl CopyFixture {
     /// Waits for W0, reads the open chunk and takes its high mark.
     pub async fn read(&mut self) {
         let range = self.range();
-        self.wait_for_w0().await;
+        self.await_visibility().await;
         let outcome = self.chunks.read(&self.table, &range, BYTES_MAX).await.expect("reads");
         assert!(matches!(outcome, ReadOutcome::Rows(_)), "expected rows, found {outcome:?}");
         self.merger.put_read(TABLE, outcome);
     }
 
-    pub async fn wait_for_w0(&mut self) {
+    pub async fn await_visibility(&mut self) {
         let waited = self.chunks.wait_for(self.merger.merged()).await;
         waited.expect("the source has executed what it streamed");
     }
@@ -223,7 +223,7 @@ impl CopyFixture {
     /// The same in steps: the view is opened, `meanwhile` runs, then rows and mark are read.
     pub async fn read_around(&mut self, meanwhile: &[&str]) {
         use peer::mysql::source::chunks::chunk_reader::Selected;
-        self.wait_for_w0().await;
+        self.await_visibility().await;
         self.chunks.begin_view().await.expect("opens a view");
         for statement in meanwhile {
             self.write(statement).await;

@@ -10,14 +10,14 @@ use rcgen::{CertifiedKey, KeyPair};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 /// Answers every login with the demand for the password itself, and keeps all that it hears.
-pub struct FalseServer {
+pub struct FakeServer {
     pub port: u16,
     has_tls: Arc<AtomicBool>,
     heard: Arc<Mutex<Vec<u8>>>,
     proof: Arc<CertifiedKey<KeyPair>>,
 }
 
-impl FalseServer {
+impl FakeServer {
     /// With TLS it shows a certificate that it made itself.
     pub fn start(has_tls: bool) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -121,11 +121,11 @@ mwIDAQAB\n\
 -----END PUBLIC KEY-----\n";
 
 /// A relay before a real server that says other words instead of some of its own, of the same length, or speaks slowly.
-pub struct WordRelay {
+pub struct RewritingProxy {
     pub port: u16,
 }
 
-impl WordRelay {
+impl RewritingProxy {
     pub fn start(to: u16, instead_of: &str, says: &str) -> Self {
         assert_eq!(instead_of.len(), says.len(), "packets keep their length");
         Self::relay(to, [instead_of.into(), says.into()], Duration::ZERO)

@@ -75,6 +75,6 @@ impl JobFile {
 pub fn job_spec(schema: &TestSchema, tables: &[&str]) -> JobSpec {
     let text = JobFile::new("orders").text(schema, tables);
     let spec = parse_job(&text).expect("a valid job");
-    accounts::granted(&spec);
+    accounts::grant_for_job(&spec);
     spec
 }

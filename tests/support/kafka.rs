@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable;
 use peer::core::stream::gtid_set::GtidSet;
 use serde_json::Value;
 
-use crate::support::broker::{Broker, Consumed};
+use crate::support::broker::{Broker, ConsumedRecord};
 use crate::support::cluster::TestCluster;
 use crate::support::job::JobFile;
 use crate::support::wait::until;
@@ -36,7 +36,7 @@ impl TestCluster {
              [[tables]]\nschema = \"{{}}\"\n{table_rule}\n[sink]\nkind = \"kafka\"\n{connection}\n{sink}\n"
         );
         let path = guard::folder().join(format!("{name}.toml"));
-        std::fs::write(&path, self.filled(&text)).unwrap();
+        std::fs::write(&path, self.expand(&text)).unwrap();
         path.display().to_string()
     }
 
@@ -78,10 +78,10 @@ impl TestCluster {
 
     /// Runs statements on the source while the job is paused, so that it meets them when all of them are done.
     pub fn run_while_paused(&self, statements: &[&str]) {
-        self.act("pause");
+        self.job_command("pause");
         self.await_state("paused");
         self.on_source(statements);
-        self.act("resume");
+        self.job_command("resume");
     }
 
     /// Inserts rows `from..=to` into `t` in one transaction. Each has 128 bytes that do not compress.
@@ -94,12 +94,12 @@ impl TestCluster {
     }
 
     /// Returns the committed records of a topic; `{}` in its name is the job or the schema.
-    pub fn read_topic(&self, topic: &str) -> Vec<Consumed> {
-        self.runtime.block_on(self.broker().read(&self.filled(topic)))
+    pub fn read_topic(&self, topic: &str) -> Vec<ConsumedRecord> {
+        self.runtime.block_on(self.broker().read(&self.expand(topic)))
     }
 
     /// Returns the records of a table once the job has caught up. There must be exactly so many.
-    pub fn records(&self, table: &str, count: usize) -> Vec<Consumed> {
+    pub fn records(&self, table: &str, count: usize) -> Vec<ConsumedRecord> {
         self.await_applied();
         // The broker makes a transaction visible a moment after it has confirmed the commit.
         let read = || Some(self.read_topic(&format!("{{}}.{{}}.{table}"))).filter(|records| records.len() >= count);
@@ -111,7 +111,7 @@ impl TestCluster {
     /// Waits until a consumer of `t` has the rows of the source. Each record must follow from the one before it.
     pub fn await_consumer_equal(&self) {
         self.await_applied();
-        let sql = self.filled("SELECT id, v FROM {}.t");
+        let sql = self.expand("SELECT id, v FROM {}.t");
         let rows: Vec<(i64, String)> = self
             .runtime
             .block_on(async { self.source.conn().await.query(sql).await.unwrap() });
@@ -123,9 +123,9 @@ impl TestCluster {
 }
 
 /// Applies records, and fails at the first that shows that one was lost, doubled or reordered.
-fn replay(records: &[Consumed]) -> BTreeMap<i64, String> {
+fn replay(records: &[ConsumedRecord]) -> BTreeMap<i64, String> {
     let mut rows = BTreeMap::new();
-    for Consumed { key, value, .. } in records {
+    for ConsumedRecord { key, value, .. } in records {
         let id = key["id"].as_i64().unwrap();
         let had = match value["after"]["v"].as_str() {
             Some(after) => rows.insert(id, after.to_owned()),
@@ -137,8 +137,8 @@ fn replay(records: &[Consumed]) -> BTreeMap<i64, String> {
 }
 
 /// Returns each record as its operation and its row: `c {"id":1}`.
-pub fn story(records: &[Consumed]) -> Vec<String> {
-    let line = |Consumed { key, value, .. }: &Consumed| match value["op"].as_str() {
+pub fn summarize(records: &[ConsumedRecord]) -> Vec<String> {
+    let line = |ConsumedRecord { key, value, .. }: &ConsumedRecord| match value["op"].as_str() {
         Some("d") => format!("d {}", value["before"]),
         Some(operation) => format!("{operation} {}", value["after"]),
         None => format!("tombstone {key}"),

@@ -97,7 +97,7 @@ impl PeerGroup {
     }
 
     /// The same for a peer that has these environment variables, which the others lack.
-    pub fn add_knowing(&mut self, name: &str, datacenter: &str, variables: &[(&str, &str)]) -> &TestPeer {
+    pub fn add_with_env(&mut self, name: &str, datacenter: &str, variables: &[(&str, &str)]) -> &TestPeer {
         self.add_peer(name, datacenter, &[], variables)
     }
 
@@ -268,7 +268,7 @@ impl TestPeer {
 
     /// Runs a command against this peer, through its socket. Over TCP the peer reads the machine's list of connections each time, which is long here.
     pub fn cli(&self, args: &[&str]) -> Output {
-        accounts::granted_for_file(args);
+        accounts::grant_for_job_file(args);
         let mut command = self.command(args);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let (child, (ended, end)) = (command.spawn().expect("the command starts"), std::sync::mpsc::channel());
@@ -346,11 +346,11 @@ impl TestPeer {
     /// SIGTERM, then waits for the end.
     pub fn terminate(&mut self) -> std::process::ExitStatus {
         self.signal("TERM");
-        self.await_end()
+        self.await_exit()
     }
 
     /// Waits for the end of a peer that was told to end.
-    pub fn await_end(&mut self) -> std::process::ExitStatus {
+    pub fn await_exit(&mut self) -> std::process::ExitStatus {
         let mut child = self.child.take().expect("running");
         let status = until(&format!("{} ends as it was told", self.name), Duration::from_secs(20), || {
             child.try_wait().expect("wait")

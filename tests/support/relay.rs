@@ -91,13 +91,13 @@ impl Inner {
                 continue;
             };
             self.keep(&buffer[..size]);
-            let back = backs.entry(from).or_insert_with(|| self.clone().back_of(from));
+            let back = backs.entry(from).or_insert_with(|| self.clone().upstream_socket(from));
             let _ = back.send(&buffer[..size]);
         }
     }
 
     /// The socket that stands for `from` at the peer, and a thread that brings the answers back.
-    fn back_of(self: Arc<Self>, from: SocketAddr) -> UdpSocket {
+    fn upstream_socket(self: Arc<Self>, from: SocketAddr) -> UdpSocket {
         let back = UdpSocket::bind("127.0.0.1:0").unwrap();
         back.connect(&self.to).unwrap();
         back.set_read_timeout(Some(PATIENCE)).unwrap();

@@ -210,7 +210,7 @@ impl Server {
     }
 
     /// A statement in the words that it and the target know: a VECTOR is its text where there are none.
-    pub async fn in_its_words(&self, sql: &str) -> String {
+    pub async fn adapt_sql(&self, sql: &str) -> String {
         if sql.contains("VECTOR(") && (self.is_before_9().await || servers().target.is_before_9().await) {
             return sql.replace("TO_VECTOR(", "(").replace("VECTOR(3)", "VARBINARY(20)");
         }

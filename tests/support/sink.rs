@@ -44,11 +44,11 @@ pub struct SinkHarness {
 impl SinkHarness {
     /// Starts the flow of a job. `target_of` returns the settings of its sink.
     pub fn start<S: Sink + Sync + 'static>(spec: JobSpec, target_of: impl FnOnce(&JobSpec) -> S::Spec) -> Self {
-        Self::start_beside::<S>(spec, target_of, None)
+        Self::start_with_peer::<S>(spec, target_of, None)
     }
 
     /// The same beside a peer that reaches the target and a source.
-    pub fn start_beside<S: Sink + Sync + 'static>(
+    pub fn start_with_peer<S: Sink + Sync + 'static>(
         spec: JobSpec,
         target_of: impl FnOnce(&JobSpec) -> S::Spec,
         better_placed: Option<&'static str>,

@@ -67,7 +67,7 @@ impl TestCluster {
 
     /// Submits a file, and waits until its job streams.
     pub fn start_job_from(&self, file: &str) {
-        self.await_other(self.ask(&["submit", file])["name"].as_str().unwrap(), "streaming");
+        self.await_job_state(self.cli(&["submit", file])["name"].as_str().unwrap(), "streaming");
     }
 
     #[track_caller]
@@ -109,7 +109,7 @@ impl TestCluster {
             assert!(
                 start.elapsed() < Duration::from_secs(90),
                 "{difference}\n{:#}",
-                self.ask(&["jobs"])
+                self.cli(&["jobs"])
             );
             std::thread::sleep(Duration::from_millis(300));
         }

@@ -254,7 +254,7 @@ pub fn delete(id: i32, value: i32) -> Change {
 }
 
 /// The value of row `id` as a reader of uncommitted changes sees it.
-pub async fn dirty(fixture: &TargetFixture, id: i32) -> Option<i32> {
+pub async fn read_uncommitted(fixture: &TargetFixture, id: i32) -> Option<i32> {
     let mut conn = servers().target.conn().await;
     conn.query_drop("SET SESSION transaction_isolation = 'READ-UNCOMMITTED'")
         .await
@@ -265,9 +265,9 @@ pub async fn dirty(fixture: &TargetFixture, id: i32) -> Option<i32> {
     value
 }
 
-pub async fn until_dirty(fixture: &TargetFixture, id: i32, value: i32) {
+pub async fn await_uncommitted_value(fixture: &TargetFixture, id: i32, value: i32) {
     for _ in 0..400 {
-        if dirty(fixture, id).await == Some(value) {
+        if read_uncommitted(fixture, id).await == Some(value) {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;

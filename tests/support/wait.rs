@@ -41,7 +41,7 @@ where
 }
 
 /// A job's status says that the target has `executed`: heard of it, and has caught up with what was heard of.
-pub fn has_all(status: &Value, executed: &GtidSet) -> bool {
+pub fn has_applied(status: &Value, executed: &GtidSet) -> bool {
     let read = status["position"]["read"].as_str().and_then(|text| GtidSet::parse(text).ok());
     status["caught_up"] == true && read.is_some_and(|read| executed.is_subset_of(&read))
 }

@@ -79,7 +79,7 @@ fn verify_finds_exactly_the_injected_differences() {
     cluster.peers.add("two", "dc1", &[]);
     cluster.job.extra = "[[tables]]\nschema = \"SCHEMA\"\n".replace("SCHEMA", &cluster.schema.base);
     let file = cluster.file_of(&[]);
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     let (code, report) = verify(&cluster, &[]);
     assert_eq!((code, named(&report)), (0, vec![]), "{report:#}");
@@ -172,7 +172,7 @@ fn enum_label_printed_as_a_question_mark_compares_equal() {
     cluster.on_target(&["CREATE DATABASE IF NOT EXISTS {}", &create("by_hand")]);
     cluster.peers.add("one", "dc1", &[]);
     let file = cluster.file_of(&["by_job", "by_hand"]);
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     let (code, report) = verify(&cluster, &[]);
     assert_eq!((code, named(&report)), (0, vec![]), "{report:#}");
@@ -196,7 +196,7 @@ fn differences_in_every_type_are_found_and_repaired() {
     cluster.peers.add("one", "dc1", &[]);
     cluster.job.extra = format!("[[tables]]\nschema = \"{}\"\n", cluster.schema.base);
     let file = cluster.file_of(&[]);
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     let (code, report) = verify(&cluster, &[]);
     assert_eq!((code, named(&report)), (0, vec![]), "{report:#}");
@@ -245,7 +245,7 @@ fn repair_writes_exactly_the_rows_that_differ() {
     ]);
     cluster.job.extra = format!("[[tables]]\nschema = \"{}\"\n", cluster.schema.base);
     let file = cluster.file_of(&[]);
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     cluster.on_target(&[
         "DELETE FROM {}.a WHERE id = 1",
@@ -332,7 +332,7 @@ fn verifying_many_tables_does_not_leak_connections() {
     let login = accounts::login_with(cluster.source, &user, "right");
     let text = accounts::with_login(&std::fs::read_to_string(&file).unwrap(), accounts::SOURCE, &login);
     std::fs::write(&file, text).unwrap();
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     let connections = || -> u64 {
         let sql = format!("SELECT COUNT(*) FROM information_schema.processlist WHERE user = '{user}'");
@@ -390,7 +390,7 @@ fn rows_in_flight_are_not_reported_as_differences() {
     let is_over = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..3_u32)
         .map(|writer| {
-            let (is_over, table, source) = (is_over.clone(), cluster.filled("{}.a"), cluster.source);
+            let (is_over, table, source) = (is_over.clone(), cluster.expand("{}.a"), cluster.source);
             cluster.runtime.spawn(async move {
                 let (mut conn, mut written) = (source.conn().await, 0_u32);
                 while !is_over.load(Ordering::Relaxed) {
@@ -458,10 +458,10 @@ fn continuous_verify_shows_differences_in_status() {
         seen["changed"]["differences"] == 0 && seen["changed"]["compared"] != 0
     });
     support::wait::until("`peer jobs` says so", Duration::from_secs(10), || {
-        let jobs = cluster.ask(&["jobs"]);
+        let jobs = cluster.cli(&["jobs"]);
         (jobs["jobs"][0]["verify"]["differences"] == 0).then_some(())
     });
-    cluster.ask(&["verify", &cluster.job.name]);
+    cluster.cli(&["verify", &cluster.job.name]);
 }
 
 #[test]
@@ -475,7 +475,7 @@ fn repair_clears_the_continuous_verify_finding() {
         format!("verify = \"continuous\"\n{}", std::fs::read_to_string(&file).unwrap()),
     )
     .unwrap();
-    cluster.ask(&["submit", &file, "--update"]);
+    cluster.cli(&["submit", &file, "--update"]);
     let differences = |status: &Value| status["verification"]["last_pass"]["differences"].as_u64();
     cluster.await_status("the row is found", |status| differences(status) == Some(1));
     verify(&cluster, &["--repair", "apply"]);
@@ -498,7 +498,7 @@ fn verify_respects_renames_column_selection_and_filters() {
         cluster.schema.base
     );
     let file = cluster.file_of(&[]);
-    cluster.ask(&["submit", &file]);
+    cluster.cli(&["submit", &file]);
     cluster.await_state("streaming");
     let (code, report) = verify(&cluster, &[]);
     assert_eq!((code, report["tables"][0]["rows"].as_u64()), (0, Some(2)), "{report:#}");

@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 
 fn start(cluster: &mut TestCluster, file: &str) {
     cluster.peers.add("one", "dc1", &[]);
-    cluster.ask(&["submit", file]);
+    cluster.cli(&["submit", file]);
     cluster.await_state("streaming");
 }
 
@@ -25,8 +25,8 @@ fn insert(cluster: &TestCluster, ids: std::ops::Range<u32>) {
 }
 
 fn submit_again(cluster: &TestCluster, edit: (&str, &str)) {
-    cluster.ask(&["purge", &cluster.job.name, "--yes"]);
-    cluster.ask(&["submit", &cluster.edited_file(&[edit])]);
+    cluster.cli(&["purge", &cluster.job.name, "--yes"]);
+    cluster.cli(&["submit", &cluster.edited_file(&[edit])]);
     cluster.await_state("streaming");
     cluster.await_equal(LIMIT);
 }
@@ -41,7 +41,7 @@ fn await_headline(cluster: &TestCluster, words: &str) -> Value {
 #[ignore = "needs MySQL"]
 fn incomplete_binlog_stops_the_job() {
     let mut cluster = TestCluster::builder("filtered").tables(&["t"]).build();
-    let filter = cluster.filled("--binlog-do-db={}");
+    let filter = cluster.expand("--binlog-do-db={}");
     cluster.source = servers::start("filtered", &[&filter, "--log-replica-updates=OFF"]);
     cluster.on_source(&[
         "CREATE DATABASE {}",
@@ -52,7 +52,7 @@ fn incomplete_binlog_stops_the_job() {
     let file = cluster.file();
     start(&mut cluster, &file);
     for edit in [
-        (cluster.filled("schema = \"{}\"").as_str(), "schema = \"other\""),
+        (cluster.expand("schema = \"{}\"").as_str(), "schema = \"other\""),
         ("[sink]", "[sink]\nloop = \"guard\""),
     ] {
         let refusal = cluster.refusal(&["check", &cluster.edited_file(&[edit])]);
@@ -77,7 +77,7 @@ fn incomplete_binlog_stops_the_job() {
 fn restored_source_that_reuses_gtids_stops_the_job() {
     let mut cluster = TestCluster::builder("restored").tables(&["t"]).private_source(&[]).build();
     let (file, backup) = (cluster.file(), guard::folder().join("backup"));
-    accounts::granted_for_file(&[&file]);
+    accounts::grant_for_job_file(&[&file]);
     servers::while_stopped("restored", |data| copy_folder(data, &backup));
     start(&mut cluster, &file);
     insert(&cluster, 0..40);
@@ -101,8 +101,8 @@ fn unlogged_transactions_stop_the_job() {
     cluster.on_source(&[&format!("SET GLOBAL gtid_purged = '+{gtid}'")]);
     insert(&cluster, 0..1);
     assert!(cluster.await_state("failed").to_string().contains("peer skip"));
-    cluster.ask(&["skip", &cluster.job.name, gtid, "--reason", "it changed no table of the job"]);
-    cluster.act("restart");
+    cluster.cli(&["skip", &cluster.job.name, gtid, "--reason", "it changed no table of the job"]);
+    cluster.job_command("restart");
     insert(&cluster, 1..2);
     cluster.await_equal(LIMIT);
     cluster.await_status("it is up to date", |status| status["caught_up"] == true);
@@ -117,13 +117,13 @@ fn lost_progress_is_not_mistaken_for_a_first_start() {
     start(&mut cluster, &file);
     insert(&cluster, 0..1);
     cluster.await_equal(LIMIT);
-    cluster.act("stop");
+    cluster.job_command("stop");
     let stopped = cluster.await_status("its position is kept", |status| {
         status["state"] == "stopped" && status["sink"]["peer"].is_null() && status["position"]["applied"].is_string()
     });
     cluster.on_target(&["DROP DATABASE {}_meta"]);
     insert(&cluster, 1..2);
-    cluster.act("resume");
+    cluster.job_command("resume");
     let failed = cluster.await_failure("PEER1324");
     let fix = failed["errors"][0]["fix"].as_str().unwrap();
     let start = fix.find("start = { gtid").unwrap_or_else(|| panic!("{fix}\n{stopped:#}"));
@@ -162,7 +162,7 @@ fn verify_compares_definitions_generated_columns_and_finished_copies() {
     ]);
     cluster.submit();
     cluster.await_state("done");
-    cluster.act("verify");
+    cluster.job_command("verify");
     for (damage, words) in [
         ("ALTER TABLE {}.t DROP KEY once", "the target lacks UNIQUE KEY (n)"),
         ("ALTER TABLE {}.t MODIFY twice INT AS (3 * n) STORED", "\"different\""),
@@ -188,7 +188,7 @@ fn keyless_table_verifies_under_steady_inserts() {
     let file = cluster.file();
     start(&mut cluster, &file);
     std::thread::scope(|scope| {
-        let verifying = scope.spawn(|| cluster.act("verify"));
+        let verifying = scope.spawn(|| cluster.job_command("verify"));
         (20_000..)
             .take_while(|_| !verifying.is_finished())
             .for_each(|id| insert(&cluster, id..id + 1));
@@ -200,9 +200,9 @@ fn keyless_table_verifies_under_steady_inserts() {
 fn stalled_job_keeps_its_lag_after_a_takeover() {
     let mut cluster = TestCluster::streaming("standstill", &["t"]);
     cluster.peers.add("two", "dc1", &[]);
-    cluster.act("pause");
+    cluster.job_command("pause");
     cluster.await_state("paused");
-    cluster.act("resume");
+    cluster.job_command("resume");
     let lock = cluster.lock_on_target("t");
     insert(&cluster, 0..1);
     cluster.await_state("stalled");
@@ -283,16 +283,16 @@ fn conflicts_are_resolved_individually() {
         "INSERT INTO {}.t VALUES (3, 'c')",
         "INSERT INTO {}.t VALUES (4, 'd')",
     ]);
-    let paused_at = |id: u32, words: &str| await_headline(&cluster, &cluster.filled(&format!("row id = {id} of {{}}.t {words}")));
+    let paused_at = |id: u32, words: &str| await_headline(&cluster, &cluster.expand(&format!("row id = {id} of {{}}.t {words}")));
     for (id, side) in [(1, "source"), (2, "target")] {
         paused_at(id, "already exists");
-        cluster.ask(&["resolve", &cluster.job.name, "--keep", side]);
+        cluster.cli(&["resolve", &cluster.job.name, "--keep", side]);
     }
     paused_at(3, "already exists");
     cluster.on_target(&["UPDATE {}.t SET v = 'c' WHERE id = 3"]);
-    cluster.act("resume");
+    cluster.job_command("resume");
     paused_at(4, "would duplicate a unique value of another row");
-    cluster.ask(&["resolve", &cluster.job.name, "--keep", "source"]);
+    cluster.cli(&["resolve", &cluster.job.name, "--keep", "source"]);
     cluster.await_rows(servers().target, "1a,2y,3c,4d");
     assert!(
         cluster

@@ -6,7 +6,7 @@ use peer::core::health::summary::JobPhase;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use super::scripted::Scripted;
+use super::scripted::ScriptedCluster;
 use super::test_listeners::TestListeners;
 
 fn bearer(token: &str) -> String {
@@ -34,34 +34,34 @@ async fn token_role_overrides_the_local_users_role() {
         ("guessed", [401; 7]),
     ] {
         for ((method, path, body), expected) in requests.iter().zip(expected) {
-            let (status, text) = listeners.ask_with(method, path, &bearer(token), body).await;
+            let (status, text) = listeners.request_with(method, path, &bearer(token), body).await;
             assert_eq!(status, expected, "{token} {method} {path}: {text}");
         }
         // For everybody, also with a token that has expired.
-        assert_eq!(listeners.ask_with("GET", "/v1/health", &bearer(token), "").await.0, 200);
+        assert_eq!(listeners.request_with("GET", "/v1/health", &bearer(token), "").await.0, 200);
     }
     listeners.close().await;
 }
 
 #[tokio::test]
 async fn audit_log_records_caller_command_reason_and_outcome() {
-    let runner = Scripted::new(u32::MAX, JobPhase::Streaming);
+    let runner = ScriptedCluster::new(u32::MAX, JobPhase::Streaming);
     let audit = runner.audit.clone();
     let listeners = TestListeners::with(runner).await;
     let headers = format!("{}Peer-Reason: switchöver\r\n", bearer("operator"));
     listeners
-        .ask_with("POST", "/v1/jobs/orders/stop?fence=true", &headers, "")
+        .request_with("POST", "/v1/jobs/orders/stop?fence=true", &headers, "")
         .await;
-    listeners.ask_with("POST", "/v1/jobs/nope/pause", &headers, "").await;
+    listeners.request_with("POST", "/v1/jobs/nope/pause", &headers, "").await;
     listeners
-        .ask_with(
+        .request_with(
             "POST",
             "/v1/jobs",
             &bearer("viewer"),
             "name = \"orders\"\n[source]\npassword = \"geheim\"",
         )
         .await;
-    listeners.ask_with("GET", "/v1/jobs", &headers, "").await;
+    listeners.request_with("GET", "/v1/jobs", &headers, "").await;
     listeners.nc("pause orders --reason a person's hand\nquit\n").await;
     listeners.close().await;
     let entries = audit.lock().unwrap().clone();
@@ -93,20 +93,20 @@ async fn audit_log_records_caller_command_reason_and_outcome() {
 async fn shell_token_changes_the_callers_identity() {
     let listeners = TestListeners::open().await;
     let text = listeners
-        .sent_blindly(b"auth guessed\nauth viewer\njobs\npause orders\nquit\n")
+        .send_without_hello(b"auth guessed\nauth viewer\njobs\npause orders\nquit\n")
         .await;
     for expected in ["PEER2204", "token viewer may act as viewer", "sh-1 -> bj-1", "PEER2202"] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
     // Whoever knows a token was not tricked into connecting.
-    let text = listeners.sent_blindly(b"auth operator\npause orders\nquit\n").await;
+    let text = listeners.send_without_hello(b"auth operator\npause orders\nquit\n").await;
     assert!(text.contains("orders paused"), "{text}");
     listeners.close().await;
 }
 
 #[tokio::test]
 async fn change_is_audited_even_if_the_client_disconnects() {
-    let mut runner = Scripted::new(u32::MAX, JobPhase::Streaming);
+    let mut runner = ScriptedCluster::new(u32::MAX, JobPhase::Streaming);
     runner.command_time = Duration::from_millis(100);
     let audit = runner.audit.clone();
     let listeners = TestListeners::with(runner).await;
@@ -130,7 +130,7 @@ async fn change_is_audited_even_if_the_client_disconnects() {
 
 #[tokio::test]
 async fn removed_token_stops_working_in_open_sessions() {
-    let runner = Scripted::new(u32::MAX, JobPhase::Streaming);
+    let runner = ScriptedCluster::new(u32::MAX, JobPhase::Streaming);
     let (audit, removed) = (runner.audit.clone(), runner.removed.clone());
     let listeners = TestListeners::with(runner).await;
     let mut client = BufReader::new(TcpStream::connect(listeners.shell).await.unwrap());

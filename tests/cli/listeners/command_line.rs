@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
 
-use super::scripted::Scripted;
+use super::scripted::ScriptedCluster;
 use super::test_listeners::TestListeners;
 use crate::support::peers::peer_command;
 
@@ -230,7 +230,7 @@ async fn submit_reports_all_errors_and_accepts_a_valid_job() {
 
 #[tokio::test]
 async fn wait_succeeds_when_the_job_streams() {
-    let listeners = TestListeners::with(Scripted::new(3, JobPhase::Streaming)).await;
+    let listeners = TestListeners::with(ScriptedCluster::new(3, JobPhase::Streaming)).await;
     let job = job_file("name = \"orders\"");
     let (code, stdout, stderr) = ask(&listeners, &["submit", job.path().to_str().unwrap(), "--wait", "--json"]).await;
     assert_eq!(code, 0, "{stderr}");
@@ -242,7 +242,7 @@ async fn wait_succeeds_when_the_job_streams() {
 
 #[tokio::test]
 async fn wait_fails_on_job_failure_or_timeout() {
-    let listeners = TestListeners::with(Scripted::new(2, JobPhase::Failed)).await;
+    let listeners = TestListeners::with(ScriptedCluster::new(2, JobPhase::Failed)).await;
     let job = job_file("name = \"orders\"");
     let path = job.path().to_str().unwrap();
     let (code, stdout, stderr) = ask(&listeners, &["submit", path, "--wait", "--json"]).await;

@@ -9,9 +9,9 @@ use serde_json::Value;
 use crate::support::peers::peer_command;
 
 /// A process that ends with the test.
-struct Running(Child);
+struct PeerProcess(Child);
 
-impl Drop for Running {
+impl Drop for PeerProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -31,7 +31,7 @@ fn answers(stderr: Stdio, after: impl FnOnce(&mut Child)) -> Result<(), String> 
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(stderr);
-    let mut peer = Running(command.spawn().unwrap());
+    let mut peer = PeerProcess(command.spawn().unwrap());
     let began = Instant::now();
     let http = loop {
         let text = fs::read_to_string(folder.path().join("run.json")).unwrap_or_default();

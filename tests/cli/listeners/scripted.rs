@@ -48,7 +48,7 @@ use peer::core::placement::summary::VerdictTotals;
 use peer::core::supervision::Readiness;
 
 /// Knows one job, `orders`, which copies until it was asked about `polls` times and then is in `end`.
-pub struct Scripted {
+pub struct ScriptedCluster {
     polls: AtomicU32,
     end: JobPhase,
     /// What was written to the audit.
@@ -59,7 +59,7 @@ pub struct Scripted {
     pub removed: Arc<Mutex<Vec<String>>>,
 }
 
-impl Scripted {
+impl ScriptedCluster {
     pub fn new(polls: u32, end: JobPhase) -> Self {
         Self {
             polls: AtomicU32::new(polls),
@@ -259,7 +259,7 @@ fn planned(text: &str) -> PlanView {
     }
 }
 
-impl CommandRunner for Scripted {
+impl CommandRunner for ScriptedCluster {
     fn run(&self, _: &Caller, command: Command) -> Answering<'_> {
         Box::pin(async move {
             if !self.command_time.is_zero() {
@@ -294,7 +294,7 @@ impl CommandRunner for Scripted {
     }
 }
 
-impl Scripted {
+impl ScriptedCluster {
     fn answer(&self, command: Command) -> Result<CommandAnswer, CommandError> {
         Ok(match command {
             Command::Members(_) => CommandAnswer::Members(members()),

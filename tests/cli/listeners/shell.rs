@@ -151,7 +151,7 @@ async fn cross_protocol_requests_cannot_run_shell_commands() {
             b"check <<EOF\nname = \"orders\"\nEOF\nquit\n",
         ),
     ] {
-        let text = listeners.sent_blindly(&[bytes, b"quit\n"].concat()).await;
+        let text = listeners.send_without_hello(&[bytes, b"quit\n"].concat()).await;
         println!("{who}: {}", text.lines().skip(1).collect::<Vec<_>>().join(" | "));
         let done = ["orders stopped", "orders accepted", "PEER1851"];
         assert!(!done.iter().any(|done| text.contains(done)), "{who}: {text}");
@@ -163,7 +163,7 @@ async fn cross_protocol_requests_cannot_run_shell_commands() {
 #[tokio::test]
 async fn read_only_session_explains_how_to_enable_changes() {
     let listeners = TestListeners::open().await;
-    let text = listeners.sent_blindly(b"jobs\nstop orders\nquit\n").await;
+    let text = listeners.send_without_hello(b"jobs\nstop orders\nquit\n").await;
     let word = text.split(shell::HELLO).nth(1).unwrap().split('`').next().unwrap();
     assert!(
         text.contains("PEER2102") && text.contains(&format!("type `hello {word}`")),

@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-use super::scripted::Scripted;
+use super::scripted::ScriptedCluster;
 use crate::support::peers::peer_command;
 
 /// Both listeners, closed at the end of the test.
@@ -28,10 +28,10 @@ pub struct TestListeners {
 
 impl TestListeners {
     pub async fn open() -> Self {
-        Self::with(Scripted::new(u32::MAX, JobPhase::Streaming)).await
+        Self::with(ScriptedCluster::new(u32::MAX, JobPhase::Streaming)).await
     }
 
-    pub async fn with(runner: Scripted) -> Self {
+    pub async fn with(runner: ScriptedCluster) -> Self {
         let stop = CancellationToken::new();
         let runner: Arc<dyn CommandRunner> = Arc::new(runner);
         let web = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -73,17 +73,17 @@ impl TestListeners {
     }
 
     pub async fn ask(&self, method: &str, path: &str, body: &str) -> (u16, String) {
-        self.ask_with(method, path, "", body).await
+        self.request_with(method, path, "", body).await
     }
 
     /// The same with these header lines.
-    pub async fn ask_with(&self, method: &str, path: &str, headers: &str, body: &str) -> (u16, String) {
+    pub async fn request_with(&self, method: &str, path: &str, headers: &str, body: &str) -> (u16, String) {
         let text = format!(
             "{method} {path} HTTP/1.1\r\n{headers}Host: {}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
             self.http,
             body.len()
         );
-        let answer = talk(self.http, text.as_bytes()).await;
+        let answer = shell_session(self.http, text.as_bytes()).await;
         let (head, body) = answer.split_once("\r\n\r\n").expect("an HTTP answer");
         (head[9..12].parse().unwrap(), body.to_owned())
     }
@@ -110,13 +110,13 @@ impl TestListeners {
     }
 
     /// The shell's whole answer to a program that sends and does not read.
-    pub async fn sent_blindly(&self, input: &[u8]) -> String {
-        talk(self.shell, input).await
+    pub async fn send_without_hello(&self, input: &[u8]) -> String {
+        shell_session(self.shell, input).await
     }
 }
 
 /// Sends `input` and reads until the other side closes.
-async fn talk(address: SocketAddr, input: &[u8]) -> String {
+async fn shell_session(address: SocketAddr, input: &[u8]) -> String {
     exchange(TcpStream::connect(address).await.unwrap(), input).await
 }
 

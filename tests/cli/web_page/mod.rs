@@ -28,17 +28,17 @@ fn operator_submits_diagnoses_and_repairs_a_job_in_the_browser() {
     browser.open(&url(cluster.peers.any(), ""));
     browser.shows("No jobs yet");
     the_page_is_small_and_has_all_its_texts(&mut browser);
-    the_page_turns_dark_and_light_again(&mut browser);
+    theme_can_be_toggled(&mut browser);
     a_job_is_checked_planned_and_submitted(&cluster, &mut browser);
     a_locked_target_is_the_bottleneck(&cluster, &mut browser);
     a_conflict_is_shown_with_its_row(&cluster, &mut browser);
     every_view_fits_a_phone_in_chinese(&cluster, &mut browser);
-    the_source_wins_once_that_is_confirmed(&cluster, &mut browser);
+    conflict_is_resolved_after_confirmation(&cluster, &mut browser);
     a_verification_shows_the_row_that_differs(&cluster, &mut browser);
     an_edit_does_not_undo_a_concurrent_update(&cluster, &mut browser);
     an_error_page_has_lists_and_links(&cluster, &mut browser);
     a_hidden_tab_counts_an_alert_in_its_title(&cluster, &mut browser);
-    a_dialog_does_not_lift_a_hold_that_it_has_not_seen(&cluster, &mut browser);
+    stale_dialog_does_not_resume_a_job(&cluster, &mut browser);
     the_peer_accepts_every_action(&cluster, &mut browser);
     cluster.peers.kill_all();
     browser.shows("one does not answer");
@@ -55,7 +55,7 @@ fn the_page_is_small_and_has_all_its_texts(browser: &mut Browser) {
     );
 }
 
-fn the_page_turns_dark_and_light_again(browser: &mut Browser) {
+fn theme_can_be_toggled(browser: &mut Browser) {
     let red = "getComputedStyle(document.body).backgroundColor.match(/[0-9]+/)[0]";
     for brightness in ["< 64", "> 192"] {
         browser.evaluate("document.querySelector('[aria-label=\"Switch between light and dark\"]').click()");
@@ -65,17 +65,17 @@ fn the_page_turns_dark_and_light_again(browser: &mut Browser) {
 
 fn a_job_is_checked_planned_and_submitted(cluster: &TestCluster, browser: &mut Browser) {
     let file = cluster.file();
-    accounts::granted_for_file(&[&file]);
+    accounts::grant_for_job_file(&[&file]);
     browser.press("Submit a job");
     browser.fill("textarea", &format!("name = \"{MARKUP}\""));
     browser.press("Check and plan");
     browser.shows(MARKUP);
     browser.fill("textarea", &std::fs::read_to_string(file).unwrap());
     browser.press("Check and plan");
-    browser.shows(&cluster.filled("{}.t"));
+    browser.shows(&cluster.expand("{}.t"));
     browser.press("Submit");
     browser.shows("Submit page?");
-    assert_eq!(cluster.ask(&["jobs"])["jobs"], json!([]));
+    assert_eq!(cluster.cli(&["jobs"])["jobs"], json!([]));
     browser.press("Submit");
     browser.shows("Streaming");
 }
@@ -140,7 +140,7 @@ fn every_view_fits_a_phone_in_chinese(cluster: &TestCluster, browser: &mut Brows
     browser.press("English");
 }
 
-fn the_source_wins_once_that_is_confirmed(cluster: &TestCluster, browser: &mut Browser) {
+fn conflict_is_resolved_after_confirmation(cluster: &TestCluster, browser: &mut Browser) {
     let reason = format!("误写 {MARKUP}");
     browser.press("Let the source win");
     browser.fill("[name=reason]", &reason);
@@ -167,7 +167,7 @@ fn a_verification_shows_the_row_that_differs(cluster: &TestCluster, browser: &mu
         browser.until("!document.querySelector('dialog')");
         browser.shows(result);
     }
-    cluster.ask(&["verify", "page", "--sample", "50%"]);
+    cluster.cli(&["verify", "page", "--sample", "50%"]);
     browser.shows("Identical in the sample");
 }
 
@@ -185,10 +185,10 @@ fn an_edit_does_not_undo_a_concurrent_update(cluster: &TestCluster, browser: &mu
             &text.as_str().unwrap().replace(&format!("{from} MB/s"), "33 MB/s"),
         );
     };
-    cluster.ask(&["set", "page", "link.rate=11 MB/s"]);
+    cluster.cli(&["set", "page", "link.rate=11 MB/s"]);
     browser.press("Edit");
     edit_rate(browser, "11");
-    cluster.ask(&["set", "page", "link.rate=22 MB/s"]);
+    cluster.cli(&["set", "page", "link.rate=22 MB/s"]);
     browser.shows("while you were editing");
     update(browser);
     browser.until("document.querySelector('dialog .faults') !== null");
@@ -199,7 +199,7 @@ fn an_edit_does_not_undo_a_concurrent_update(cluster: &TestCluster, browser: &mu
     edit_rate(browser, "22");
     update(browser);
     browser.until("location.hash === '#/jobs/page'");
-    assert!(cluster.act("show")["text"].as_str().unwrap().contains("33 MB/s"));
+    assert!(cluster.job_command("show")["text"].as_str().unwrap().contains("33 MB/s"));
 }
 
 fn an_error_page_has_lists_and_links(cluster: &TestCluster, browser: &mut Browser) {
@@ -213,19 +213,19 @@ fn a_hidden_tab_counts_an_alert_in_its_title(cluster: &TestCluster, browser: &mu
     // The page's clock runs fast, so that the test need not wait for the slow poll.
     browser.evaluate("Object.defineProperty(document, 'hidden', {value: true})");
     browser.evaluate("{ const now = performance.now.bind(performance); performance.now = () => now() * 20 }");
-    cluster.ask(&["alerts", "set", "page", "paused=0"]);
-    cluster.ask(&["alerts", "mute", "page", "1h", "--rule", "lag"]);
-    cluster.act("pause");
+    cluster.cli(&["alerts", "set", "page", "paused=0"]);
+    cluster.cli(&["alerts", "mute", "page", "1h", "--rule", "lag"]);
+    cluster.job_command("pause");
     browser.until("document.title.startsWith('(1) ')");
     browser.evaluate("location.reload()");
     browser.shows("page has been paused for more than");
     browser.shows("The lag alerts of page are muted until");
 }
 
-fn a_dialog_does_not_lift_a_hold_that_it_has_not_seen(cluster: &TestCluster, browser: &mut Browser) {
+fn stale_dialog_does_not_resume_a_job(cluster: &TestCluster, browser: &mut Browser) {
     browser.open(&url(cluster.peers.any(), "#/jobs/page"));
     browser.press("Resume");
-    cluster.act("stop");
+    cluster.job_command("stop");
     browser.press("Resume");
     browser.shows("PEER1704");
     browser.press("Cancel");

@@ -1,13 +1,13 @@
 //! What goes wrong, drawn by the seed; and the end of it.
 
-use super::world::{PEERS_MAX, Wish, World};
+use super::world::{OperatorIntent, PEERS_MAX, World};
 
 /// Kinds of faults.
 const KINDS: u64 = 13;
 
 impl World {
     /// One fault, of any kind, at any peer.
-    pub fn disturb(&mut self) {
+    pub fn inject_fault(&mut self) {
         let count = self.peers.len() as u64;
         let at = self.random.below(count) as usize;
         let other = (at + 1 + self.random.below(count - 1) as usize) % self.peers.len();
@@ -24,7 +24,7 @@ impl World {
             }
             2 if self.is_up(at) => {
                 self.note(|| format!("p{at} announces a restart and is gone for {long} ms"));
-                self.say_goodbye(at);
+                self.announce_leave(at);
                 self.end_process(at, until);
             }
             3 => {
@@ -76,7 +76,7 @@ impl World {
         let known = self.peers[at].wish;
         let runs = self.random.below(3) > 0;
         let revision = known.revision + u64::from(runs && known.runs);
-        self.wish(at, Wish { runs, revision, ..known });
+        self.wish(at, OperatorIntent { runs, revision, ..known });
     }
 
     /// Everything works from now on, and the job shall run. Only a peer that is down may stay so for ever.
@@ -103,6 +103,6 @@ impl World {
             self.drain(up[0], false);
         }
         let newest = self.peers.iter().map(|peer| peer.wish).max().expect("peers");
-        self.wish(up[0], Wish { runs: true, ..newest });
+        self.wish(up[0], OperatorIntent { runs: true, ..newest });
     }
 }

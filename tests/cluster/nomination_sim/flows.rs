@@ -7,7 +7,7 @@ use peer::core::ids::Epoch;
 use peer::core::job::record::Claim;
 use peer::core::ownership::nomination::NominationEvent;
 
-use super::target::{Law, Outcome, Session};
+use super::target::{Mutation, Outcome, Session};
 use super::world::World;
 
 /// An owner waits so long for the answer to a commit.
@@ -57,7 +57,7 @@ impl World {
                 self.end_flow(at, Disposition::Retry, "connection lost");
             }
             // Its flow is there, and nothing comes of it.
-            Some(Flow::Ready { session }) if self.law == Law::Flighty && session.seq.0 > 250 => {}
+            Some(Flow::Ready { session }) if self.mutation == Mutation::Flighty && session.seq.0 > 250 => {}
             Some(Flow::Ready { session }) => self.send(at, session),
             Some(Flow::Waiting { session, packet, until }) => self.await_answer(at, session, packet, until),
             Some(Flow::Acquiring { .. }) | None => {}
@@ -72,11 +72,11 @@ impl World {
                 NominationEvent::AcquireLost(Disposition::Retry, "target not reachable".into()),
             );
         }
-        self.judge_move(at);
+        self.check_takeover(at);
         let id = self.peers[at].id.clone();
         let (session, judged) = self.target.acquire(at, &id, above);
         self.note(|| format!("p{at} acquired {} above {above}, progress at {}", session.epoch, session.seq));
-        self.judge(judged);
+        self.check_invariants(judged);
         self.acquired += 1;
         self.acquired_at = self.now;
         self.peers[at].has_owned = true;
@@ -91,7 +91,7 @@ impl World {
     }
 
     /// N3: nobody takes the sink from an owner that works, once what was wrong is over.
-    fn judge_move(&mut self, to: usize) {
+    fn check_takeover(&mut self, to: usize) {
         let is_over = self.healed_at.is_some_and(|at| self.now > at + CAUSE_MS) && self.now > self.acquired_at + RACE_MS;
         let Some(owner) = self.owners().first().copied().filter(|owner| *owner != to && is_over) else {
             return;
@@ -126,7 +126,7 @@ impl World {
     }
 
     /// Lets packets land. Those of peers that are cut off meanwhile arrive or not, and nobody can tell.
-    pub fn land(&mut self) {
+    pub fn deliver_packet(&mut self) {
         let mut at = 0;
         while at < self.packets.len() {
             let packet = &self.packets[at];
@@ -135,7 +135,7 @@ impl World {
             if is_due && (self.peers[from].reaches_target || self.random.below(2) == 0) {
                 let (outcome, judged) = self.target.commit(&self.packets[at].session, from, self.now);
                 self.packets[at].answer = Some(outcome);
-                self.judge(judged);
+                self.check_invariants(judged);
             } else if is_due || (!is_waited_for && self.packets[at].answer.is_some()) {
                 self.packets.swap_remove(at);
                 continue;

@@ -2,7 +2,7 @@
 //!
 //! Drives the pure `core::ownership::nomination` and `fence_model` over a simulated network and clock. Faults: pause, kill,
 //! announced restart, partition both ways and one way, loss of the target, late gossip, drain, failover of the target to a
-//! replica that lacks the last transactions, hold, resume and edit by people. After a breach the seed, the command that plays
+//! replica that lacks the last transactions, hold, resume and edit by people. After a violation the seed, the command that plays
 //! it again and its last steps are printed. Each promise is also broken on purpose, and must be found broken.
 //!
 //! | id | promise |
@@ -33,7 +33,7 @@ mod world;
 use std::time::Instant;
 
 use peer::core::ownership::announced_restart::ANNOUNCED;
-use target::{Breach, Law};
+use target::{Mutation, Violation};
 use world::World;
 
 /// How many seeds are played if `PEER_SIM_SEEDS` does not say; `scripts/test --long` plays ten times as many.
@@ -75,26 +75,26 @@ impl Run {
     }
 }
 
-fn breach(id: &'static str, what: String) -> Breach {
-    Breach { id, what }
+fn violation(id: &'static str, what: String) -> Violation {
+    Violation { id, what }
 }
 
-/// Runs the world until then; a breach ends it.
-fn run_until(world: &mut World, end_ms: u64) -> Result<(), Breach> {
-    while world.now < end_ms && world.breach.is_none() {
+/// Runs the world until then; a violation ends it.
+fn run_until(world: &mut World, end_ms: u64) -> Result<(), Violation> {
+    while world.now < end_ms && world.violation.is_none() {
         world.tick();
     }
-    world.breach.clone().map_or(Ok(()), Err)
+    world.violation.clone().map_or(Ok(()), Err)
 }
 
 fn has_fresh_row(world: &World, since: u64) -> bool {
     world.target.rows.last().is_some_and(|row| row.at > since)
 }
 
-fn go(world: &mut World) -> Result<Run, Breach> {
-    while world.now < CHAOS_MS && world.breach.is_none() {
+fn run_scenario(world: &mut World) -> Result<Run, Violation> {
+    while world.now < CHAOS_MS && world.violation.is_none() {
         if world.random.below(FAULT_TICKS) == 0 {
-            world.disturb();
+            world.inject_fault();
         }
         world.tick();
     }
@@ -109,7 +109,7 @@ fn go(world: &mut World) -> Result<Run, Breach> {
         }
         if world.now > healed_at + announced_ms + RUNS_WITHIN_MS {
             let waited = world.now - healed_at;
-            return Err(breach("L1", format!("no row in {waited} ms, phases {:?}", world.phases())));
+            return Err(violation("L1", format!("no row in {waited} ms, phases {:?}", world.phases())));
         }
     }
     let recovery_ms = (world.now - healed_at).saturating_sub(announced_ms);
@@ -117,7 +117,7 @@ fn go(world: &mut World) -> Result<Run, Breach> {
     run_until(world, end)?;
     let is_fresh = has_fresh_row(world, world.now.saturating_sub(2000));
     if world.owners().len() != 1 || !is_fresh {
-        return Err(breach(
+        return Err(violation(
             "L2",
             format!("owners {:?}, phases {:?}", world.owners(), world.phases()),
         ));
@@ -132,32 +132,35 @@ fn go(world: &mut World) -> Result<Run, Breach> {
     })
 }
 
-fn play(seed: u64, law: Law) -> Result<Run, Breach> {
-    go(&mut World::new(seed, law, false))
+fn simulate(seed: u64, mutation: Mutation) -> Result<Run, Violation> {
+    run_scenario(&mut World::new(seed, mutation, false))
 }
 
 /// The last steps of a seed, for people.
-fn trace_of(seed: u64, law: Law) -> String {
-    let mut world = World::new(seed, law, true);
-    let end = go(&mut world).map_or_else(|breach| format!("{}: {}", breach.id, breach.what), |run| format!("{run:?}"));
+fn trace_of(seed: u64, mutation: Mutation) -> String {
+    let mut world = World::new(seed, mutation, true);
+    let end = run_scenario(&mut world).map_or_else(
+        |violation| format!("{}: {}", violation.id, violation.what),
+        |run| format!("{run:?}"),
+    );
     format!("{}\n{end}", world.trace())
 }
 
-/// Every `THREADS`th seed from `first` on, all together; a breach is told with all that is needed to play it again.
+/// Every `THREADS`th seed from `first` on, all together; a violation is told with all that is needed to play it again.
 fn seeds() -> u64 {
     std::env::var("PEER_SIM_SEEDS").map_or(SEEDS, |seeds| seeds.parse().expect("PEER_SIM_SEEDS is a number"))
 }
 
-fn play_each(first: u64) -> Run {
+fn simulate_seeds(first: u64) -> Run {
     let seeds = (first..seeds()).step_by(THREADS as usize);
     let runs = seeds.map(|seed| {
-        play(seed, Law::Honest).unwrap_or_else(|breach| {
+        simulate(seed, Mutation::Unmodified).unwrap_or_else(|violation| {
             panic!(
                 "seed {seed} breaks {}: {}\nplay it again: PEER_SIM_SEED={seed} cargo test --test integration nomination_sim::every_seed -- \
                  --nocapture\n{}",
-                breach.id,
-                breach.what,
-                trace_of(seed, Law::Honest)
+                violation.id,
+                violation.what,
+                trace_of(seed, Mutation::Unmodified)
             )
         })
     });
@@ -168,13 +171,15 @@ fn play_each(first: u64) -> Run {
 fn every_seed_upholds_the_ownership_invariants() {
     if let Ok(seed) = std::env::var("PEER_SIM_SEED") {
         let seed = seed.parse().expect("PEER_SIM_SEED is a number");
-        println!("{}", trace_of(seed, Law::Honest));
-        play(seed, Law::Honest).map(drop).expect("this seed keeps every promise");
+        println!("{}", trace_of(seed, Mutation::Unmodified));
+        simulate(seed, Mutation::Unmodified)
+            .map(drop)
+            .expect("this seed keeps every promise");
         return;
     }
     let began = Instant::now();
     let halves = std::thread::scope(|scope| {
-        let halves: Vec<_> = (0..THREADS).map(|first| scope.spawn(move || play_each(first))).collect();
+        let halves: Vec<_> = (0..THREADS).map(|first| scope.spawn(move || simulate_seeds(first))).collect();
         let ended = halves.into_iter().map(std::thread::ScopedJoinHandle::join);
         ended.collect::<Result<Vec<Run>, _>>().expect("a seed above breaks a promise")
     });
@@ -198,39 +203,39 @@ fn every_seed_upholds_the_ownership_invariants() {
 
 #[test]
 fn simulation_detects_every_injected_bug() {
-    let laws = [
-        (Law::NoFence, &["F1", "F2", "F3"][..]),
-        (Law::OwnProgress, &["R1"]),
-        (Law::BlindReconnect, &["R1", "F1", "F2", "F3"]),
-        (Law::ForgetfulAcquire, &["F4"]),
-        (Law::Undead, &["N1", "N2"]),
-        (Law::DeafToHolds, &["N2"]),
-        (Law::NoProtection, &["N3"]),
-        (Law::DeafToDrain, &["N4"]),
-        (Law::DeafToRestarts, &["N5"]),
-        (Law::Faint, &["L1"]),
-        (Law::Flighty, &["L2"]),
+    let mutations = [
+        (Mutation::NoFence, &["F1", "F2", "F3"][..]),
+        (Mutation::OwnProgress, &["R1"]),
+        (Mutation::BlindReconnect, &["R1", "F1", "F2", "F3"]),
+        (Mutation::ForgetfulAcquire, &["F4"]),
+        (Mutation::Undead, &["N1", "N2"]),
+        (Mutation::DeafToHolds, &["N2"]),
+        (Mutation::NoProtection, &["N3"]),
+        (Mutation::DeafToDrain, &["N4"]),
+        (Mutation::DeafToRestarts, &["N5"]),
+        (Mutation::Faint, &["L1"]),
+        (Mutation::Flighty, &["L2"]),
     ];
-    for (law, ids) in laws {
-        let found = (0..FEW_SEEDS).find_map(|seed| play(seed, law).err().map(|breach| (seed, breach)));
-        let (seed, breach) = found.unwrap_or_else(|| panic!("{law:?} was not found out in {FEW_SEEDS} seeds"));
-        println!("{law:?}: seed {seed} breaks {}: {}", breach.id, breach.what);
+    for (mutation, ids) in mutations {
+        let found = (0..FEW_SEEDS).find_map(|seed| simulate(seed, mutation).err().map(|violation| (seed, violation)));
+        let (seed, violation) = found.unwrap_or_else(|| panic!("{mutation:?} was not found out in {FEW_SEEDS} seeds"));
+        println!("{mutation:?}: seed {seed} breaks {}: {}", violation.id, violation.what);
         assert!(
-            ids.contains(&breach.id),
-            "{law:?} broke {}, expected one of {ids:?}",
-            breach.id
+            ids.contains(&violation.id),
+            "{mutation:?} broke {}, expected one of {ids:?}",
+            violation.id
         );
     }
 }
 
 #[test]
 fn same_seed_replays_identically() {
-    assert_eq!(trace_of(4711, Law::Honest), trace_of(4711, Law::Honest));
+    assert_eq!(trace_of(4711, Mutation::Unmodified), trace_of(4711, Mutation::Unmodified));
 }
 
 #[test]
 fn partitioned_peers_do_not_fight_over_the_target() {
-    let mut world = World::new(7, Law::Honest, false);
+    let mut world = World::new(7, Mutation::Unmodified, false);
     world.cut = [u32::MAX; world::PEERS_MAX];
     world.healed_at = Some(0);
     run_until(&mut world, 120_000).expect("nobody moves it");
@@ -245,7 +250,7 @@ fn partitioned_peers_do_not_fight_over_the_target() {
 
 #[test]
 fn quiet_cluster_keeps_its_first_owner() {
-    let mut world = World::new(7, Law::Honest, false);
+    let mut world = World::new(7, Mutation::Unmodified, false);
     // Peers that start together do not know of each other yet and may race.
     run_until(&mut world, 5_000).expect("every promise holds");
     let (acquired, owners) = (world.acquired, world.owners());
@@ -259,14 +264,14 @@ fn quiet_cluster_keeps_its_first_owner() {
 }
 
 /// Upgrades one peer after the other and counts who takes the sink; `end` takes a peer down.
-fn upgrade(seed: u64, law: Law, end: impl Fn(&mut World, usize)) -> Result<(), String> {
-    let mut world = World::new(seed, law, true);
-    run_until(&mut world, 20_000).map_err(|breach| breach.what)?;
+fn upgrade(seed: u64, mutation: Mutation, end: impl Fn(&mut World, usize)) -> Result<(), String> {
+    let mut world = World::new(seed, mutation, true);
+    run_until(&mut world, 20_000).map_err(|violation| violation.what)?;
     for at in 0..world.peers.len() {
         let (before, owners) = (world.acquired, world.owners());
         end(&mut world, at);
         let next = world.now + 20_000;
-        run_until(&mut world, next).map_err(|breach| breach.what)?;
+        run_until(&mut world, next).map_err(|violation| violation.what)?;
         let (taken, wanted) = (world.acquired - before, usize::from(owners == [at]));
         if taken != wanted {
             return Err(format!(
@@ -280,11 +285,13 @@ fn upgrade(seed: u64, law: Law, end: impl Fn(&mut World, usize)) -> Result<(), S
 
 #[test]
 fn rolling_upgrade_moves_only_the_restarted_peers_sink() {
-    let failed = |law| -> Vec<String> {
+    let failed = |mutation| -> Vec<String> {
         let leave = |world: &mut World, at: usize| world.leave(at, 3000);
-        (0..FEW_SEEDS).filter_map(|seed| upgrade(seed, law, leave).err()).collect()
+        (0..FEW_SEEDS)
+            .filter_map(|seed| upgrade(seed, mutation, leave).err())
+            .collect()
     };
-    let (honest, hasty) = (failed(Law::Honest), failed(Law::Hasty));
+    let (honest, hasty) = (failed(Mutation::Unmodified), failed(Mutation::Hasty));
     println!(
         "{} of {FEW_SEEDS} upgrades move a sink without need, {} when peers that start wait for nobody",
         honest.len(),
@@ -299,21 +306,21 @@ fn rolling_upgrade_with_announced_restarts_moves_no_sink() {
     for seed in 0..FEW_SEEDS {
         let restart = |world: &mut World, at: usize| {
             let owners = world.owners();
-            world.say_goodbye(at);
+            world.announce_leave(at);
             world.end_process(at, world.now + 3000);
             run_until(world, world.now + 10_000).expect("every promise holds");
             assert_eq!(world.owners(), owners, "seed {seed}: it moved");
         };
-        upgrade(seed, Law::Honest, restart).expect("one acquire for each restart of the owner");
+        upgrade(seed, Mutation::Unmodified, restart).expect("one acquire for each restart of the owner");
     }
 }
 
 #[test]
 fn announced_restart_expires_after_ninety_seconds() {
-    let mut world = World::new(7, Law::Honest, false);
+    let mut world = World::new(7, Mutation::Unmodified, false);
     run_until(&mut world, 20_000).expect("every promise holds");
     let owner = world.owners()[0];
-    world.say_goodbye(owner);
+    world.announce_leave(owner);
     world.end_process(owner, u64::MAX);
     run_until(&mut world, 105_000).expect("every promise holds");
     assert!(world.owners().is_empty(), "nobody waited");

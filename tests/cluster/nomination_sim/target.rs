@@ -12,9 +12,9 @@ const LOSS_MAX: usize = 30;
 
 /// Whose rules hold. Every one but the first must be found out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Law {
+pub enum Mutation {
     /// Everything as built.
-    Honest,
+    Unmodified,
     /// A commit does not look at the fence.
     NoFence,
     /// A new owner does not read the progress: it goes on from where it was itself.
@@ -43,7 +43,7 @@ pub enum Law {
 
 /// A promise that did not hold.
 #[derive(Clone, Debug)]
-pub struct Breach {
+pub struct Violation {
     /// Its id, as in the header of `main`.
     pub id: &'static str,
     /// What was seen.
@@ -87,7 +87,7 @@ pub struct Row {
 
 /// The server that is the target now.
 pub struct Target {
-    law: Law,
+    mutation: Mutation,
     fence: FenceModel,
     server: u32,
     /// Last epoch this server issued.
@@ -102,9 +102,9 @@ pub struct Target {
 }
 
 impl Target {
-    pub fn new(law: Law) -> Self {
+    pub fn new(mutation: Mutation) -> Self {
         Self {
-            law,
+            mutation,
             fence: FenceModel::default(),
             server: 1,
             issued: Epoch(0),
@@ -122,20 +122,28 @@ impl Target {
     }
 
     /// F4.
-    pub fn acquire(&mut self, writer: usize, id: &NodeId, claims: Epoch) -> (Session, Result<(), Breach>) {
+    pub fn acquire(&mut self, writer: usize, id: &NodeId, claims: Epoch) -> (Session, Result<(), Violation>) {
         self.keep_for_replica();
-        let above = if self.law == Law::ForgetfulAcquire { Epoch(0) } else { claims };
+        let above = if self.mutation == Mutation::ForgetfulAcquire {
+            Epoch(0)
+        } else {
+            claims
+        };
         let held = self.fence.acquire(id, above);
         let is_above = held.epoch > self.issued && held.epoch > claims;
         let what = format!("{} after {} was issued and {claims} was claimed", held.epoch, self.issued);
         self.issued = held.epoch;
-        let own = self.own.get(&writer).copied().filter(|_| self.law == Law::OwnProgress);
+        let own = self
+            .own
+            .get(&writer)
+            .copied()
+            .filter(|_| self.mutation == Mutation::OwnProgress);
         let session = Session {
             server: self.server,
             epoch: held.epoch,
             seq: own.unwrap_or(held.seq),
         };
-        (session, is_above.then_some(()).ok_or(Breach { id: "F4", what }))
+        (session, is_above.then_some(()).ok_or(Violation { id: "F4", what }))
     }
 
     /// True while nobody acquired after this session.
@@ -144,16 +152,16 @@ impl Target {
     }
 
     /// A commit packet arrives.
-    pub fn commit(&mut self, session: &Session, writer: usize, now: u64) -> (Outcome, Result<(), Breach>) {
-        let is_blind = self.law == Law::BlindReconnect;
+    pub fn commit(&mut self, session: &Session, writer: usize, now: u64) -> (Outcome, Result<(), Violation>) {
+        let is_blind = self.mutation == Mutation::BlindReconnect;
         if session.server != self.server && !is_blind {
             return (Outcome::Broken, Ok(()));
         }
         let row = session.seq.next();
-        let is_unfenced = is_blind || self.law == Law::NoFence;
+        let is_unfenced = is_blind || self.mutation == Mutation::NoFence;
         let epoch = if is_unfenced { self.issued } else { session.epoch };
         // Where a rule is broken, whatever comes is taken for the next group.
-        let has_order = !is_unfenced && self.law != Law::OwnProgress;
+        let has_order = !is_unfenced && self.mutation != Mutation::OwnProgress;
         let group = if has_order { row } else { Seq(self.rows.len() as u64 + 1) };
         self.keep_for_replica();
         match self.fence.commit(epoch, group) {
@@ -173,32 +181,32 @@ impl Target {
             writer,
             at: now,
         };
-        let judged = self.judge(&landed);
+        let judged = self.check_invariants(&landed);
         self.own.insert(writer, row);
         self.rows.push(landed);
         (Outcome::Done, judged)
     }
 
     /// F1, F2, F3, R1.
-    fn judge(&mut self, landed: &Row) -> Result<(), Breach> {
-        let breach = |id, what| Err(Breach { id, what });
+    fn check_invariants(&mut self, landed: &Row) -> Result<(), Violation> {
+        let violation = |id, what| Err(Violation { id, what });
         let Row { row, epoch, writer, .. } = *landed;
         let first = *self.writers.entry((self.server, epoch)).or_insert(writer);
         if first != writer {
-            return breach("F1", format!("p{first} and p{writer} both wrote under {epoch}"));
+            return violation("F1", format!("p{first} and p{writer} both wrote under {epoch}"));
         }
         if epoch != self.issued {
-            return breach(
+            return violation(
                 "F3",
                 format!("p{writer} wrote under {epoch} after {} was issued", self.issued),
             );
         }
         if let Some(last) = self.rows.last().filter(|last| last.epoch > epoch) {
-            return breach("F2", format!("a row of {epoch} stands behind one of {}", last.epoch));
+            return violation("F2", format!("a row of {epoch} stands behind one of {}", last.epoch));
         }
         let expected = self.rows.last().map_or(1, |last| last.row + 1);
         if row != expected {
-            return breach("R1", format!("p{writer} wrote row {row} where {expected} belongs"));
+            return violation("R1", format!("p{writer} wrote row {row} where {expected} belongs"));
         }
         Ok(())
     }

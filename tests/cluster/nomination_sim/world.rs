@@ -1,6 +1,6 @@
 //! N peers with their nomination states, the gossip between them and their flows to the target, over a simulated clock.
 //!
-//! One seed is one run. Checks what nomination promises where its effects are run; the first breach ends the run.
+//! One seed is one run. Checks what nomination promises where its effects are run; the first violation ends the run.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use peer::core::ownership::nomination::{Nomination, NominationEffect, Nomination
 
 use super::flows::{Flow, Packet};
 use super::random::Random;
-use super::target::{Breach, Law, Target};
+use super::target::{Mutation, Target, Violation};
 
 pub const PEERS_MAX: usize = 5;
 /// The simulated clock moves by this much.
@@ -29,7 +29,7 @@ const TRACE_MAX: usize = 80;
 
 /// What the job's record asks for; the larger version is the newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Wish {
+pub struct OperatorIntent {
     pub version: (u64, usize),
     pub runs: bool,
     pub revision: u64,
@@ -37,7 +37,7 @@ pub struct Wish {
 
 /// What one peer told another last.
 #[derive(Clone, Copy)]
-struct Heard {
+struct PeerView {
     at: u64,
     generation: u32,
     leaves: bool,
@@ -49,8 +49,8 @@ pub struct Peer {
     pub state: Nomination,
     pub flow: Option<Flow>,
     pub claim: Option<Rc<Claim>>,
-    pub wish: Wish,
-    heard: [Option<Heard>; PEERS_MAX],
+    pub wish: OperatorIntent,
+    heard: [Option<PeerView>; PEERS_MAX],
     /// What nomination was told of the roster: rank, whether the owner lives, who lives.
     told: Option<(Option<u32>, bool, bool, u32)>,
     generation: u32,
@@ -68,13 +68,13 @@ pub struct Peer {
 }
 
 /// Gossip on its way.
-struct Mail {
+struct GossipMessage {
     at: u64,
     from: usize,
     to: usize,
-    heard: Heard,
+    heard: PeerView,
     claim: Option<Rc<Claim>>,
-    wish: Wish,
+    wish: OperatorIntent,
 }
 
 pub struct World {
@@ -90,16 +90,16 @@ pub struct World {
     pub superseded: usize,
     /// Owners of one server that took the sink from an owner of the same epoch of another.
     pub taken_back: usize,
-    pub breach: Option<Breach>,
-    pub law: Law,
-    mail: Vec<Mail>,
+    pub violation: Option<Violation>,
+    pub mutation: Mutation,
+    mail: Vec<GossipMessage>,
     pub packets: Vec<Packet>,
     pub packet_ids: u64,
     trace: Option<Vec<String>>,
 }
 
 fn fresh(id: NodeId, now: u64) -> Peer {
-    let first = Wish {
+    let first = OperatorIntent {
         version: (1, 0),
         runs: true,
         revision: 1,
@@ -127,21 +127,21 @@ fn fresh(id: NodeId, now: u64) -> Peer {
 }
 
 impl World {
-    pub fn new(seed: u64, law: Law, is_traced: bool) -> Self {
+    pub fn new(seed: u64, mutation: Mutation, is_traced: bool) -> Self {
         let count = if seed.is_multiple_of(5) { PEERS_MAX } else { 3 };
         let mut world = Self {
             random: Random(seed),
             now: 0,
             peers: (0..count).map(|at| fresh(NodeId(format!("p{at}")), 0)).collect(),
             cut: [0; PEERS_MAX],
-            target: Target::new(law),
+            target: Target::new(mutation),
             healed_at: None,
             acquired: 0,
             acquired_at: 0,
             superseded: 0,
             taken_back: 0,
-            breach: None,
-            law,
+            violation: None,
+            mutation,
             mail: Vec::new(),
             packets: Vec::new(),
             packet_ids: 0,
@@ -165,16 +165,16 @@ impl World {
         lines[lines.len().saturating_sub(TRACE_MAX)..].join("\n")
     }
 
-    pub fn judge(&mut self, found: Result<(), Breach>) {
-        if let Err(breach) = found {
-            self.note(|| format!("{}: {}", breach.id, breach.what));
-            self.breach.get_or_insert(breach);
+    pub fn check_invariants(&mut self, found: Result<(), Violation>) {
+        if let Err(violation) = found {
+            self.note(|| format!("{}: {}", violation.id, violation.what));
+            self.violation.get_or_insert(violation);
         }
     }
 
     pub fn must(&mut self, id: &'static str, holds: bool, what: impl FnOnce() -> String) {
         if !holds {
-            self.judge(Err(Breach { id, what: what() }));
+            self.check_invariants(Err(Violation { id, what: what() }));
         }
     }
 
@@ -192,8 +192,8 @@ impl World {
             self.feed(at, NominationEvent::ClaimSeen((*claim).clone()));
         }
         self.roster(at);
-        self.tell_wish(at);
-        if self.law == Law::Hasty {
+        self.announce_intent(at);
+        if self.mutation == Mutation::Hasty {
             self.sync(at, FirstSync::Done);
         }
     }
@@ -214,7 +214,7 @@ impl World {
     }
 
     /// Tells everybody that it restarts.
-    pub fn say_goodbye(&mut self, at: usize) {
+    pub fn announce_leave(&mut self, at: usize) {
         self.gossip(at, true);
     }
 
@@ -251,21 +251,21 @@ impl World {
     }
 
     /// A person changes the job at one peer.
-    pub fn wish(&mut self, at: usize, wish: Wish) {
+    pub fn wish(&mut self, at: usize, wish: OperatorIntent) {
         let version = (wish.version.0 + 1, at);
         self.note(|| format!("at p{at} the job shall run: {}, revision {}", wish.runs, wish.revision));
-        self.peers[at].wish = Wish { version, ..wish };
-        self.tell_wish(at);
+        self.peers[at].wish = OperatorIntent { version, ..wish };
+        self.announce_intent(at);
     }
 
-    fn tell_wish(&mut self, at: usize) {
-        let Wish { runs, revision, .. } = self.peers[at].wish;
-        let runs = runs || self.law == Law::DeafToHolds;
+    fn announce_intent(&mut self, at: usize) {
+        let OperatorIntent { runs, revision, .. } = self.peers[at].wish;
+        let runs = runs || self.mutation == Mutation::DeafToHolds;
         self.feed(at, NominationEvent::JobChanged { runs, revision });
     }
 
     pub fn feed(&mut self, at: usize, event: NominationEvent) {
-        if self.law == Law::NoProtection
+        if self.mutation == Mutation::NoProtection
             && matches!(event, NominationEvent::SignOfOwner { .. } | NominationEvent::PeerHeartbeat(_))
         {
             return;
@@ -284,7 +284,7 @@ impl World {
         match effect {
             NominationEffect::StartSink { above } => self.start(at, above),
             NominationEffect::StopSink => {
-                if self.law != Law::Undead {
+                if self.mutation != Mutation::Undead {
                     self.peers[at].flow = None;
                 }
                 self.feed(at, NominationEvent::TaskEnded(Disposition::Retry, "cancelled".into()));
@@ -347,13 +347,14 @@ impl World {
         let takes_tasks = |other: usize| is_live(other) && known(other).is_some_and(|heard| !heard.is_draining);
         let better = (0..at).filter(|other| takes_tasks(*other)).count();
         let is_only = !(0..self.peers.len()).any(takes_tasks);
-        let may = !peer.is_draining || self.law == Law::DeafToDrain;
+        let may = !peer.is_draining || self.mutation == Mutation::DeafToDrain;
         let live_bits: u32 = (0..self.peers.len())
             .filter(|other| is_live(*other))
             .map(|other| 1 << other)
             .sum();
         let owner = self.owner_known(at).filter(|owner| *owner != at);
-        let is_owner_alive = (owner.is_some_and(is_live) || self.owner_known(at) == Some(at)) && self.law != Law::NoProtection;
+        let is_owner_alive =
+            (owner.is_some_and(is_live) || self.owner_known(at) == Some(at)) && self.mutation != Mutation::NoProtection;
         let restarts = owner.filter(|owner| known(*owner).is_some_and(|heard| heard.leaves));
         let is_released = peer.claim.as_ref().is_some_and(|claim| claim.is_released);
         if owner.is_some_and(is_live) || is_released {
@@ -361,7 +362,7 @@ impl World {
         } else if let Some(owner) = restarts {
             self.peers[at].announced.get_or_insert((owner, now));
         }
-        let rank = (may && !(self.law == Law::Faint && self.peers[at].has_owned)).then_some(better as u32);
+        let rank = (may && !(self.mutation == Mutation::Faint && self.peers[at].has_owned)).then_some(better as u32);
         let told = (rank, is_only, is_owner_alive, live_bits);
         if self.peers[at].told != Some(told) {
             self.peers[at].told = Some(told);
@@ -377,7 +378,7 @@ impl World {
                 },
             );
         }
-        if restarts.is_some() && self.law != Law::DeafToRestarts {
+        if restarts.is_some() && self.mutation != Mutation::DeafToRestarts {
             self.feed(at, NominationEvent::OwnerRestarts);
         }
     }
@@ -385,7 +386,7 @@ impl World {
     /// Tells every other peer that it lives, and its claim and record.
     fn gossip(&mut self, from: usize, leaves: bool) {
         let peer = &self.peers[from];
-        let heard = Heard {
+        let heard = PeerView {
             at: 0,
             generation: peer.generation,
             leaves,
@@ -396,7 +397,7 @@ impl World {
             if to != from && !self.is_cut(from, to) {
                 let at = self.now + self.random.below(delay_max);
                 let claim = claim.clone();
-                self.mail.push(Mail {
+                self.mail.push(GossipMessage {
                     at,
                     from,
                     to,
@@ -422,8 +423,8 @@ impl World {
         }
     }
 
-    fn hear(&mut self, mail: Mail) {
-        let Mail { from, to, heard, .. } = mail;
+    fn hear(&mut self, mail: GossipMessage) {
+        let GossipMessage { from, to, heard, .. } = mail;
         // What an older life of it told does not count any more; a goodbye is a life's last word.
         let known = self.peers[to].heard[from];
         let is_as_before = known.is_some_and(|known| {
@@ -432,7 +433,7 @@ impl World {
             is_same && self.now - known.at < DEAD_AFTER_MS
         });
         if known.map_or((0, false), |known| (known.generation, known.leaves)) <= (heard.generation, heard.leaves) {
-            self.peers[to].heard[from] = Some(Heard { at: self.now, ..heard });
+            self.peers[to].heard[from] = Some(PeerView { at: self.now, ..heard });
             if !heard.leaves {
                 let id = self.peers[from].id.clone();
                 self.feed(to, NominationEvent::PeerHeartbeat(id));
@@ -443,7 +444,7 @@ impl World {
         }
         if self.peers[to].wish < mail.wish {
             self.peers[to].wish = mail.wish;
-            self.tell_wish(to);
+            self.announce_intent(to);
         }
         if !is_as_before {
             self.roster(to);
@@ -468,7 +469,7 @@ impl World {
     pub fn tick(&mut self) {
         self.now += TICK_MS;
         self.revive();
-        self.land();
+        self.deliver_packet();
         self.deliver();
         for at in 0..self.peers.len() {
             if !self.is_up(at) {

@@ -11,7 +11,7 @@ impl Generator<'_, '_> {
     }
 
     fn numbers(&mut self, sql: &str) -> Vec<String> {
-        let sql = self.trial.filled(sql);
+        let sql = self.trial.expand(sql);
         let values = self
             .trial
             .reader()
@@ -163,7 +163,7 @@ impl Generator<'_, '_> {
         let table = self.table(|table| !table.unique_columns.is_empty())?;
         let (name, key, column) = (&table.name, &table.key().name, self.pick(&table.unique_columns)?);
         let sql = format!("SELECT {key}, QUOTE({column}) FROM {name} WHERE {column} IS NOT NULL ORDER BY 1, 2 LIMIT 2");
-        let sql = self.trial.filled(&sql);
+        let sql = self.trial.expand(&sql);
         let values = Vec::from_iter(self.trial.reader().try_rows(&sql).ok()?.into_iter().flatten().flatten());
         let [first, first_value, second, second_value] = &values[..] else {
             return None;

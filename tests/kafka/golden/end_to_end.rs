@@ -10,7 +10,7 @@ use super::comparison::{TextRecord, compare};
 use super::exceptions::{Difference, Rule};
 use super::file::{FOLDER, GoldenFile};
 use super::input::{BEFORE_COPY, STREAMED, in_schema, server_with_vectors, statements};
-use crate::support::broker::{Broker, Consumed, script};
+use crate::support::broker::{Broker, ConsumedRecord, script};
 use crate::support::cluster::TestCluster;
 use crate::support::kafka::LIMIT;
 use crate::support::wait::until;
@@ -81,11 +81,11 @@ impl GoldenJob {
     }
 
     fn real_topic(&self, topic: &str) -> String {
-        self.cluster.filled(&topic.replace("dbz", "dbz{}").replace(".g.", ".{}."))
+        self.cluster.expand(&topic.replace("dbz", "dbz{}").replace(".g.", ".{}."))
     }
 
     fn with_golden_names(&self, text: &str) -> String {
-        text.replace(&self.cluster.filled("dbz{}"), "dbz")
+        text.replace(&self.cluster.expand("dbz{}"), "dbz")
             .replace(&self.cluster.schema.base, "g")
     }
 
@@ -97,7 +97,7 @@ impl GoldenJob {
         }
         let text = |bytes: bytes::Bytes| self.with_golden_names(str::from_utf8(&bytes).unwrap());
         let header = |(name, value): (String, String)| (name, self.with_golden_names(&value));
-        let as_text = |record: Consumed| TextRecord {
+        let as_text = |record: ConsumedRecord| TextRecord {
             topic: topic.to_owned(),
             key: record.raw_key.map(text),
             value: record.raw_value.map(text),

@@ -2,13 +2,13 @@
 
 /// How rows reach the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Way {
+pub enum Mode {
     Copy,
     Stream,
     Kill,
 }
 
-impl Way {
+impl Mode {
     pub const ALL: [Self; 3] = [Self::Copy, Self::Stream, Self::Kill];
 
     pub fn word(self) -> &'static str {
@@ -35,7 +35,7 @@ pub struct Case {
     pub settings: Vec<String>,
     pub tables: Vec<String>,
     pub writes: Vec<Write>,
-    pub left_out: Vec<(Way, &'static str)>,
+    pub left_out: Vec<(Mode, &'static str)>,
 }
 
 // A builder for all topics: not each of its methods is in use at any time.
@@ -88,14 +88,14 @@ impl Case {
     }
 
     /// Keeps the case out of a way in which it makes no sense.
-    pub fn not(mut self, way: Way, reason: &'static str) -> Self {
-        self.left_out.push((way, reason));
+    pub fn not(mut self, mode: Mode, reason: &'static str) -> Self {
+        self.left_out.push((mode, reason));
         self
     }
 
     /// Why it is not run this way.
-    pub fn is_left_out(&self, way: Way) -> Option<&'static str> {
-        self.left_out.iter().find(|(out, _)| *out == way).map(|(_, reason)| *reason)
+    pub fn skip_reason(&self, mode: Mode) -> Option<&'static str> {
+        self.left_out.iter().find(|(out, _)| *out == mode).map(|(_, reason)| *reason)
     }
 }
 
@@ -103,7 +103,7 @@ impl Case {
 #[derive(Debug)]
 pub enum Verdict {
     Ok,
-    LeftOut(&'static str),
+    Skipped(&'static str),
     /// What differs, or which statement failed.
     Wrong(String),
 }
@@ -112,7 +112,7 @@ impl Verdict {
     pub fn word(&self) -> String {
         match self {
             Self::Ok => "ok".into(),
-            Self::LeftOut(reason) => format!("n/a: {reason}"),
+            Self::Skipped(reason) => format!("n/a: {reason}"),
             Self::Wrong(_) => "WRONG".into(),
         }
     }

@@ -19,7 +19,7 @@ use crate::support;
 
 use std::collections::BTreeMap;
 
-use case::{Case, Verdict, Way};
+use case::{Case, Mode, Verdict};
 use runner::Runner;
 use support::servers::{Dialect, Server, servers, start};
 
@@ -27,7 +27,7 @@ use support::servers::{Dialect, Server, servers, start};
 const CASES_PER_JOB: usize = 25;
 
 /// The cases that `FIDELITY` names, or all.
-fn chosen() -> Vec<Case> {
+fn selected_cases() -> Vec<Case> {
     let wanted = std::env::var("FIDELITY").unwrap_or_default();
     let wanted: Vec<&str> = wanted.split(',').filter(|word| !word.is_empty()).collect();
     let is_wanted = |case: &Case| wanted.is_empty() || wanted.iter().any(|word| case.name.contains(word));
@@ -35,17 +35,17 @@ fn chosen() -> Vec<Case> {
 }
 
 /// Prints `case | copy | stream | kill` and, below it, what is not `ok`.
-fn print(cases: &[Case], verdicts: &BTreeMap<(&str, Way), Verdict>) {
-    let cell = |case: &Case, way| verdicts.get(&(case.name, way)).map_or("-".into(), Verdict::word);
+fn print(cases: &[Case], verdicts: &BTreeMap<(&str, Mode), Verdict>) {
+    let cell = |case: &Case, mode| verdicts.get(&(case.name, mode)).map_or("-".into(), Verdict::word);
     let width = cases.iter().map(|case| case.name.len()).max().unwrap_or(0);
     let line = |name: &str, cells: [String; 3]| println!("{name:width$} | {:6} | {:6} | {:6}", cells[0], cells[1], cells[2]);
-    line("case", Way::ALL.map(|way| way.word().to_owned()));
+    line("case", Mode::ALL.map(|mode| mode.word().to_owned()));
     for case in cases {
-        line(case.name, Way::ALL.map(|way| cell(case, way)));
+        line(case.name, Mode::ALL.map(|mode| cell(case, mode)));
     }
-    for ((name, way), verdict) in verdicts {
+    for ((name, mode), verdict) in verdicts {
         if let Verdict::Wrong(text) = verdict {
-            println!("--- {name}, {}:\n{text}", way.word());
+            println!("--- {name}, {}:\n{text}", mode.word());
         }
     }
 }
@@ -53,23 +53,23 @@ fn print(cases: &[Case], verdicts: &BTreeMap<(&str, Way), Verdict>) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
 async fn every_case_arrives_in_the_copy() {
-    every_case_arrives(Way::Copy).await;
+    every_case_arrives(Mode::Copy).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
 async fn every_case_arrives_in_the_stream() {
-    every_case_arrives(Way::Stream).await;
+    every_case_arrives(Mode::Stream).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
 async fn every_case_arrives_across_a_kill() {
-    every_case_arrives(Way::Kill).await;
+    every_case_arrives(Mode::Kill).await;
 }
 
-async fn every_case_arrives(way: Way) {
-    let mut cases = chosen();
+async fn every_case_arrives(mode: Mode) {
+    let mut cases = selected_cases();
     assert!(!cases.is_empty(), "FIDELITY names no case");
     if servers().source.is_before_9().await {
         cases.retain(|case| case.name != "tagged_gtids");
@@ -90,31 +90,31 @@ async fn every_case_arrives(way: Way) {
         // They hold a TIME of 838 hours in JSON, which no statement makes there (docs/guides/tables.md).
         cases.retain(|case| !["json_scalars", "json_from_columns"].contains(&case.name));
     }
-    check(servers().source, &cases, &[way]).await;
+    check(servers().source, &cases, &[mode]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs MySQL"]
 async fn unlogged_innodb_cascades_are_replicated() {
-    let mut cases = chosen();
+    let mut cases = selected_cases();
     cases.retain(|case| case.name.starts_with("fk_"));
     if !cases.is_empty() {
         let source = start("native", &["--innodb_native_foreign_keys=ON"]);
-        check(source, &cases, &Way::ALL).await;
+        check(source, &cases, &Mode::ALL).await;
     }
 }
 
-async fn check(source: Server, cases: &[Case], ways: &[Way]) {
+async fn check(source: Server, cases: &[Case], modes: &[Mode]) {
     let mut verdicts = BTreeMap::new();
     let mut runner = Runner::new(source).await;
-    for &way in ways {
+    for &mode in modes {
         for some in cases.chunks(CASES_PER_JOB) {
             verdicts.extend(
                 runner
-                    .run(way, some)
+                    .run(mode, some)
                     .await
                     .into_iter()
-                    .map(|(name, verdict)| ((name, way), verdict)),
+                    .map(|(name, verdict)| ((name, mode), verdict)),
             );
         }
     }

@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable;
 use regex::Regex;
 use serde_json::Value;
 
-use crate::replication::fidelity::case::{Case, Verdict, Way, Write};
+use crate::replication::fidelity::case::{Case, Mode, Verdict, Write};
 use crate::support::accounts;
 use crate::support::compare;
 use crate::support::guard;
@@ -38,7 +38,7 @@ struct Sessions(HashMap<(usize, u8), Conn>);
 /// One way's run: its schemas, and what went wrong with the cases' own statements.
 struct Run<'a> {
     source: Server,
-    way: Way,
+    mode: Mode,
     cases: &'a [Case],
     schema: TestSchema,
     sessions: Sessions,
@@ -56,9 +56,9 @@ impl Runner {
     }
 
     /// Runs all cases one way.
-    pub async fn run(&mut self, way: Way, cases: &[Case]) -> Vec<(&'static str, Verdict)> {
-        let mut run = Run::new(self.source, way, cases).await;
-        if way == Way::Copy {
+    pub async fn run(&mut self, mode: Mode, cases: &[Case]) -> Vec<(&'static str, Verdict)> {
+        let mut run = Run::new(self.source, mode, cases).await;
+        if mode == Mode::Copy {
             run.write(|_| 0, Vec::len).await;
         }
         self.submit(&run);
@@ -72,10 +72,10 @@ impl Runner {
         let started = self.await_state(&run, "streaming").await;
         let ended = match started {
             Ok(()) => {
-                match way {
-                    Way::Copy => {}
-                    Way::Stream => run.write(|_| 0, Vec::len).await,
-                    Way::Kill => self.write_and_kill(&mut run).await,
+                match mode {
+                    Mode::Copy => {}
+                    Mode::Stream => run.write(|_| 0, Vec::len).await,
+                    Mode::Kill => self.write_and_kill(&mut run).await,
                 }
                 run.mark().await;
                 self.await_mark(&run).await
@@ -83,7 +83,7 @@ impl Runner {
             stopped => stopped,
         };
         let verdicts = run.verdicts(ended.err()).await;
-        self.json(&["purge", way.word(), "--yes"])
+        self.json(&["purge", mode.word(), "--yes"])
             .unwrap_or_else(|talk| panic!("purge: {talk}"));
         run.end().await;
         verdicts
@@ -94,7 +94,7 @@ impl Runner {
     }
 
     fn submit(&self, run: &Run<'_>) {
-        let mut job = JobFile::new(run.way.word());
+        let mut job = JobFile::new(run.mode.word());
         job.extra = format!("[[tables]]\nschema = \"/{}.*/\"\n", run.schema.base);
         let file = guard::folder().join(format!("{}.toml", run.schema.base));
         let text = accounts::at_server(&job.text(&run.schema, &[]), servers().source, self.source);
@@ -105,7 +105,7 @@ impl Runner {
 
     /// The status; Err: the job came to an end before all was done.
     fn status(&self, run: &Run<'_>) -> Result<Value, String> {
-        let status = tokio::task::block_in_place(|| self.peers.any().status(run.way.word())).unwrap_or(Value::Null);
+        let status = tokio::task::block_in_place(|| self.peers.any().status(run.mode.word())).unwrap_or(Value::Null);
         match status["state"].as_str() {
             Some("failed" | "paused" | "stopped") => Err(format!(
                 "the job is {}: {} {}",
@@ -116,14 +116,14 @@ impl Runner {
     }
 
     async fn await_state(&self, run: &Run<'_>, state: &str) -> Result<(), String> {
-        self.await_that(run, &format!("the job is {state}"), async |status| status["state"] == state)
+        self.await_condition(run, &format!("the job is {state}"), async |status| status["state"] == state)
             .await
     }
 
     /// Waits until the row that was written last is on the target: then everything before it is.
     async fn await_mark(&self, run: &Run<'_>) -> Result<(), String> {
         let sql = format!("SELECT COUNT(*) FROM {}.mark", run.schema.base);
-        self.await_that(
+        self.await_condition(
             run,
             "the last row is on the target and the job has caught up",
             async |status| status["caught_up"] == true && servers().target.number(&sql).await == 1,
@@ -131,7 +131,7 @@ impl Runner {
         .await
     }
 
-    async fn await_that(&self, run: &Run<'_>, what: &str, is_so: impl AsyncFn(&Value) -> bool) -> Result<(), String> {
+    async fn await_condition(&self, run: &Run<'_>, what: &str, is_so: impl AsyncFn(&Value) -> bool) -> Result<(), String> {
         let start = std::time::Instant::now();
         loop {
             let status = self.status(run)?;
@@ -170,7 +170,7 @@ impl Runner {
             status["sink"]["peer"].is_string() && status["sink"]["peer"] != name && status["state"] == "streaming"
         };
         // An end of the job is told by the wait for the mark.
-        let _ = self.await_that(run, "another peer runs the sink", is_moved).await;
+        let _ = self.await_condition(run, "another peer runs the sink", is_moved).await;
         let seed = self.peers.any().run_field("peer");
         tokio::task::block_in_place(|| self.peers.peer_mut(&name).restart(Some(&seed)));
     }
@@ -178,8 +178,8 @@ impl Runner {
 
 impl<'a> Run<'a> {
     /// Schemas and tables of all cases, and the table of the last row.
-    async fn new(source: Server, way: Way, cases: &'a [Case]) -> Self {
-        let schema = TestSchema::new(&format!("f{}", way.word())).await;
+    async fn new(source: Server, mode: Mode, cases: &'a [Case]) -> Self {
+        let schema = TestSchema::new(&format!("f{}", mode.word())).await;
         let mark = [
             format!("CREATE DATABASE IF NOT EXISTS {}", schema.base),
             format!("CREATE TABLE {}.mark (id INT PRIMARY KEY)", schema.base),
@@ -187,14 +187,14 @@ impl<'a> Run<'a> {
         source.run(&mark.each_ref().map(String::as_str)).await;
         let mut run = Self {
             source,
-            way,
+            mode,
             cases,
             schema,
             sessions: Sessions::default(),
             failed: HashMap::new(),
         };
         for (at, case) in cases.iter().enumerate() {
-            if case.is_left_out(way).is_some() {
+            if case.skip_reason(mode).is_some() {
                 continue;
             }
             let schema = run.schema_of(case);
@@ -215,7 +215,7 @@ impl<'a> Run<'a> {
     /// Writes a part of each case.
     async fn write(&mut self, from: impl Fn(&Vec<Write>) -> usize, to: impl Fn(&Vec<Write>) -> usize) {
         for (at, case) in self.cases.iter().enumerate() {
-            if case.is_left_out(self.way).is_some() {
+            if case.skip_reason(self.mode).is_some() {
                 continue;
             }
             for write in &case.writes[from(&case.writes)..to(&case.writes)] {
@@ -245,11 +245,11 @@ impl<'a> Run<'a> {
     async fn verdicts(&self, stopped: Option<String>) -> Vec<(&'static str, Verdict)> {
         let mut verdicts = Vec::new();
         for case in self.cases {
-            let verdict = match (case.is_left_out(self.way), self.failed.get(case.name)) {
-                (Some(reason), _) => Verdict::LeftOut(reason),
+            let verdict = match (case.skip_reason(self.mode), self.failed.get(case.name)) {
+                (Some(reason), _) => Verdict::Skipped(reason),
                 (_, Some(talk)) if self.source.dialect().await != Dialect::MySql => {
                     println!("{}: {talk}", case.name);
-                    Verdict::LeftOut("the source refuses it")
+                    Verdict::Skipped("the source refuses it")
                 }
                 (_, Some(talk)) => Verdict::Wrong(talk.clone()),
                 _ => match compare::schema_difference(&self.source, &servers().target, &self.schema_of(case)).await {
@@ -263,7 +263,7 @@ impl<'a> Run<'a> {
             let shown = verdicts.iter_mut().find(|(_, verdict)| verdict.is_wrong());
             match shown {
                 Some((_, Verdict::Wrong(text))) => *text = format!("{stopped}\n{text}"),
-                _ => panic!("{} although all cases are equal: {stopped}", self.way.word()),
+                _ => panic!("{} although all cases are equal: {stopped}", self.mode.word()),
             }
         }
         verdicts

@@ -1,6 +1,6 @@
 //! Row images without all columns, changes of JSON documents instead of documents, and how events are cut and packed.
 
-use crate::replication::fidelity::case::{Case, Way};
+use crate::replication::fidelity::case::{Case, Mode};
 
 pub fn cases() -> Vec<Case> {
     let images = ["MINIMAL", "NOBLOB"];
@@ -47,7 +47,7 @@ fn of_image(image: &str) -> Vec<Case> {
         blobs(image),
         without_key(image),
         replaced(image),
-        unstrict(image),
+        non_strict(image),
     ]
 }
 
@@ -151,7 +151,7 @@ fn replaced(image: &str) -> Case {
 }
 
 /// NOT NULL columns without a default, which a session that is not strict may leave out.
-fn unstrict(image: &str) -> Case {
+fn non_strict(image: &str) -> Case {
     Case::new(named("unstrict", image))
         .set(format!("binlog_row_image = {image}, sql_mode = ''"))
         .table(
@@ -195,7 +195,7 @@ fn json_diffs_without_key() -> Case {
         .table("INSERT INTO t VALUES (1, JSON_OBJECT('a', 1, 'pad', REPEAT('x', 500))), (1, JSON_OBJECT('a', 1, 'pad', REPEAT('x', 500)))")
         .write("UPDATE t SET j = JSON_SET(j, '$.a', 2) LIMIT 1")
         .write("UPDATE t SET j = JSON_SET(j, '$.b', 'b'), a = 2 LIMIT 1")
-        .not(Way::Copy, "a table without a key is copied before its documents change")
+        .not(Mode::Copy, "a table without a key is copied before its documents change")
 }
 
 /// Sessions with other images write the same rows.

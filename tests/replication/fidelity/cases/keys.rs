@@ -16,7 +16,7 @@ pub fn cases() -> Vec<Case> {
         shifts(),
         swaps(),
         swaps_between(),
-        reborn(),
+        reinserted_keys(),
         id_zero(),
         partitions(),
         case_of_key(),
@@ -313,7 +313,7 @@ fn swaps_between() -> Case {
     case
 }
 
-fn reborn() -> Case {
+fn reinserted_keys() -> Case {
     let mut case = Case::new("key_reborn").table("CREATE TABLE t (id INT PRIMARY KEY, v INT, b BLOB)");
     for round in 0..20 {
         case = case

@@ -6,7 +6,7 @@ mod foreign_keys;
 mod images;
 mod json;
 mod keys;
-mod moments;
+mod temporal;
 mod texts;
 mod types;
 
@@ -17,7 +17,7 @@ pub fn all() -> Vec<Case> {
         foreign_keys::cases(),
         images::cases(),
         types::cases(),
-        moments::cases(),
+        temporal::cases(),
         texts::cases(),
         json::cases(),
         keys::cases(),

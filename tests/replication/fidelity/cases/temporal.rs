@@ -3,7 +3,7 @@
 use crate::replication::fidelity::case::Case;
 
 pub fn cases() -> Vec<Case> {
-    vec![dates(), times(), stamps(), zones(), keyless()]
+    vec![dates(), times(), timestamps(), zones(), keyless()]
 }
 
 fn columns(kind: &str) -> String {
@@ -68,7 +68,7 @@ fn times() -> Case {
         .write("UPDATE t SET c6 = -c6 WHERE id = 2")
 }
 
-fn stamps() -> Case {
+fn timestamps() -> Case {
     let case = Case::new("stamps")
         .set("sql_mode = 'TIME_TRUNCATE_FRACTIONAL', time_zone = '+00:00'")
         .table(format!("CREATE TABLE t (id INT PRIMARY KEY, {})", columns("TIMESTAMP")))
