@@ -26,7 +26,6 @@ use support::servers::servers;
 use support::sink::{SOON, SinkHarness, Source, batch};
 use support::target::{SOURCE_UUID, TargetFixture, gtids, insert, mysql_sink, part, row, update};
 use tokio::sync::watch;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Enough that no group is full.

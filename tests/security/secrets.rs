@@ -1,5 +1,5 @@
 //! Nothing gets out: rows on the link without the key (P8), passwords to those they are not for, and nothing gets into the target
-//! behind the source's words. Relays and false servers stand in for whoever would like to have it.
+//! behind the source's words. Relays and fake servers play the attacker.
 
 use crate::support;
 
