@@ -272,7 +272,7 @@ fn idle_source_needs_no_binlog_or_global_privilege() {
 #[test]
 #[ignore = "needs MySQL"]
 fn first_job_takes_three_commands_and_prints_no_warning() {
-    let mut cluster = TestCluster::builder("first").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("first").tables(&["t"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a')"]);
     let (home, name) = (TempDir::new().unwrap(), format!("First{}", std::process::id()));
     let run = |args: &[&str]| {
@@ -314,7 +314,7 @@ fn first_job_takes_three_commands_and_prints_no_warning() {
 #[test]
 #[ignore = "needs MySQL"]
 fn missing_table_is_replicated_once_it_is_created() {
-    let mut cluster = TestCluster::builder("awaited").one_peer().build();
+    let cluster = TestCluster::builder("awaited").one_peer().build();
     cluster.on_source(&["DROP DATABASE {}"]);
     // A privilege on a missing table cannot be granted.
     cluster.peers.any().cli(&["check", &cluster.file_of(&["/.*/"])]);

@@ -163,7 +163,7 @@ fn purge_job(cluster: &TestCluster) {
 fn p12_job_never_blocks_application_writes_or_ddl() {
     let altered: Vec<&'static str> = (0..ALTERED).map(|table| &*format!("a{table}").leak()).collect();
     let tables = [&["live", "emptied"], &altered[..]].concat();
-    let mut cluster = TestCluster::builder("users").tables(&tables).one_peer().build();
+    let cluster = TestCluster::builder("users").tables(&tables).one_peer().build();
     cluster.on_source(&["CREATE TABLE {}.keyless (id INT, v TEXT)"]);
     let in_job = [&tables[..], &["keyless"]].concat();
     let (source, base) = (cluster.source, cluster.schema.base.clone());

@@ -146,7 +146,7 @@ fn json_doubles_survive_a_target_that_misparses_them() {
 #[test]
 #[ignore = "needs MySQL"]
 fn copy_creates_tables_that_need_several_statements() {
-    let mut cluster = TestCluster::builder("stepwise")
+    let cluster = TestCluster::builder("stepwise")
         .tables(&["a", "b", "c", "e"])
         .one_peer()
         .build();

@@ -33,7 +33,7 @@ impl WithReplica {
 impl Drop for WithReplica {
     fn drop(&mut self) {
         self.0.servers[2].kill();
-        self.0.write(0, &["SET GLOBAL read_only = OFF"]);
+        self.0.on_site(0, &["SET GLOBAL read_only = OFF"]);
     }
 }
 

@@ -16,7 +16,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 #[test]
 #[ignore = "needs MySQL"]
 fn p1_first_copy_keeps_every_character_of_a_definition() {
-    let mut cluster = TestCluster::builder("exact").one_peer().build();
+    let cluster = TestCluster::builder("exact").one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY AUTO_INCREMENT, n INT, mood VARCHAR(9) AS (IF(n > 0, '😀', '-')) STORED, \
          e ENUM('a', '😀', 'it''s 👍', 'why?') NOT NULL DEFAULT '😀', s SET('x', '😀', '🐬?') DEFAULT 'x,🐬?', \

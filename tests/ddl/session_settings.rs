@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 /// A job that streams a table `t`, made and filled by these statements.
 fn streaming(word: &str, statements: &[&str]) -> TestCluster {
-    let mut cluster = TestCluster::builder(word).tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder(word).tables(&["t"]).one_peer().build();
     cluster.on_source(&["DROP TABLE {}.t"]);
     cluster.on_source(statements);
     cluster.start_job();
@@ -51,7 +51,7 @@ fn p1_ddl_uses_the_source_time_zone() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p1_drop_partition_removes_rows_despite_old_alter_table() {
-    let mut cluster = TestCluster::builder("by_copy").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("by_copy").tables(&["t"]).one_peer().build();
     cluster.on_source(&[
         "DROP TABLE {}.t",
         "CREATE TABLE {}.t (id INT PRIMARY KEY) PARTITION BY RANGE (id) \
@@ -165,7 +165,7 @@ fn p1_definitions_that_need_a_lenient_sql_mode_are_replicated() {
     let wide: String = (0..11)
         .map(|at| format!(", c{at} VARCHAR(770) CHARACTER SET latin1"))
         .collect();
-    let mut cluster = TestCluster::builder("lenient").tables(&["t", "u"]).one_peer().build();
+    let cluster = TestCluster::builder("lenient").tables(&["t", "u"]).one_peer().build();
     cluster.on_source(&[
         "DROP TABLE {}.t, {}.u",
         &format!("{lenient} CREATE TABLE {{}}.t (id INT PRIMARY KEY, a INT, KEY (a){wide}) ROW_FORMAT=COMPACT"),
@@ -184,7 +184,7 @@ fn p1_definitions_that_need_a_lenient_sql_mode_are_replicated() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p1_table_names_match_on_a_case_insensitive_source() {
-    let mut cluster = TestCluster::builder("folded").tables(&["t", "parent"]).one_peer().build();
+    let cluster = TestCluster::builder("folded").tables(&["t", "parent"]).one_peer().build();
     cluster.on_source(&[
         "DROP TABLE {}.t, {}.parent",
         "CREATE TABLE {}.t (id INT PRIMARY KEY, a INT)",
@@ -204,7 +204,7 @@ fn p1_table_names_match_on_a_case_insensitive_source() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p11_time_zone_dependent_check_is_enforced_until_it_rejects_a_row() {
-    let mut cluster = TestCluster::builder("zonedcheck").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("zonedcheck").tables(&["t"]).one_peer().build();
     cluster.on_source(&["ALTER TABLE {}.t ADD at TIMESTAMP NULL, ADD CONSTRAINT late CHECK (at >= '2020-01-01')"]);
     cluster.submit();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a', '2020-06-01')"]);

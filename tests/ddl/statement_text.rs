@@ -28,7 +28,7 @@ fn run_as(cluster: &TestCluster, charset: &str, statements: &[&[u8]]) {
 #[test]
 #[ignore = "needs MySQL"]
 fn p1_version_comments_run_as_on_the_source() {
-    let mut cluster = TestCluster::builder("versions").tables(&["t", "u"]).one_peer().build();
+    let cluster = TestCluster::builder("versions").tables(&["t", "u"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')", "INSERT INTO {}.u VALUES (1, 'one')"]);
     cluster.start_job();
     cluster.on_source(&[

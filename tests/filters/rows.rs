@@ -61,7 +61,7 @@ fn update_moves_a_row_between_two_filtered_targets() {
 #[test]
 #[ignore = "needs MySQL"]
 fn copy_and_stream_agree_on_collation_dependent_filters() {
-    let mut cluster = TestCluster::builder("texts").one_peer().build();
+    let cluster = TestCluster::builder("texts").one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))",
         "INSERT INTO {}.t VALUES (1, 'äpfel'), (2, 'APFEL'), (3, 'birne'), (4, NULL), (5, 'Äpfel ')",
@@ -87,7 +87,7 @@ fn copy_and_stream_agree_on_collation_dependent_filters() {
 #[test]
 #[ignore = "needs MySQL"]
 fn filter_that_does_not_match_the_columns_is_refused() {
-    let mut cluster = TestCluster::builder("unfit").one_peer().build();
+    let cluster = TestCluster::builder("unfit").one_peer().build();
     cluster.on_source(&["CREATE TABLE {}.t (id INT PRIMARY KEY, v VARCHAR(20))"]);
     // The check of a submit says the same; here the task does.
     let unfit = |name, filter| submit_with(&cluster, name, servers().target, "\"snapshot\"", filter, &["--no-check"]);

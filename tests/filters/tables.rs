@@ -216,7 +216,7 @@ fn mapping_two_tables_to_one_target_is_refused() {
 #[test]
 #[ignore = "needs MySQL"]
 fn default_selection_excludes_system_and_meta_schemas() {
-    let mut cluster = TestCluster::builder("whole").private_source(&[]).one_peer().build();
+    let cluster = TestCluster::builder("whole").private_source(&[]).one_peer().build();
     cluster.on_source(&[
         "CREATE TABLE {}.a (id INT PRIMARY KEY, v TEXT)",
         "INSERT INTO {}.a VALUES (1, 'one')",

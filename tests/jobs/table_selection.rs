@@ -264,7 +264,7 @@ fn existing_rows_follow_the_existing_table_policy() {
 #[test]
 #[ignore = "needs MySQL"]
 fn target_table_may_have_extra_and_wider_columns() {
-    let mut cluster = TestCluster::builder("wider").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("wider").tables(&["t"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'a'), (2, 'b'), (3, 'c')"]);
     cluster.on_target(&[
         "CREATE DATABASE IF NOT EXISTS {}",

@@ -253,7 +253,7 @@ fn lost_transaction_marker_is_rewritten_or_stops_the_job() {
         segment.set_len(segment.metadata().unwrap().len() - MARKER_BYTES).unwrap();
     }
     broker.script("start", &[]);
-    assert!(committed.read("{}.{}.t").is_empty(), "consumers wait for the marker");
+    assert!(committed.read_topic("{}.{}.t").is_empty(), "consumers wait for the marker");
 
     for cluster in [&committed, &aborted, &forgotten] {
         cluster.job_command("resume");

@@ -27,7 +27,7 @@ fn waits_for(session: u32) -> impl Fn(&Value) -> bool {
 #[test]
 #[ignore = "needs MySQL"]
 fn table_lock_is_reported_without_performance_schema() {
-    let mut cluster = TestCluster::builder("tablelock").tables(&["t"]).one_peer().start();
+    let cluster = TestCluster::builder("tablelock").tables(&["t"]).one_peer().start();
     let mut holder: Conn = cluster.runtime.block_on(servers().target.conn());
     cluster
         .runtime
@@ -51,7 +51,7 @@ fn table_lock_is_reported_without_performance_schema() {
 fn status_names_the_blocking_session() {
     // The shared servers keep no account of locks.
     let target = servers::start("locks", &["--performance-schema=ON"]);
-    let mut cluster = TestCluster::builder("locks").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("locks").tables(&["t"]).one_peer().build();
     cluster.on_source(&["INSERT INTO {}.t VALUES (1, 'one')"]);
     cluster.submit_other("locks-other", (servers().source, target), "\"snapshot\"", "", &[]);
     let peer = cluster.peers.any();
@@ -147,7 +147,7 @@ fn halted_job_shows_its_position_and_growing_lag() {
 #[test]
 #[ignore = "needs MySQL"]
 fn resubmitted_job_does_not_inherit_old_errors() {
-    let mut cluster = TestCluster::builder("anew").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("anew").tables(&["t"]).one_peer().build();
     let file = cluster.file();
     let text = std::fs::read_to_string(&file).unwrap();
     // Nobody listens on port 1.

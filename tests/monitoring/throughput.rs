@@ -13,7 +13,7 @@ const WAITING: u64 = 150;
 #[ignore = "needs MySQL"]
 fn status_reports_commit_sizes_and_slow_keyless_tables() {
     // On a shared source, the transactions of other tests would count too.
-    let mut cluster = TestCluster::builder("speedstatus")
+    let cluster = TestCluster::builder("speedstatus")
         .tables(&["t", "log"])
         .private_source(&[])
         .one_peer()

@@ -57,7 +57,7 @@ fn check_inspects_both_servers_and_warns_about_a_single_peer() {
 #[test]
 #[ignore = "needs MySQL"]
 fn submit_reports_all_failed_checks_and_stores_nothing() {
-    let mut cluster = TestCluster::builder("refuses").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("refuses").tables(&["t"]).one_peer().build();
     cluster.on_target(&[
         "CREATE DATABASE {}",
         "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)",
@@ -236,7 +236,7 @@ fn table_update_of_an_unstarted_job_gets_a_full_check() {
 #[test]
 #[ignore = "needs MySQL"]
 fn check_continues_when_one_server_cannot_be_inspected() {
-    let mut cluster = TestCluster::builder("unseen").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("unseen").tables(&["t"]).one_peer().build();
     cluster.on_target(&["CREATE DATABASE {}", "CREATE TABLE {}.t (id INT PRIMARY KEY, v TEXT)"]);
     // Whoever reads the table waits: the look takes longer than a check may.
     let locked = cluster.lock_on_target("t");
@@ -265,7 +265,7 @@ fn check_continues_when_one_server_cannot_be_inspected() {
 #[test]
 #[ignore = "needs MySQL"]
 fn unreachable_database_fails_the_check_but_a_job_waits() {
-    let mut cluster = TestCluster::builder("unreached").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("unreached").tables(&["t"]).one_peer().build();
     let file = cluster.file();
     let text = std::fs::read_to_string(&file).unwrap();
     let sink = text.find("[sink]").unwrap();

@@ -222,8 +222,8 @@ impl CheckFixture {
                 && (finding.found.reveal().contains(&says) || finding.object.contains(&says))
         };
         let Some(found) = findings.iter().find(is_it) else {
-            let finding_with_code: Vec<&Finding> = findings.iter().filter(|finding| finding.id == case.id).collect();
-            return Err(format!("nothing of {:?} that says `{says}`: {of_id:?}", case.severity));
+            let with_code: Vec<&Finding> = findings.iter().filter(|finding| finding.id == case.id).collect();
+            return Err(format!("nothing of {:?} that says `{says}`: {with_code:?}", case.severity));
         };
         if found.severity > Severity::Ok && (found.expected.is_empty() || found.fix.is_empty()) {
             return Err(format!("without what is expected or a fix: {found:?}"));

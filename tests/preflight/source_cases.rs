@@ -151,7 +151,7 @@ fn access(fixture: &CheckFixture) -> Vec<Case> {
 }
 
 fn settings() -> Vec<Case> {
-    let sets =
+    let set_global =
         |name, id, variable: &str, value: &str, old: &str| case(name, id).set_global(ServerRole::Source, variable, value, old);
     vec![
         set_global(

@@ -96,7 +96,7 @@ fn cascading_child_is_refused_if_mapped_or_without_its_parent() {
 #[test]
 #[ignore = "needs MySQL"]
 fn unlogged_cascades_apply_on_a_target_with_sql_layer_foreign_keys() {
-    let mut cluster = TestCluster::builder("twosteps")
+    let cluster = TestCluster::builder("twosteps")
         .tables(&["p", "c", "g", "tree"])
         .private_source(&["--innodb_native_foreign_keys=ON"])
         .one_peer()

@@ -19,7 +19,7 @@ fn between(source: &str, target: &str) -> TestCluster {
 
 fn between_with(source: &str, flags: &[&str], target: &str) -> TestCluster {
     servers::use_pair_with((source, flags), target);
-    let mut cluster = TestCluster::builder("flavors").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("flavors").tables(&["t"]).one_peer().build();
     cluster
 }
 

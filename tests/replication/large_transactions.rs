@@ -148,7 +148,7 @@ fn memory_is_bounded_for_a_compressed_transaction() {
 #[ignore = "needs MySQL"]
 fn p7_memory_is_bounded_while_the_target_stalls() {
     const ROWS: u64 = 30_000;
-    let mut cluster = TestCluster::builder("memory").tables(&["t"]).two_sites(1, 1).start();
+    let cluster = TestCluster::builder("memory").tables(&["t"]).two_sites(1, 1).start();
     let stalled = cluster.lock_on_target("t");
     cluster.on_source(&[&format!(
         "INSERT INTO {{}}.t WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {ROWS}) \

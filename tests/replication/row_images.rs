@@ -108,7 +108,7 @@ fn row_image_without_the_filter_column_stops_the_job() {
 #[test]
 #[ignore = "needs MySQL"]
 fn target_triggers_are_refused_and_source_triggers_are_not_copied() {
-    let mut cluster = TestCluster::builder("triggers").tables(&["t", "log"]).one_peer().build();
+    let cluster = TestCluster::builder("triggers").tables(&["t", "log"]).one_peer().build();
     cluster.on_source(&["CREATE TRIGGER {}.logged AFTER INSERT ON {}.t FOR EACH ROW INSERT INTO log VALUES (NEW.id, 'added')"]);
     cluster.on_target(&[
         "CREATE DATABASE {}",

@@ -197,7 +197,7 @@ fn value_that_causes_a_functional_index_warning_is_replicated() {
 #[test]
 #[ignore = "needs MySQL"]
 fn excluded_virtual_column_is_not_read() {
-    let mut cluster = TestCluster::builder("unread").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("unread").tables(&["t"]).one_peer().build();
     cluster.on_source(&[
         "INSERT INTO {}.t VALUES (1, 'a')",
         "ALTER TABLE {}.t ADD x JSON AS (JSON_EXTRACT(v, '$.a')) VIRTUAL",

@@ -54,7 +54,7 @@ fn p11_tables_of_other_engines_arrive_as_innodb() {
 #[test]
 #[ignore = "needs MySQL"]
 fn p1_myisam_tables_are_copied_while_they_are_written() {
-    let mut cluster = TestCluster::builder("busyisam")
+    let cluster = TestCluster::builder("busyisam")
         .tables(&["keyed", "keyless"])
         .one_peer()
         .build();
@@ -90,7 +90,7 @@ fn p1_myisam_tables_are_copied_while_they_are_written() {
 #[test]
 #[ignore = "needs MySQL"]
 fn blackhole_source_and_myisam_target_tables_are_refused() {
-    let mut cluster = TestCluster::builder("norows").tables(&["hole", "t"]).one_peer().build();
+    let cluster = TestCluster::builder("norows").tables(&["hole", "t"]).one_peer().build();
     cluster.on_source(&["ALTER TABLE {}.hole ENGINE = BLACKHOLE"]);
     cluster.on_target(&[
         "CREATE DATABASE {}",

@@ -240,7 +240,7 @@ fn pinned_secret_is_not_used_without_tls() {
 #[test]
 #[ignore = "needs MySQL"]
 fn hostile_job_file_cannot_exhaust_memory_or_inject_sql() {
-    let mut cluster = TestCluster::builder("hostile").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("hostile").tables(&["t"]).one_peer().build();
     let (before, schema) = (cluster.peers.any().peak_mib(), cluster.expand("schema = \"{}\""));
     for (name, words) in [
         (format!("'/{}/'", r"\w".repeat(125_000)), "longer than"),

@@ -276,7 +276,7 @@ fn repair_writes_exactly_the_rows_that_differ() {
 #[test]
 #[ignore = "needs MySQL"]
 fn repair_skips_a_table_that_is_being_resynced() {
-    let mut cluster = TestCluster::builder("again").tables(&["a", "b"]).one_peer().build();
+    let cluster = TestCluster::builder("again").tables(&["a", "b"]).one_peer().build();
     cluster.on_source(&[
         "SET SESSION cte_max_recursion_depth = 30000",
         MANY,
@@ -384,7 +384,7 @@ fn verify_samples_small_tables_and_survives_a_killed_peer() {
 #[test]
 #[ignore = "needs MySQL"]
 fn rows_in_flight_are_not_reported_as_differences() {
-    let mut cluster = TestCluster::builder("moving").tables(&["a"]).one_peer().build();
+    let cluster = TestCluster::builder("moving").tables(&["a"]).one_peer().build();
     cluster.on_source(&["SET SESSION cte_max_recursion_depth = 30000", MANY]);
     cluster.start_job();
     let is_over = Arc::new(AtomicBool::new(false));

@@ -241,7 +241,7 @@ fn semisynchronous_wait_is_reported() {
             "--rpl-semi-sync-source-timeout=600000",
         ],
     );
-    let mut cluster = TestCluster::builder("semisync").tables(&["t"]).one_peer().build();
+    let cluster = TestCluster::builder("semisync").tables(&["t"]).one_peer().build();
     cluster.submit_other("semisync", (servers().source, target), "\"snapshot\"", "", &[]);
     cluster.await_state("streaming");
     cluster.run(&target, &["SET GLOBAL rpl_semi_sync_source_enabled = ON"]);
